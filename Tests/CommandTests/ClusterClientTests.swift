@@ -20,10 +20,12 @@ struct ClusterClientTests {
             loop.start()
             server = HTTPServer(
                 on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: ServerSettings(),
-                isQuick: { _ in true }, describe: { _ in Response(status: .badRequest) },
+                runsInline: { _ in true }, faultResponse: { _ in Response(status: .badRequest) },
                 handler: { request in
                     if let status { return Response(status: status, body: Array(body.utf8)) }
-                    await withCheckedContinuation { continuation in request.client.onLeaving { continuation.resume() } }
+                    await withCheckedContinuation { continuation in
+                        request.client.onDisconnect { continuation.resume() }
+                    }
                     return Response(status: .ok)
                 })
             let address = try await server.start(at: Address(host: "127.0.0.1", port: 0), onFailure: { _ in })
@@ -50,7 +52,7 @@ struct ClusterClientTests {
         let ready = try await Server(status: .ok, body: "{}")
         let client = ClusterClient(nodes: [hanging.url, try await deadURL(), draining.url, ready.url])
         let begin = ContinuousClock.now
-        #expect(try await client.living() == ready.url)
+        #expect(try await client.reachableNode() == ready.url)
         #expect(ContinuousClock.now - begin < .milliseconds(700), "it did not wait for the node that hangs")
         for server in [hanging, draining, ready] { await server.close() }
     }
@@ -58,7 +60,7 @@ struct ClusterClientTests {
     @Test func aNodeThatIsNotReadyIsBetterThanNone() async throws {
         let hanging = try await Server()
         let draining = try await Server(status: .serviceUnavailable)
-        #expect(try await ClusterClient(nodes: [hanging.url, draining.url]).living() == draining.url)
+        #expect(try await ClusterClient(nodes: [hanging.url, draining.url]).reachableNode() == draining.url)
         for server in [hanging, draining] { await server.close() }
     }
 
@@ -66,7 +68,7 @@ struct ClusterClientTests {
         let hanging = try await Server()
         let client = ClusterClient(nodes: [hanging.url, try await deadURL()])
         let begin = ContinuousClock.now
-        let failure = await #expect(throws: CommandFailure.self) { try await client.living() }
+        let failure = await #expect(throws: CommandFailure.self) { try await client.reachableNode() }
         #expect(failure?.code == 2)
         // Half a second is meant; a busy machine takes its time.
         #expect(ContinuousClock.now - begin < .seconds(5))
@@ -79,7 +81,7 @@ struct ClusterClientTests {
              "errors": [{"pointer": "/priority", "detail": "has to be 1...10"}]}
             """#
         let server = try await Server(status: .unprocessableContent, body: body)
-        let answer = try await ClusterClient.send(.post, "/api/tasks", to: server.url, body: [], limit: .seconds(5))
+        let answer = try await ClusterClient.send(.post, "/api/tasks", to: server.url, body: [], timeout: .seconds(5))
         #expect(answer.problem.message == "It has 1 mistake. (HTTP 422)\n  /priority: has to be 1...10")
         await server.close()
     }
@@ -90,14 +92,14 @@ struct ClusterClientTests {
              "errors": [{"pointer": "?age", "detail": "must be a number"}]}
             """#
         let server = try await Server(status: .unprocessableContent, body: body)
-        let answer = try await ClusterClient.send(.get, "/api/dead-letters", to: server.url, limit: .seconds(5))
+        let answer = try await ClusterClient.send(.get, "/api/dead-letters", to: server.url, timeout: .seconds(5))
         #expect(answer.problem.message == "?age: must be a number (HTTP 422)")
         await server.close()
     }
 
     @Test func anAnswerThatIsNotOursIsShown() async throws {
         let server = try await Server(status: .badGateway, body: "<html>")
-        let answer = try await ClusterClient.send(.get, "/", to: server.url, limit: .seconds(5))
+        let answer = try await ClusterClient.send(.get, "/", to: server.url, timeout: .seconds(5))
         #expect(answer.problem.message == "\(server.url) returned HTTP 502: <html>")
         await server.close()
     }
@@ -108,6 +110,6 @@ struct ClusterClientTests {
         ("http://a/b", nil), ("http://a?b", nil),
     ])
     func addressesOfNodes(text: String, url: String?) {
-        #expect((try? ClientOptions.normalized(text)) == url)
+        #expect((try? ClientOptions.normalizedURL(text)) == url)
     }
 }

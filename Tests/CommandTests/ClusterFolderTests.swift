@@ -7,26 +7,26 @@ import Testing
 /// What this machine remembers of its cluster, and the lock on it.
 struct ClusterFolderTests {
     private let folder: TemporaryFolder
-    private let home: ClusterFolder
+    private let home: LocalClusterDirectory
 
     init() throws {
         folder = try TemporaryFolder()
-        home = ClusterFolder(environment: ["APUS_HOME": folder.path])
+        home = LocalClusterDirectory(environment: ["APUS_HOME": folder.path])
     }
 
     @Test func aStateIsReadAsItWasWritten() throws {
-        #expect(try home.load() == nil)
-        var state = ClusterState(cluster: "here")
-        state.redis = ClusterState.Redis(port: 6400, process: ProcessIdentity(pid: getpid()))
-        let second = ClusterState.Node(
+        #expect(try home.loadState() == nil)
+        var state = LocalClusterState(cluster: "here")
+        state.redis = LocalClusterState.Redis(port: 6400, process: ProcessIdentity(pid: getpid()))
+        let second = LocalClusterState.Node(
             index: 2, httpPort: 8001, peerPort: 9001, settings: ["sync": "never"],
             process: ProcessIdentity(pid: getpid()),
             startedAt: Date(timeIntervalSince1970: 1000.25),
-            lastAction: ClusterState.Action(kind: .paused, at: Date(timeIntervalSince1970: 2000)))
+            lastAction: LocalClusterState.Action(kind: .paused, at: Date(timeIntervalSince1970: 2000)))
         state.update(second)
-        state.update(ClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
+        state.update(LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
         try home.save(state)
-        #expect(try home.load() == state)
+        #expect(try home.loadState() == state)
         #expect(state.nodes.map(\.index) == [1, 2])
         #expect(state.ports == [6400, 8000, 8001, 9000, 9001])
     }
@@ -34,25 +34,25 @@ struct ClusterFolderTests {
     @Test(arguments: [#"{"version": 99, "cluster": "a", "nodes": []}"#, "{", #"{"version": 1}"#])
     func aFileOfAnotherKindIsRefused(text: String) throws {
         try Data(text.utf8).write(to: URL(filePath: home.stateFile))
-        #expect(throws: CommandFailure.self) { try home.load() }
+        #expect(throws: CommandFailure.self) { try home.loadState() }
     }
 
     /// Written before nodes had settings.
     @Test func anOlderFileIsUnderstood() throws {
         let text = #"{"version": 1, "cluster": "a", "nodes": [{"index": 1, "httpPort": 8000, "peerPort": 9000}]}"#
         try Data(text.utf8).write(to: URL(filePath: home.stateFile))
-        #expect(try home.load()?.nodes.map(\.settings) == [nil])
+        #expect(try home.loadState()?.nodes.map(\.settings) == [nil])
     }
 
     @Test func aNodeIsStartedAgainAsItWas() throws {
-        var state = ClusterState(cluster: "here")
-        state.redis = ClusterState.Redis(port: 6400)
-        state.update(ClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
-        let node = ClusterState.Node(
+        var state = LocalClusterState(cluster: "here")
+        state.redis = LocalClusterState.Redis(port: 6400)
+        state.update(LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
+        let node = LocalClusterState.Node(
             index: 2, httpPort: 8001, peerPort: 9001, settings: ["sync": "interval:20ms", "max-queued": "7"])
         state.update(node)
-        let arguments = try LocalNodes(home: home).arguments(of: node, in: state)
-        let verb = try NodeVerb.parse(Array(arguments.dropFirst()))
+        let arguments = try LocalNodeLauncher(home: home).arguments(of: node, in: state)
+        let verb = try NodeCommand.parse(Array(arguments.dropFirst()))
         let settings = try NodeSettings(SettingSources(flags: verb.flags, aliases: verb.aliasFlags), processors: 1)
         #expect(arguments[0] == "node")
         #expect(settings.name.rawValue == "node-2" && settings.cluster == "here")
@@ -63,16 +63,16 @@ struct ClusterFolderTests {
     }
 
     @Test func aVerbWithoutAClusterSaysHowToGetOne() throws {
-        let failure = #expect(throws: CommandFailure.self) { try home.require() }
+        let failure = #expect(throws: CommandFailure.self) { try home.requireState() }
         #expect(failure?.message.contains("apus up") == true)
         #expect(failure?.code == 2)
     }
 
     @Test func anUnknownNodeIsRefusedWithThoseThatAre() throws {
-        var state = ClusterState()
-        state.update(ClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
-        state.update(ClusterState.Node(index: 3, httpPort: 8002, peerPort: 9002))
-        let failure = #expect(throws: CommandFailure.self) { try home.require(2, in: state) }
+        var state = LocalClusterState()
+        state.update(LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
+        state.update(LocalClusterState.Node(index: 3, httpPort: 8002, peerPort: 9002))
+        let failure = #expect(throws: CommandFailure.self) { try home.requireNode(2, in: state) }
         #expect(failure?.message == "node-2 does not exist; the local cluster has node-1, node-3")
     }
 
@@ -82,7 +82,7 @@ struct ClusterFolderTests {
         try await withThrowingTaskGroup(of: Void.self) { group in
             for _ in 0..<8 {
                 group.addTask {
-                    try await home.exclusively {
+                    try await home.withLock {
                         await census.enter()
                         for _ in 0..<20 { await Task.yield() }
                         await census.leave()
@@ -111,19 +111,19 @@ struct ClusterFolderTests {
 
     @Test func aNodesConditionSaysWhatHappenedToIt() throws {
         let now = Date(timeIntervalSince1970: 1000)
-        var node = ClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000)
-        #expect(node.condition.text(at: now) == "stopped")
+        var node = LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000)
+        #expect(node.processStatus.text(at: now) == "stopped")
         node.process = ProcessIdentity(pid: getpid())
-        #expect(node.condition == .running)
+        #expect(node.processStatus == .running)
 
         let gone = #"{"pid": \#(getpid()), "startTicks": 1, "boot": "none"}"#
         node.process = try JSONDecoder().decode(ProcessIdentity.self, from: Data(gone.utf8))
-        #expect(node.condition == .ended)
-        node.lastAction = ClusterState.Action(kind: .killed, at: now - 3)
-        #expect(node.condition.text(at: now) == "killed 3s ago")
-        node.lastAction = ClusterState.Action(kind: .stopped, at: now - 300)
-        #expect(node.condition.text(at: now) == "stopped 5m ago")
-        node.lastAction = ClusterState.Action(kind: .paused, at: now)
-        #expect(node.condition == .ended, "it ended while it was paused")
+        #expect(node.processStatus == .exited)
+        node.lastAction = LocalClusterState.Action(kind: .killed, at: now - 3)
+        #expect(node.processStatus.text(at: now) == "killed 3s ago")
+        node.lastAction = LocalClusterState.Action(kind: .stopped, at: now - 300)
+        #expect(node.processStatus.text(at: now) == "stopped 5m ago")
+        node.lastAction = LocalClusterState.Action(kind: .paused, at: now)
+        #expect(node.processStatus == .exited, "it ended while it was paused")
     }
 }

@@ -46,7 +46,7 @@ import Testing
     @Test func utf16IsDecoded() {
         let units = Array("\u{FEFF}data = /é".utf16)
         for bytes in [units.flatMap { [$0 & 255, $0 >> 8] }, units.flatMap { [$0 >> 8, $0 & 255] }] {
-            #expect(TextFile.utf8(Data(bytes.map { UInt8($0) })) == Data("data = /é".utf8))
+            #expect(TextFile.convertToUTF8(Data(bytes.map { UInt8($0) })) == Data("data = /é".utf8))
         }
     }
 

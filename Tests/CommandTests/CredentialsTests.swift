@@ -14,19 +14,19 @@ import Testing
     func aTokenCrossesNoNetworkInPlain(node: String, isSent: Bool) throws {
         let credentials = try Credentials(["APUS_TOKEN": "apus_a_b\n"])
         var headers = HTTPFields()
-        credentials.sign(&headers, for: node)
+        credentials.addAuthorization(&headers, for: node)
         #expect(headers[.authorization] == (isSent ? "Bearer apus_a_b" : nil))
         if isSent {
-            try credentials.check([node])
+            try credentials.requireSecureTransport(to: [node])
         } else {
-            #expect(throws: CommandFailure.self) { try credentials.check([node]) }
+            #expect(throws: CommandFailure.self) { try credentials.requireSecureTransport(to: [node]) }
         }
-        try Credentials(["APUS_TOKEN": "apus_a_b"], isInsecure: true).check([node])
-        try Credentials([:]).check([node])
+        try Credentials(["APUS_TOKEN": "apus_a_b"], isInsecure: true).requireSecureTransport(to: [node])
+        try Credentials([:]).requireSecureTransport(to: [node])
     }
 
     @Test func theOperatorsTokenIsMadeOfTheKey() throws {
-        let key = Secret.word("apuskey_", Secret.random())
+        let key = Secret.encode("apuskey_", Secret.random())
         #expect(try Credentials(["APUS_CLUSTER_KEY": key]).token == ClusterKey(line: key).rootToken)
         #expect(try Credentials(["APUS_CLUSTER_KEY": key, "APUS_TOKEN": "apus_a_b"]).token == "apus_a_b")
         #expect(throws: CommandFailure.self) { try Credentials(["APUS_TOKEN": "Bearer apus_a_b"]) }

@@ -36,8 +36,8 @@ struct DrillTests {
 
     private func record(_ documents: [TaskDocument], accepted: UInt64) -> DrillRecord {
         var record = DrillRecord()
-        record.accepted((0..<accepted).map(id), at: time(-500))
-        for document in documents { record.tasks[document.id]?.heard(document) }
+        record.recordAccepted((0..<accepted).map(id), at: time(-500))
+        for document in documents { record.tasks[document.id]?.record(document) }
         return record
     }
 
@@ -48,14 +48,14 @@ struct DrillTests {
                 accepted: 4))
         #expect(report.accepted == 4)
         #expect(report.completed == 1)
-        #expect(report.otherwise == ["failed": 1])
+        #expect(report.otherStatuses == ["failed": 1])
         #expect(report.lost == [id(2), id(3)])
         #expect(report.exitCode == 1)
     }
 
     @Test func nothingLostIsAGoodEnd() throws {
         let report = DrillReport(record([try task(0), try task(1, discarded: 2)], accepted: 2))
-        #expect(report.lost.isEmpty && report.recordedTwice.isEmpty)
+        #expect(report.lost.isEmpty && report.conflictingResults.isEmpty)
         #expect(report.discarded == 2)
         #expect(report.exitCode == 0)
     }
@@ -63,14 +63,14 @@ struct DrillTests {
     @Test func twoOutcomesOfOneTaskAreTold() throws {
         let report = DrillReport(
             record([try task(0), try task(0), try task(1), try task(1, worker: "node-2", finished: 170)], accepted: 2))
-        #expect(report.recordedTwice == [id(1)])
+        #expect(report.conflictingResults == [id(1)])
         #expect(report.exitCode == 1)
     }
 
     @Test func anOutcomeStaysThoughANodeThatDoesNotKnowItYetIsAskedLater() throws {
         let report = DrillReport(
             record([try task(0), try task(0, status: "processing", finished: nil, discarded: 1)], accepted: 1))
-        #expect(report.completed == 1 && report.lost.isEmpty && report.recordedTwice.isEmpty)
+        #expect(report.completed == 1 && report.lost.isEmpty && report.conflictingResults.isEmpty)
         #expect(report.discarded == 1)
     }
 
@@ -80,13 +80,13 @@ struct DrillTests {
                 try task(0, interruptions: 1), try task(1, worker: "node-3"), try task(2, attempt: 2), try task(3),
                 try task(4),
             ], accepted: 5)
-        record.faults = [.init(node: "node-2", at: Self.kill, until: time(1000), isKill: true)]
+        record.faults = [.init(node: "node-2", at: Self.kill, recoveredAt: time(1000), isKill: true)]
         record.runs = [
             id(0): ["node-2", "node-1"], id(1): ["node-2", "node-3"], id(2): ["node-1", "node-1"],
             id(3): ["node-1", "node-3"], id(4): ["node-1"],
         ]
         let report = DrillReport(record)
-        #expect(report.runTwice == [.interrupted: 1, .fault: 1, .retried: 1, .unexplained: 1])
+        #expect(report.rerunCounts == [.interrupted: 1, .fault: 1, .retried: 1, .unexplained: 1])
         #expect(report.exitCode == 0, "a second run is told, and is no failure")
     }
 
@@ -94,8 +94,8 @@ struct DrillTests {
         for (at, until) in [(200, 300), (-900, -600)] as [(Int64, Int64)] {
             var record = record([try task(0)], accepted: 1)
             record.runs = [id(0): ["node-2", "node-1"]]
-            record.faults = [.init(node: "node-2", at: time(at), until: time(until), isKill: false)]
-            #expect(DrillReport(record).runTwice == [.unexplained: 1])
+            record.faults = [.init(node: "node-2", at: time(at), recoveredAt: time(until), isKill: false)]
+            #expect(DrillReport(record).rerunCounts == [.unexplained: 1])
         }
     }
 
@@ -108,13 +108,13 @@ struct DrillTests {
             ], accepted: 6)
         record.faults = [
             .init(
-                node: "node-2", at: Self.kill, until: time(1000), isKill: true, burst: [0, 1, 2, 5].map(id),
-                takeover: time(120)),
-            .init(node: "node-3", at: time(2000), until: time(3000), isKill: true, burst: [id(0)]),
-            .init(node: "node-1", at: time(4000), until: time(5000), isKill: false),
+                node: "node-2", at: Self.kill, recoveredAt: time(1000), isKill: true, burst: [0, 1, 2, 5].map(id),
+                failoverAt: time(120)),
+            .init(node: "node-3", at: time(2000), recoveredAt: time(3000), isKill: true, burst: [id(0)]),
+            .init(node: "node-1", at: time(4000), recoveredAt: time(5000), isKill: false),
         ]
         let report = DrillReport(record)
-        #expect(report.recoveries == [.milliseconds(130)])
+        #expect(report.failoverTimes == [.milliseconds(130)])
         #expect((report.kills, report.pauses) == (2, 1))
         #expect(report.lines(terminal: .plain)[1] == "Failover time: p50 0.13s, max 0.13s (measured for 1 of 2 kills)")
     }
@@ -125,8 +125,8 @@ struct DrillTests {
             [try task(0, started: 16_000), try task(1, started: 140), try task(2, started: -5)], accepted: 3)
         record.faults = [
             .init(
-                node: "node-2", at: Self.kill, until: time(1000), isKill: true, burst: [id(0)],
-                probes: [id(2), id(1)], takeover: time(120))
+                node: "node-2", at: Self.kill, recoveredAt: time(1000), isKill: true, burst: [id(0)],
+                probes: [id(2), id(1)], failoverAt: time(120))
         ]
         #expect(
             DrillReport(record).lines(terminal: .plain).prefix(4) == [
@@ -138,10 +138,10 @@ struct DrillTests {
 
     @Test func theReportFits() throws {
         var record = record([try task(0), try task(1, status: "expired")], accepted: 12_345)
-        record.refused = 12
-        record.unanswered = 3
-        record.unreached = 40
-        record.ended = ["node-2"]
+        record.rejected = 12
+        record.indeterminate = 3
+        record.connectionFailures = 40
+        record.unexpectedExits = ["node-2"]
         let lines = DrillReport(record).lines(terminal: .plain)
         #expect(
             lines[0]
@@ -161,9 +161,9 @@ struct DrillTests {
 
     @Test func runsAreReadLineByLine() throws {
         var record = DrillRecord()
-        try record.readRuns("\(id(1)) 1.2.3 node-1\n\(id(2)) 1.2.3 node-2\n\(id(1)) 1.2.4 node-3\n")
+        try record.parseExecutionLog("\(id(1)) 1.2.3 node-1\n\(id(2)) 1.2.3 node-2\n\(id(1)) 1.2.4 node-3\n")
         #expect(record.runs == [id(1): ["node-1", "node-3"], id(2): ["node-2"]])
-        #expect(throws: CommandFailure.self) { try record.readRuns("\(id(1)) node-1") }
+        #expect(throws: CommandFailure.self) { try record.parseExecutionLog("\(id(1)) node-1") }
     }
 
     // MARK: The plan
@@ -171,7 +171,7 @@ struct DrillTests {
     @Test func theSameSeedDrawsTheSameFaults() {
         func faults(_ seed: UInt64) -> [DrillPlan.Fault] {
             var plan = DrillPlan(seed: seed, interval: .seconds(5))
-            return (0..<20).compactMap { _ in plan.next(running: [1, 2, 3]) }
+            return (0..<20).compactMap { _ in plan.nextFault(running: [1, 2, 3]) }
         }
         #expect(faults(7) == faults(7))
         #expect(faults(7) != faults(8))
@@ -182,7 +182,7 @@ struct DrillTests {
         var kills = 0
         var nodes: Set<Int> = []
         for _ in 0..<400 {
-            let next = plan.next(running: [1, 3])
+            let next = plan.nextFault(running: [1, 3])
             let fault = try #require(next)
             nodes.insert(fault.node)
             switch fault {
@@ -194,11 +194,11 @@ struct DrillTests {
         }
         #expect(nodes == [1, 3])
         #expect((250...350).contains(kills))
-        let none = plan.next(running: [])
+        let none = plan.nextFault(running: [])
         #expect(none == nil)
     }
 }
 
 extension Terminal {
-    static let plain = Terminal(isColoured: false, isInteractive: false)
+    static let plain = Terminal(usesColor: false, isInteractive: false)
 }

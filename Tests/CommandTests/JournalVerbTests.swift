@@ -18,7 +18,7 @@ struct JournalVerbTests {
 
     private func failure(_ path: String) -> String {
         do {
-            _ = try JournalFolder(path)
+            _ = try LockedDataDirectory(path)
             return ""
         } catch let failure as CommandFailure {
             return failure.message
@@ -29,7 +29,7 @@ struct JournalVerbTests {
 
     @Test func aFolderIsTakenWithItsOwner() throws {
         try withFolder { path in
-            let folder = try JournalFolder(path)
+            let folder = try LockedDataDirectory(path)
             #expect(folder.owner.name.rawValue == "node-2")
             #expect(folder.owner.store.rawValue == 0xBB)
             #expect(try folder.inspect().segments.isEmpty)
@@ -58,7 +58,7 @@ struct JournalVerbTests {
     @Test func jsonReportsADamagedJournal() throws {
         try withFolder { path in
             try Data(repeating: 7, count: 4096).write(to: URL(filePath: path + "/journal-0000000000000001"))
-            let folder = try JournalFolder(path)
+            let folder = try LockedDataDirectory(path)
             defer { folder.lock.release() }
             let document = JournalDocument(try folder.inspect(), unreadable: [], in: folder)
             #expect(document.node == "node-2" && !document.intact && document.problems.count == 1)
@@ -69,16 +69,16 @@ struct JournalVerbTests {
         try withFolder { path in
             let segment = "journal-0000000000000001"
             try Data(repeating: 7, count: 4096).write(to: URL(filePath: path + "/" + segment))
-            #expect(throws: (any Error).self) { try JournalVerb.Repair.parse([path]).run() }
+            #expect(throws: (any Error).self) { try JournalCommand.RepairJournalCommand.parse([path]).run() }
             #expect(FileManager.default.fileExists(atPath: path + "/" + segment))
-            #expect(throws: (any Error).self) { try JournalVerb.Inspect.parse([path]).run() }
+            #expect(throws: (any Error).self) { try JournalCommand.InspectJournalCommand.parse([path]).run() }
 
-            try JournalVerb.Repair.parse([path, "--yes"]).run()
+            try JournalCommand.RepairJournalCommand.parse([path, "--yes"]).run()
             let left = try FileManager.default.contentsOfDirectory(atPath: path).sorted()
             #expect(left.count == 3 && left[0].hasPrefix("damaged-") && left[1...] == ["lock", "node"], "\(left)")
             let aside = try FileManager.default.contentsOfDirectory(atPath: path + "/" + left[0])
             #expect(aside == [segment])
-            try JournalVerb.Inspect.parse([path]).run()
+            try JournalCommand.InspectJournalCommand.parse([path]).run()
         }
     }
 }

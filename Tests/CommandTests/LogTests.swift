@@ -21,7 +21,7 @@ import Testing
     private func logger(_ level: SharedLogLevel, _ format: LogFormat = .json) throws -> Logger {
         let name = try #require(name)
         return Logger(label: "test") { [sink] _ in
-            NodeLog(name, format: format, level: level) { sink.write($0) }
+            NodeLogHandler(name, format: format, level: level) { sink.write($0) }
         }
     }
 
@@ -83,9 +83,9 @@ import Testing
 
     @Test func aLongValueKeepsAllThatFits() {
         let fits = String(repeating: "a", count: 4096)
-        #expect(JSONLogLine.bounded(fits) == fits)
-        #expect(JSONLogLine.bounded(fits + "a") == String(repeating: "a", count: 4093) + "…")
-        #expect(JSONLogLine.bounded(String(repeating: "\n", count: 2049)).utf8.count == 2046 + 3)
+        #expect(JSONLogLine.truncated(fits) == fits)
+        #expect(JSONLogLine.truncated(fits + "a") == String(repeating: "a", count: 4093) + "…")
+        #expect(JSONLogLine.truncated(String(repeating: "\n", count: 2049)).utf8.count == 2046 + 3)
     }
 
     @Test func allLoggersFollowTheSharedLevel() throws {
@@ -110,7 +110,7 @@ import Testing
         level.set(.trace, for: .seconds(3600))
         level.set(.debug, for: .milliseconds(20))
         #expect(level.level == .debug)
-        #expect(try await eventually(within: .seconds(60), every: .milliseconds(5)) { level.level == .info })
+        #expect(try await pollUntil(within: .seconds(60), every: .milliseconds(5)) { level.level == .info })
         level.set(.trace, for: .milliseconds(1))
         level.set(.warning)
         #expect(level.level == .warning)
@@ -123,13 +123,13 @@ import Testing
         defer { ends.forEach { close($0) } }
         var status = stat()
         #expect(fstat(ends[1], &status) == 0)
-        #expect(LogFormat(.auto, descriptor: ends[1], journal: nil) == .json)
-        #expect(LogFormat(.auto, descriptor: ends[1], journal: "8:1") == .json)
-        #expect(LogFormat(.auto, descriptor: ends[1], journal: "\(status.st_dev):\(status.st_ino)") == .text)
-        #expect(LogFormat(.text, descriptor: ends[1], journal: nil) == .text)
+        #expect(LogFormat(.auto, descriptor: ends[1], journalStream: nil) == .json)
+        #expect(LogFormat(.auto, descriptor: ends[1], journalStream: "8:1") == .json)
+        #expect(LogFormat(.auto, descriptor: ends[1], journalStream: "\(status.st_dev):\(status.st_ino)") == .text)
+        #expect(LogFormat(.text, descriptor: ends[1], journalStream: nil) == .text)
         let file = open("/proc/self/exe", O_RDONLY | O_CLOEXEC)
         defer { close(file) }
-        #expect(LogFormat(.auto, descriptor: file, journal: nil) == .text)
-        #expect(LogFormat(.json, descriptor: file, journal: nil) == .json)
+        #expect(LogFormat(.auto, descriptor: file, journalStream: nil) == .text)
+        #expect(LogFormat(.json, descriptor: file, journalStream: nil) == .json)
     }
 }

@@ -5,10 +5,12 @@ import Testing
 
 /// How `apus logs` shows what nodes have written.
 @Suite struct LogsVerbTests {
-    private func lines(_ tail: inout LogTail) -> [String] { tail.more().map { String(decoding: $0, as: UTF8.self) } }
+    private func lines(_ tail: inout LogTail) -> [String] {
+        tail.readNewLines().map { String(decoding: $0, as: UTF8.self) }
+    }
 
     @Test func jsonIsReadAsTextAndTheRestStays() throws {
-        let terminal = Terminal(isColoured: false, isInteractive: false)
+        let terminal = Terminal(usesColor: false, isInteractive: false)
         let line =
             #"{"time":"2026-12-22T14:03:22.110Z","level":"info","message":"link\ndown","node":"node-1","peer":"node-2","at":"x"}"#
         let event = try #require(LogLine(Array(line.utf8)))
@@ -43,12 +45,12 @@ import Testing
         let file = try #require(FileHandle(forWritingAtPath: path))
         try file.seekToEnd()
         try file.write(contentsOf: Data("o\n".utf8))
-        try tail.follow()
+        try tail.reopenIfRotated()
         #expect(lines(&tail) == ["two\n"])
         #expect(lines(&tail) == [])
         try "new".write(toFile: path, atomically: true, encoding: .utf8)
-        try tail.follow()
+        try tail.reopenIfRotated()
         #expect(lines(&tail) == [])
-        #expect(tail.rest() == Array("new".utf8))
+        #expect(tail.takePartialLine() == Array("new".utf8))
     }
 }

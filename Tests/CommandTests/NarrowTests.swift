@@ -5,7 +5,9 @@ import Testing
 /// What is printed for a narrow screen, and for somebody who calls the program by another name.
 struct NarrowTests {
     @Test(arguments: 34...70) func whatIsWholeStaysSoAndTheWidestGivesWay(width: Int) {
-        var table = Table(columns: [.init(title: "name"), .init(title: "when"), .init(title: "next", isWhole: true)])
+        var table = Table(columns: [
+            .init(title: "name"), .init(title: "when"), .init(title: "next", isNeverTruncated: true),
+        ])
         table.rows = [["a-long-name-of-a-schedule-of-ours", "every 5 s", "2030-01-31 08:30"]]
         let row = table.lines(width: width, terminal: .plain)[1]
         #expect(row.count == min(width, 62) && row.hasSuffix("  2030-01-31 08:30"))
@@ -14,9 +16,9 @@ struct NarrowTests {
 
     @Test func hintsSayHowTheProgramWasCalled() {
         let hint = "apus waits; `apus recover` tells more. Make one first: apus token add"
-        #expect(asCalled(hint, by: "apus") == hint)
+        #expect(substituteProgramName(in: hint, with: "apus") == hint)
         #expect(
-            asCalled(hint, by: "./cluster")
+            substituteProgramName(in: hint, with: "./cluster")
                 == "apus waits; `./cluster recover` tells more. Make one first: ./cluster token add")
     }
 }

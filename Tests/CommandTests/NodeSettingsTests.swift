@@ -43,7 +43,7 @@ struct NodeSettingsTests {
         for (problem, words) in zip(told, ["every user of this machine", "mistyped key on line 1", "No such file"]) {
             #expect(problem.contains(words))
         }
-        #expect(!(told + taken.shown.map(\.value)).contains { $0.contains(ClusterKey.prefix) })
+        #expect(!(told + taken.displayValues.map(\.value)).contains { $0.contains(ClusterKey.prefix) })
     }
 
     @Test func aClusterKeyInTheWrongPlaceIsNeitherQuotedNorLeftToTasks() throws {
@@ -66,7 +66,7 @@ struct NodeSettingsTests {
             ("-1", nil), ("M", nil), ("9999999999999G", nil),
         ] as [(String, Int?)])
     func theRegisterHasRoomWithinBoundsOrNone(text: String, bytes: Int?) {
-        #expect((try? settings(flags: [.registerBytes: text]))?.registerBytes == bytes)
+        #expect((try? settings(flags: [.archiveSize: text]))?.archiveBytes == bytes)
     }
 
     @Test func aLinkToGrafanaIsAWebAddress() throws {
@@ -83,7 +83,7 @@ struct NodeSettingsTests {
         #expect(settings.advertise == "127.0.0.1")
         #expect(settings.data == "apus-data/node-1")
         #expect(settings.work == "apus-data/node-1/work")
-        #expect(settings.registry == nil)
+        #expect(settings.redis == nil)
         #expect(settings.seeds.isEmpty)
         #expect(settings.cluster == "default")
         #expect(settings.slots == 8)
@@ -157,8 +157,9 @@ struct NodeSettingsTests {
     }
 
     @Test(arguments: [
-        (NodeSetting.sync, "allways", "`always`"), (.sync, "intervall", "`interval`"), (.onSplit, "stopp", "`stop`"),
-        (.onSplit, "surive", "`survive`"), (.logLevel, "wraning", "`warning`"),
+        (NodeSetting.sync, "allways", "`always`"), (.sync, "intervall", "`interval`"),
+        (.onPartition, "stopp", "`stop`"),
+        (.onPartition, "surive", "`survive`"), (.logLevel, "wraning", "`warning`"),
     ])
     func aWordThatIsNearlyRightIsToldTheRightOne(setting: NodeSetting, text: String, hint: String) {
         #expect(problems(flags: [setting: text]).first?.hasSuffix("; did you mean \(hint)?") == true)
@@ -179,8 +180,8 @@ struct NodeSettingsTests {
     @Test func whatHasToBeSafeIsSafeByDefault() throws {
         let settings = try settings()
         #expect(settings.sync == .always)
-        #expect(settings.copies == 2)
-        #expect(settings.onSplit == .survive)
+        #expect(settings.replicas == 2)
+        #expect(settings.onPartition == .survive)
     }
 
     @Test(arguments: [
@@ -193,7 +194,7 @@ struct NodeSettingsTests {
         (.advertise, "example.com", "an IP address"),
         (.advertise, "0.0.0.0", "is a wildcard address"),
         (.data, "", "a path"),
-        (.registry, "http://127.0.0.1:6379", "expected redis://"),
+        (.redis, "http://127.0.0.1:6379", "expected redis://"),
         (.seeds, "a:1,,b", "list of HOST:PORT addresses"),
         (.seeds, "a:0", "list of HOST:PORT addresses"),
         (.cluster, "a/b", "1 to 63 characters from a-z"),
@@ -201,9 +202,9 @@ struct NodeSettingsTests {
         (.slots, "1025", "1 to 1024"),
         (.slots, "four", "1 to 1024"),
         (.maxQueued, "0", "1 to 100000000"),
-        (.onSplit, "maybe", "one of survive, stop"),
-        (.copies, "0", "1 to 5"),
-        (.copies, "6", "1 to 5"),
+        (.onPartition, "maybe", "one of survive, stop"),
+        (.replicas, "0", "1 to 5"),
+        (.replicas, "6", "1 to 5"),
         (.logLevel, "loud", "one of trace, debug, info"),
         (.http, "127.0.0.1:9000", "use different ports"),
         (.peer, "0.0.0.0:9000", "add --advertise IP"),
@@ -262,20 +263,21 @@ struct NodeSettingsTests {
     }
 
     @Test func theRegistryIsShownWithoutItsPassword() throws {
-        let settings = try settings(flags: [.registry: "redis://user:secret@cache.example:6400/3"])
-        #expect(settings.registry?.password == "secret")
-        #expect(!settings.shown.contains { $0.value.contains("secret") })
+        let settings = try settings(flags: [.redis: "redis://user:secret@cache.example:6400/3"])
+        #expect(settings.redis?.password == "secret")
+        #expect(!settings.displayValues.contains { $0.value.contains("secret") })
     }
 
     @Test func whatIsShownSaysTheSameAgain() throws {
         let first = try settings(flags: [
-            .name: "a", .http: "10.0.0.1:80", .peer: "0.0.0.0:9", .advertise: "10.0.0.1", .registry: "redis://r:1/2",
-            .seeds: "x:1,y:2", .slots: "3", .logLevel: "debug", .sync: "interval:20ms", .onSplit: "stop", .copies: "3",
+            .name: "a", .http: "10.0.0.1:80", .peer: "0.0.0.0:9", .advertise: "10.0.0.1", .redis: "redis://r:1/2",
+            .seeds: "x:1,y:2", .slots: "3", .logLevel: "debug", .sync: "interval:20ms", .onPartition: "stop",
+            .replicas: "3",
         ])
-        let said = first.shown.filter { $0.value != "-" }
+        let said = first.displayValues.filter { $0.value != "-" }
         let flags = Dictionary(uniqueKeysWithValues: said.map { ($0.setting, $0.value) })
         #expect(try settings(flags: flags, processors: 1) == first)
-        #expect(first.shown.map(\.setting) == NodeSetting.allCases)
+        #expect(first.displayValues.map(\.setting) == NodeSetting.allCases)
     }
 
     @Test(arguments: [

@@ -4,17 +4,17 @@ import Testing
 @testable import ApusClientCommands
 
 @Suite struct OutputTests {
-    private let terminal = Terminal(isColoured: true, isInteractive: true)
+    private let terminal = Terminal(usesColor: true, isInteractive: true)
 
     @Test func controlCharactersAreEscaped() {
-        let line = rendered("a\u{1B}[2J\u{9B}\r\n\u{202E}\u{2066}\u{7F}é日")
+        let line = renderForTerminal("a\u{1B}[2J\u{9B}\r\n\u{202E}\u{2066}\u{7F}é日")
         #expect(line == #"a\u{1b}[2J\u{9b}\u{d}\n\u{202e}\u{2066}\u{7f}é日"#)
-        #expect(rendered(line) == line)
+        #expect(renderForTerminal(line) == line)
     }
 
     @Test func onlyTheProgramsOwnColorsPass() {
-        let painted = terminal.paint("\u{1B}[32mok\u{600}", .red)
-        #expect(rendered(printable(painted)) == "\u{1B}[31m\\u{1b}[32mok\u{600}\u{1B}[0m")
+        let painted = terminal.colorize("\u{1B}[32mok\u{600}", .red)
+        #expect(renderForTerminal(escapeControlCharacters(painted)) == "\u{1B}[31m\\u{1b}[32mok\u{600}\u{1B}[0m")
     }
 
     @Test func aCellStaysInItsRowAndColumn() {
@@ -23,7 +23,7 @@ import Testing
     }
 
     @Test func escapedJSONHasTheSameValue() throws {
-        let json = printable(json: "[\r\n\t\"\u{9B}\u{202E}\u{7F}é\\u001b\"]")
+        let json = escapeControlCharacters(json: "[\r\n\t\"\u{9B}\u{202E}\u{7F}é\\u001b\"]")
         #expect(json == "[ \n\t" + #""\u009b\u202e\u007fé\u001b"]"#)
         #expect(try JSONDecoder().decode([String].self, from: Data(json.utf8)) == ["\u{9B}\u{202E}\u{7F}é\u{1B}"])
     }

@@ -11,10 +11,10 @@ import Testing
 
     init() throws { folder = try TemporaryFolder() }
 
-    private func take() throws -> OwnFolder {
+    private func take() throws -> AutoNamedDirectory {
         var warnings: [String] = []
         defer { #expect(warnings == []) }
-        return try OwnFolder.take(in: folder.path + "/data", of: "default", warnings: &warnings)
+        return try AutoNamedDirectory.acquire(in: folder.path + "/data", of: "default", warnings: &warnings)
     }
 
     /// As a node leaves it that was started once, and has installed no view.
@@ -56,12 +56,12 @@ import Testing
         let sources = SettingSources(flags: [.name: "node-9", .data: folder.path + "/data"])
         var settings = try NodeSettings(sources, processors: 1)
         var warnings: [String] = []
-        #expect(try settings.settle(warnings: &warnings) == nil)
+        #expect(try settings.resolveNameAndDirectory(warnings: &warnings) == nil)
         #expect(settings.data == folder.path + "/data/node-9" && settings.work == settings.data + "/work")
     }
 
     @Test func theAddressIsThatWhichLeadsToTheOthers() async throws {
-        let address = try await OwnAddress.find([Address(host: "127.0.0.1", port: 6379)], only4: true)
+        let address = try await AdvertiseAddress.detect([Address(host: "127.0.0.1", port: 6379)], ipv4Only: true)
         #expect(isNumericHost(address) && !address.contains(":"))
     }
 }

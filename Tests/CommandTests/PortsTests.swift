@@ -12,7 +12,7 @@ struct PortsTests {
 
         init(_ kind: __socket_type) throws {
             descriptor = socket(AF_INET, Int32(kind.rawValue), 0)
-            var address = Ports.loopback(0)
+            var address = Ports.loopbackAddress(0)
             var size = socklen_t(MemoryLayout<sockaddr_in>.size)
             let descriptor = descriptor
             try withUnsafeMutablePointer(to: &address) { pointer in
@@ -31,8 +31,8 @@ struct PortsTests {
     @Test func aPortWithAListenerIsTakenAndItsHolderIsNamed() throws {
         let holder = try Holder(SOCK_STREAM)
         #expect(!Ports.isFree(holder.port))
-        #expect(Ports.holder(of: holder.port)?.hasSuffix("(PID \(getpid()))") == true)
-        let failure = #expect(throws: CommandFailure.self) { try requireFree(holder.port, for: "node-2") }
+        #expect(Ports.listeningProcess(of: holder.port)?.hasSuffix("(PID \(getpid()))") == true)
+        let failure = #expect(throws: CommandFailure.self) { try requireFreePort(holder.port, for: "node-2") }
         let message = failure?.message ?? ""
         for part in ["port \(holder.port)", "node-2", "PID \(getpid())", "--ports auto"] {
             #expect(message.contains(part), "\(message)")
@@ -43,14 +43,16 @@ struct PortsTests {
     /// The kernel's table of them is longer than what one read returns.
     @Test func theHoldersOfManyPortsAreFound() throws {
         let holders = try (1...60).map { _ in try Holder(SOCK_STREAM) }
-        for holder in holders { #expect(Ports.holder(of: holder.port)?.hasSuffix("(PID \(getpid()))") == true) }
+        for holder in holders {
+            #expect(Ports.listeningProcess(of: holder.port)?.hasSuffix("(PID \(getpid()))") == true)
+        }
         withExtendedLifetime(holders) {}
     }
 
     /// Somebody else may have one of those ports for TCP, but not all of them.
     @Test func aPortThatUDPHasIsFreeOnlyForTCP() throws {
         let holders = try (1...20).map { _ in try Holder(SOCK_DGRAM) }
-        #expect(holders.contains { Ports.isFree($0.port) && Ports.holder(of: $0.port) == nil })
+        #expect(holders.contains { Ports.isFree($0.port) && Ports.listeningProcess(of: $0.port) == nil })
         for holder in holders { #expect(!Ports.isFree(holder.port, udp: true)) }
         withExtendedLifetime(holders) {}
     }

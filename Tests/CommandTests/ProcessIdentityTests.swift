@@ -14,14 +14,14 @@ struct ProcessIdentityTests {
         defer { process.signal(SIGKILL) }
         #expect(process.state == .running)
         process.signal(SIGSTOP)
-        #expect(try await eventually(within: .seconds(5), every: .milliseconds(2)) { process.state == .stopped })
+        #expect(try await pollUntil(within: .seconds(5), every: .milliseconds(2)) { process.state == .stopped })
         process.signal(SIGCONT)
-        #expect(try await eventually(within: .seconds(5), every: .milliseconds(2)) { process.state == .running })
+        #expect(try await pollUntil(within: .seconds(5), every: .milliseconds(2)) { process.state == .running })
         #expect(process.signal(SIGKILL))
         // Nobody has waited for it: it is a zombie, which counts as gone.
-        #expect(try await eventually(within: .seconds(5), every: .milliseconds(2)) { process.state == .gone })
+        #expect(try await pollUntil(within: .seconds(5), every: .milliseconds(2)) { process.state == .exited })
         #expect(!process.signal(SIGKILL))
-        #expect(try await process.awaitEnd(for: .seconds(5)))
+        #expect(try await process.waitForExit(within: .seconds(5)))
     }
 
     @Test func anotherProcessWithTheSameNumberIsNeverSignalled() throws {
@@ -30,7 +30,7 @@ struct ProcessIdentityTests {
         for (ticks, boot) in [(process.startTicks + 1, process.boot), (process.startTicks, "another boot")] {
             let text = #"{"pid": \#(process.pid), "startTicks": \#(ticks), "boot": "\#(boot)"}"#
             let other = try JSONDecoder().decode(ProcessIdentity.self, from: Data(text.utf8))
-            #expect(other.state == .gone)
+            #expect(other.state == .exited)
             #expect(!other.signal(SIGKILL))
         }
         #expect(process.state == .running)
@@ -51,7 +51,7 @@ struct ProcessIdentityTests {
 
         let process = try launch(
             "ls -l /proc/$$/fd; cut -d' ' -f6 /proc/$$/stat; echo $$; kill -USR1 $$; sleep 60", log: log)
-        #expect(try await process.awaitEnd(for: .seconds(5)), "SIGUSR1 has its default effect: it ends a process")
+        #expect(try await process.waitForExit(within: .seconds(5)), "SIGUSR1 has its default effect: it ends a process")
         let lines = try String(contentsOfFile: log, encoding: .utf8).split(separator: "\n").map(String.init)
         #expect(lines.contains { $0.contains("0 -> /dev/null") })
         #expect(lines.count { $0.hasSuffix(log) } == 2, "standard output and error: \(lines)")
@@ -69,7 +69,7 @@ struct ProcessIdentityTests {
         let folder = try TemporaryFolder()
         let log = folder.path + "/log"
         for text in ["one", "two"] {
-            #expect(try await launch("echo \(text)", log: log).awaitEnd(for: .seconds(5)))
+            #expect(try await launch("echo \(text)", log: log).waitForExit(within: .seconds(5)))
         }
         #expect(try String(contentsOfFile: log, encoding: .utf8) == "one\ntwo\n")
     }

@@ -15,11 +15,11 @@ import Testing
         (["max_length=x=y"], ["max_length": .string("x=y")]),
     ])
     func settingsAreReadAsTheServerWantsThem(given: [String], expected: [String: JSONValue]) throws {
-        #expect(try Queues.SetQueue.fields(of: given) == expected)
+        #expect(try QueuesCommand.SetQueueCommand.parseSettings(given) == expected)
     }
 
     @Test(arguments: [[], ["paused"], ["=3"], ["timeout=soon"], ["max_bytes=2X"]] as [[String]])
     func whatIsNoSettingIsRefused(given: [String]) {
-        #expect(throws: (any Error).self) { try Queues.SetQueue.fields(of: given) }
+        #expect(throws: (any Error).self) { try QueuesCommand.SetQueueCommand.parseSettings(given) }
     }
 }

@@ -21,7 +21,7 @@ struct RecoverTests {
     }
 
     @Test func whatIsMissingIsToldWithWhatItCosts() throws {
-        let lines = RecoveryText(report: try report(needed: true)).lines
+        let lines = RecoveryText(report: try report(needed: true)).previewLines
         #expect(lines[0] == "node-1 reports 1 of 3 voting nodes reachable, 2 needed for a quorum.")
         #expect(lines[1] == "  Missing: node-2")
         #expect(lines[2] == "  Missing: node-3 (running, but without its original data directory)")
@@ -35,7 +35,7 @@ struct RecoverTests {
     }
 
     @Test func whatWasDoneIsTold() throws {
-        let lines = RecoveryText(report: try report(needed: true, forced: "1500012")).done
+        let lines = RecoveryText(report: try report(needed: true, forced: "1500012")).recoveredLines
         #expect(
             lines[0] == "Recovered: node-1 continues without the missing nodes (cluster configuration version 1500012)."
         )
@@ -43,7 +43,7 @@ struct RecoverTests {
     }
 
     @Test func withAMajorityThereIsNothingToDo() throws {
-        let lines = RecoveryText(report: try report(needed: false)).healthy
+        let lines = RecoveryText(report: try report(needed: false)).notNeededLines
         #expect(lines[0].hasPrefix("No recovery is needed: 1 of 3 voting nodes"))
         #expect(
             lines[1]

@@ -11,7 +11,7 @@ import Testing
     private static let folder = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "Released")
 
     private func command(_ words: Substring) throws -> any ParsableCommand.Type {
-        try words.split(separator: " ").reduce(Apus.self as any ParsableCommand.Type) { command, word in
+        try words.split(separator: " ").reduce(ApusCommand.self as any ParsableCommand.Type) { command, word in
             let verbs = command.configuration.subcommands
             return try #require(
                 verbs.first { $0._commandName == word || $0.configuration.aliases.contains(String(word)) },
@@ -24,7 +24,7 @@ import Testing
         for line in lines.split(separator: "\n") {
             let colon = try #require(line.firstIndex(of: ":"))
             let verb = line[..<colon]
-            let help = try Apus.helpMessage(for: command(verb == "apus" ? "" : verb), columns: 200)
+            let help = try ApusCommand.helpMessage(for: command(verb == "apus" ? "" : verb), columns: 200)
             let offered = Set(help.matches(of: /--[a-z-]+|<[a-z-]+>/).map { String($0.output) })
             for word in line[colon...].matches(of: /--[a-z-]+|<[a-z-]+>/).map({ String($0.output) }) {
                 #expect(offered.contains(word), "apus \(verb): \(word)")

@@ -55,7 +55,7 @@ struct SampleCluster {
     }
 
     /// Its work: three types, three queues, and slots.
-    func moment(at time: Double) throws -> TopMoment {
+    func moment(at time: Double) throws -> TopSample {
         func times(_ p95: String, mean: Double = 0) -> String {
             #"{"p50": null, "p95": \#(p95), "p99": null, "mean": \#(mean)}"#
         }
@@ -84,10 +84,10 @@ struct SampleCluster {
         func decoded<Document: Decodable>(_ text: String, as type: Document.Type) throws -> Document {
             try JSONDecoder().decode(type, from: Data(text.utf8))
         }
-        return TopMoment(
+        return TopSample(
             at: time, cluster: try document(),
             queues: try decoded("[\(queues.joined(separator: ","))]", as: [QueueDocument].self),
             workers: try decoded(slots, as: WorkersDocument.self),
-            types: try decoded("[\(types.joined(separator: ","))]", as: [TypeFiguresDocument.Entry].self))
+            types: try decoded("[\(types.joined(separator: ","))]", as: [TaskTypeStatsDocument.Entry].self))
     }
 }

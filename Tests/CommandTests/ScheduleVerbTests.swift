@@ -8,8 +8,8 @@ import Testing
 /// What `schedule` sends and prints.
 struct ScheduleVerbTests {
     private func body(_ arguments: String...) throws -> JSONValue {
-        let verb = try Schedule.SetSchedule.parse(arguments)
-        return try JSONDecoder().decode(JSONValue.self, from: Data(try verb.body()))
+        let verb = try SchedulesCommand.SetScheduleCommand.parse(arguments)
+        return try JSONDecoder().decode(JSONValue.self, from: Data(try verb.requestBody()))
     }
 
     @Test func whatIsNotSaidIsLeftToTheServer() throws {
@@ -33,11 +33,11 @@ struct ScheduleVerbTests {
 
     @Test(arguments: [("30", 30.0), ("30s", 30), ("1.5m", 90), ("2h", 7200), ("1d", 86_400)])
     func timesHaveUnits(text: String, seconds: Double) throws {
-        #expect(try OptionValue.seconds(text) == seconds)
+        #expect(try OptionValue.parseSeconds(text) == seconds)
     }
 
     @Test(arguments: ["", "s", "-5s", "5 weeks", "nan", "inf"]) func whatIsNoTimeIsRefused(text: String) {
-        #expect(throws: (any Error).self) { try OptionValue.seconds(text) }
+        #expect(throws: (any Error).self) { try OptionValue.parseSeconds(text) }
     }
 
     @Test func aPayloadThatIsNoJSONIsRefusedBeforeItIsSent() {

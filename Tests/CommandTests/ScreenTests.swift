@@ -12,28 +12,28 @@ import Testing
         ("日本語", 4, "日…"), ("e\u{301}e\u{301}", 2, "e\u{301}e\u{301}"),
     ])
     func textIsClippedByWhatIsSeen(text: String, columns: Int, expected: String) {
-        #expect(ScreenText.clipped(text, to: columns) == expected)
-        #expect(ScreenText.width(ScreenText.clipped(text, to: columns)) <= columns)
+        #expect(ScreenText.truncated(text, to: columns) == expected)
+        #expect(ScreenText.width(ScreenText.truncated(text, to: columns)) <= columns)
     }
 
     @Test func textIsFoldedWhereTheLineEnds() {
-        #expect(ScreenText.folded("abcdefg", to: 3) == ["abc", "def", "g"])
-        #expect(ScreenText.folded("日本語", to: 5) == ["日本", "語"])
-        #expect(ScreenText.folded("日本", to: 1) == ["日本"], "it does not go on for ever")
-        #expect(ScreenText.folded("", to: 3) == [""])
+        #expect(ScreenText.hardWrapped("abcdefg", to: 3) == ["abc", "def", "g"])
+        #expect(ScreenText.hardWrapped("日本語", to: 5) == ["日本", "語"])
+        #expect(ScreenText.hardWrapped("日本", to: 1) == ["日本"], "it does not go on for ever")
+        #expect(ScreenText.hardWrapped("", to: 3) == [""])
     }
 
     @Test func keysAreReadAsTerminalsSendThem() {
-        var reader = KeyReader()
-        #expect(reader.take(Array("aé\r".utf8)) == [.character("a"), .character("é"), .enter])
+        var reader = KeyPressParser()
+        #expect(reader.parse(Array("aé\r".utf8)) == [.character("a"), .character("é"), .enter])
         #expect(
-            reader.take(Array("\u{1B}[A\u{1B}OB\u{1B}[5~\u{1B}[1;5C\u{1B}[Z".utf8)) == [.up, .down, .pageUp, .right])
-        #expect(reader.take([0x1B]) == [.escape])
-        #expect(reader.take([0xC3]) == [])
-        #expect(reader.take([0xA9]) == [.character("é")])
-        #expect(reader.take([0x1B, 0x5B]) == [])
-        #expect(reader.take([0x42]) == [.down])
-        #expect(reader.take([0x7F, 0x00, 0x09]) == [.backspace, .tab])
+            reader.parse(Array("\u{1B}[A\u{1B}OB\u{1B}[5~\u{1B}[1;5C\u{1B}[Z".utf8)) == [.up, .down, .pageUp, .right])
+        #expect(reader.parse([0x1B]) == [.escape])
+        #expect(reader.parse([0xC3]) == [])
+        #expect(reader.parse([0xA9]) == [.character("é")])
+        #expect(reader.parse([0x1B, 0x5B]) == [])
+        #expect(reader.parse([0x42]) == [.down])
+        #expect(reader.parse([0x7F, 0x00, 0x09]) == [.backspace, .tab])
     }
 
     /// Events in any pieces; comments and blocks without data are none.
@@ -41,15 +41,15 @@ import Testing
         let stream =
             ": hello\n\nid: 1\nevent: view\ndata: {}\n\n\n\ndata:x\ndata: y\r\n\r\n: ping\n\nretry: 5\n\ndata: z\n"
         var random = SeededGenerator(seed: seed)
-        var blocks = EventBlocks()
+        var blocks = ServerSentEventCounter()
         var (count, rest) = (0, Array(stream.utf8)[...])
         while !rest.isEmpty {
             let size = Int.random(in: 1...9, using: &random)
-            count += blocks.take(rest.prefix(size))
+            count += blocks.countEvents(rest.prefix(size))
             rest = rest.dropFirst(size)
         }
         #expect(count == 2)
-        #expect(blocks.take("\n".utf8) == 1)
+        #expect(blocks.countEvents("\n".utf8) == 1)
     }
 
     /// A small terminal: it understands what the block writes.
@@ -90,18 +90,19 @@ import Testing
     }
 
     @Test func aBlockIsWrittenOverAndWhatLeavesItStays() {
-        var (block, screen) = (LiveBlock(), Screen())
+        var (block, screen) = (LiveRegion(), Screen())
         screen.write("$ status --watch\n")
-        screen.write(block.redrawn(["head", "a long line", "last"], columns: 20, rows: 10))
+        screen.write(block.renderUpdate(["head", "a long line", "last"], columns: 20, rows: 10))
         #expect(screen.lines == ["$ status --watch", "head", "a long line", "last", ""])
-        screen.write(block.redrawn(["HEAD", "short"], columns: 20, rows: 10))
+        screen.write(block.renderUpdate(["HEAD", "short"], columns: 20, rows: 10))
         #expect(screen.lines == ["$ status --watch", "HEAD", "short", ""])
-        screen.write(block.redrawn(["head", "new"], above: ["event"], columns: 20, rows: 10))
+        screen.write(block.renderUpdate(["head", "new"], above: ["event"], columns: 20, rows: 10))
         #expect(screen.lines == ["$ status --watch", "event", "head", "new", ""])
         // More than the window has would scroll out of reach.
-        screen.write(block.redrawn((0..<30).map(String.init), columns: 20, rows: 5))
+        screen.write(block.renderUpdate((0..<30).map(String.init), columns: 20, rows: 5))
         #expect(screen.lines == ["$ status --watch", "event", "0", "1", "2", "3", ""])
-        #expect(!block.redrawn(["x"], columns: 20, rows: 5).contains("\u{1B}[2J"), "nothing is cleared")
-        #expect(block.redrawn(["x"], columns: 12, rows: 5).contains("\u{1B}[2J"), "the terminal has folded the lines")
+        #expect(!block.renderUpdate(["x"], columns: 20, rows: 5).contains("\u{1B}[2J"), "nothing is cleared")
+        #expect(
+            block.renderUpdate(["x"], columns: 12, rows: 5).contains("\u{1B}[2J"), "the terminal has folded the lines")
     }
 }

@@ -18,7 +18,7 @@ import Testing
     private func sources(_ arguments: [String] = [], environment: [String: String] = [:], file: String? = nil) throws
         -> SettingSources
     {
-        let command = try NodeVerb.parse(arguments)
+        let command = try NodeCommand.parse(arguments)
         return SettingSources(
             flags: command.flags, aliases: command.aliasFlags, environment: environment,
             file: file.map { ("apus.conf", $0) })
@@ -60,9 +60,9 @@ import Testing
     func precedenceHoldsAcrossNames(first: String, second: String) throws {
         let environment = [variable(second): "4"]
         let file = "\(first) = 5"
-        #expect(try NodeSettings(sources(environment: environment, file: file), processors: 1).copies == 4)
+        #expect(try NodeSettings(sources(environment: environment, file: file), processors: 1).replicas == 4)
         let all = try sources(["--" + first, "3"], environment: environment, file: file)
-        #expect(try NodeSettings(all, processors: 1).copies == 3)
+        #expect(try NodeSettings(all, processors: 1).replicas == 3)
     }
 
     @Test func everySettingHasAFlagUnderEachName() throws {
@@ -79,25 +79,25 @@ import Testing
 
     @Test(arguments: [["--replicas", "3", "--on-partition", "stop"], ["--copies", "3", "--on-split", "stop"]])
     func upSavesWhatAReleasedExecutableAccepts(arguments: [String]) throws {
-        let up = try Up<NodeSettings>.parse(arguments + ["--max-queued-bytes", "2G"])
+        let up = try UpCommand<NodeSettings>.parse(arguments + ["--max-queued-bytes", "2G"])
         #expect(try up.nodeSettings == ["copies": "3", "on-split": "stop", "max-queued-bytes": "2147483648"])
     }
 
     @Test func upRejectsConflictingNames() throws {
-        let up = try Up<NodeSettings>.parse(["--replicas", "3", "--copies", "2"])
+        let up = try UpCommand<NodeSettings>.parse(["--replicas", "3", "--copies", "2"])
         let failure = #expect(throws: CommandFailure.self) { try up.nodeSettings }
         #expect(failure?.message.hasPrefix("--copies and --replicas set `replicas` to different values") == true)
     }
 
     @Test func localNodesAreStartedWithReleasedNames() throws {
         let directory = try TemporaryFolder()
-        let home = ClusterFolder(environment: ["APUS_HOME": directory.path])
-        _ = try home.ensureSecrets()
-        var state = ClusterState()
-        state.redis = ClusterState.Redis(port: 6400)
-        let node = ClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000, settings: ["copies": "3"])
+        let home = LocalClusterDirectory(environment: ["APUS_HOME": directory.path])
+        _ = try home.createWebhookSecretIfMissing()
+        var state = LocalClusterState()
+        state.redis = LocalClusterState.Redis(port: 6400)
+        let node = LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000, settings: ["copies": "3"])
         state.update(node)
-        let arguments = try LocalNodes(home: home).arguments(of: node, in: state)
+        let arguments = try LocalNodeLauncher(home: home).arguments(of: node, in: state)
         #expect(Set(arguments).isSuperset(of: ["--registry", "--callback-secrets", "--copies"]))
         #expect(Set(arguments).isDisjoint(with: Self.renamed.map { "--" + $0.0 }))
         withExtendedLifetime(directory) {}

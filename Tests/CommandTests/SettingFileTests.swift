@@ -30,16 +30,15 @@ import Testing
 
     @Test func aFileHas64KiB() async throws {
         let limit = 64 << 10
-        for (setting, text) in [(NodeSetting.smtp, "smtp://mail.example"), (.callbackSecrets, WebhookSecrets.random())]
-        {
+        for (setting, text) in [(NodeSetting.smtp, "smtp://mail.example"), (.webhookSecrets, WebhookSecrets.random())] {
             #expect(problems([setting: try write(text, to: "file", size: limit)]) == [])
             let above = problems([setting: try write(text, to: "file", size: limit + 1)])
             #expect(above.count == 1 && above[0].contains("larger than 65536 bytes"), "\(above)")
         }
         // Its mistake shows that it was read, and keeps a node from starting.
-        let at = try NodeVerb.parse(["--config", try write("slots = 0", to: "at", size: limit)])
+        let at = try NodeCommand.parse(["--config", try write("slots = 0", to: "at", size: limit)])
         await #expect(throws: SettingsError.self) { try await at.run() }
-        let above = try NodeVerb.parse(["--config", try write("slots = 0", to: "above", size: limit + 1)])
+        let above = try NodeCommand.parse(["--config", try write("slots = 0", to: "above", size: limit + 1)])
         let failure = await #expect(throws: CommandFailure.self) { try await above.run() }
         #expect(failure?.code == 78 && failure?.message.contains("larger than 65536 bytes") == true)
     }
@@ -50,9 +49,9 @@ import Testing
         try FileManager.default.createSymbolicLink(atPath: folder.path + "/link", withDestinationPath: "work")
         let key = try write("", to: "work/key")
         let inside: [NodeSetting: String] = [
-            .callbackSecrets: try write(WebhookSecrets.random(), to: "work/secrets"), .programs: work,
+            .webhookSecrets: try write(WebhookSecrets.random(), to: "work/secrets"), .programs: work,
             .smtp: try write("smtp://mail.example", to: "work/smtp"), .data: folder.path + "/link/new/data",
-            .backups: folder.path + "/new/../work/backups", .registry: "rediss://127.0.0.1:1?cert=\(key)&key=\(key)",
+            .backups: folder.path + "/new/../work/backups", .redis: "rediss://127.0.0.1:1?cert=\(key)&key=\(key)",
         ]
         for (setting, value) in inside {
             let problems = problems([setting: value, .work: work])

@@ -48,22 +48,22 @@ struct StatusReportTests {
         _ report: StatusReport, isWide: Bool = false, isColoured: Bool = false, columns: Int? = nil
     ) -> [String] {
         report.lines(
-            isWide: isWide, terminal: Terminal(isColoured: isColoured, isInteractive: false, columns: columns))
+            isWide: isWide, terminal: Terminal(usesColor: isColoured, isInteractive: false, columns: columns))
     }
 
-    private func endedNode() throws -> ClusterState.Node {
+    private func endedNode() throws -> LocalClusterState.Node {
         let gone = #"{"pid": 1, "startTicks": 1, "boot": "none"}"#
-        return ClusterState.Node(
+        return LocalClusterState.Node(
             index: 2, httpPort: 8001, peerPort: 9001,
             process: try JSONDecoder().decode(ProcessIdentity.self, from: Data(gone.utf8)),
-            lastAction: ClusterState.Action(kind: .killed, at: Self.now - 3))
+            lastAction: LocalClusterState.Action(kind: .killed, at: Self.now - 3))
     }
 
     @Test func theExitCodeFollowsTheHealthThatTheServerReports() throws {
         #expect(StatusReport(cluster: try document(), local: nil).exitCode == 0)
         #expect(StatusReport(cluster: try document(status: "degraded"), local: nil).exitCode == 1)
         #expect(StatusReport(cluster: nil, local: nil).exitCode == 2)
-        var local = ClusterState()
+        var local = LocalClusterState()
         local.update(try endedNode())
         #expect(StatusReport(cluster: try document(), local: local).exitCode == 1, "the kill is not detected yet")
         let dismissed = try document(states: ["alive", "left", "alive"])
@@ -105,7 +105,7 @@ struct StatusReportTests {
     @Test(arguments: ["alerts", "troubles"]) func alertsAreReadFromEitherRoute(route: String) async throws {
         let alerts = try await Alert.fetch { path in
             let body = #"{"\#(route)": [{"name": "stuck", "text": "x", "since": null}], "missing": []}"#
-            return ClusterClient.Answer(status: path == "/api/" + route ? 200 : 404, body: Array(body.utf8), url: "")
+            return ClusterClient.Response(status: path == "/api/" + route ? 200 : 404, body: Array(body.utf8), url: "")
         }
         #expect(alerts == [Alert(name: "stuck", text: "x")])
     }
@@ -188,18 +188,19 @@ struct StatusReportTests {
         (5_000_000_000_000_000, "5000 TB"),
     ])
     func bytesStayShort(count: UInt64, text: String) {
-        #expect(bytesText(count) == text)
+        #expect(formatBytes(count) == text)
     }
 
     @Test func coloursOnlyWhereTheyAreWanted() throws {
         let report = StatusReport(cluster: try document(), local: nil, now: Self.now)
         #expect(!lines(report).joined().contains("\u{1B}"))
-        #expect(lines(report, isColoured: true).map { rendered($0) }.joined().contains("\u{1B}[32malive\u{1B}[0m"))
-        #expect(!Terminal(descriptor: STDOUT_FILENO, environment: ["NO_COLOR": "1", "TERM": "xterm"]).isColoured)
+        #expect(
+            lines(report, isColoured: true).map { renderForTerminal($0) }.joined().contains("\u{1B}[32malive\u{1B}[0m"))
+        #expect(!Terminal(descriptor: STDOUT_FILENO, environment: ["NO_COLOR": "1", "TERM": "xterm"]).usesColor)
     }
 
     @Test func aNodeThatWasKilledHereIsToldWithTheRemedy() throws {
-        var local = ClusterState()
+        var local = LocalClusterState()
         local.update(try endedNode())
         let lines = lines(StatusReport(cluster: try document(), local: local, now: Self.now))
         #expect(lines.last == "node-2: killed 3s ago. Run `apus restart 2` to start it.")
@@ -208,7 +209,7 @@ struct StatusReportTests {
     @Test func aDismissedLocalNodeIsNotReportedAsACrash() throws {
         var node = try endedNode()
         node.lastAction = nil
-        var local = ClusterState()
+        var local = LocalClusterState()
         local.update(node)
         let left = lines(StatusReport(cluster: try document(states: ["alive", "left", "alive"]), local: local))
         #expect(left.last == "node-2: left the cluster. Run `apus restart 2` to add it again.")
@@ -218,10 +219,11 @@ struct StatusReportTests {
 
     @Test func columnsThatDoNotFitAreLeftOutByRank() {
         var table = Table(columns: [
-            .init(title: "a"), .init(title: "bb", isRightAligned: true, rank: 1), .init(title: "ccc", rank: 2),
+            .init(title: "a"), .init(title: "bb", isRightAligned: true, dropPriority: 1),
+            .init(title: "ccc", dropPriority: 2),
         ])
         table.rows = [["1", "2", "3"], ["long", "22", "x"]]
-        let terminal = Terminal(isColoured: false, isInteractive: false)
+        let terminal = Terminal(usesColor: false, isInteractive: false)
         #expect(table.lines(width: nil, terminal: terminal) == ["A     BB  CCC", "1      2  3", "long  22  x"])
         #expect(table.lines(width: 12, terminal: terminal) == ["A     BB", "1      2", "long  22"])
         #expect(table.lines(width: 1, terminal: terminal) == ["A", "1", "long"])
@@ -229,6 +231,6 @@ struct StatusReportTests {
 
     @Test(arguments: [(0, "0"), (99_999, "99999"), (100_000, "100k"), (99_999_999, "99999k"), (100_000_000, "100M")])
     func countsStayShort(count: Int, text: String) {
-        #expect(compact(count) == text)
+        #expect(formatCount(count) == text)
     }
 }

@@ -18,38 +18,38 @@ import Testing
     }
 
     @Test func aLossIsToldInItsPhasesAndOnlyOnce() throws {
-        var story = ClusterStory()
+        var story = ClusterChangeTracker()
         var cluster = SampleCluster()
-        #expect(story.take(try cluster.document(), at: try time(1)).isEmpty, "how it is, is in the report")
+        #expect(story.update(try cluster.document(), at: try time(1)).isEmpty, "how it is, is in the report")
 
         cluster.nodes[1].state = "dead"
         cluster.nodes[1].since = 2.17
         cluster.isWhole = false
         cluster.takeovers = [takeover("")]
-        let first = story.take(try cluster.document(), at: try time(2.2))
+        let first = story.update(try cluster.document(), at: try time(2.2))
         #expect(first.map(\.text) == ["node-2 is dead", "failover: node-3 took over 412 tasks from node-2"])
         #expect(first.first?.at == (try time(2.17)))
 
         let times = #", "last_heard": "\#(SampleCluster.time(2.1))", "first_start": "\#(SampleCluster.time(2.21))""#
         cluster.takeovers = [takeover(times)]
-        let second = story.take(try cluster.document(), at: try time(2.3))
+        let second = story.update(try cluster.document(), at: try time(2.3))
         #expect(second.map(\.text) == ["work resumed 0.11s after node-2 was last seen"])
 
         cluster.takeovers = [takeover(times + #", "left": 0, "was_running": 4"#)]
-        let third = story.take(try cluster.document(), at: try time(2.9))
+        let third = story.update(try cluster.document(), at: try time(2.9))
         #expect(third.map(\.text) == ["412 tasks from node-2 finished (4 interrupted and run again)"])
 
         cluster.isWhole = true
         #expect(
-            story.take(try cluster.document(), at: try time(3)).map(\.text) == [
+            story.update(try cluster.document(), at: try time(3)).map(\.text) == [
                 "replication restored: every task has 2 replicas"
             ])
-        #expect(story.take(try cluster.document(), at: try time(4)).isEmpty)
-        #expect(story.take(nil, at: try time(5)).map(\.text) == ["cluster is unreachable"])
-        #expect(story.take(nil, at: try time(6)).isEmpty)
+        #expect(story.update(try cluster.document(), at: try time(4)).isEmpty)
+        #expect(story.update(nil, at: try time(5)).map(\.text) == ["cluster is unreachable"])
+        #expect(story.update(nil, at: try time(6)).isEmpty)
         cluster.nodes[1] = .init(name: "node-2", generation: 2, since: 7)
         #expect(
-            story.take(try cluster.document(), at: try time(8)).map(\.text) == [
+            story.update(try cluster.document(), at: try time(8)).map(\.text) == [
                 "node-2 rejoined", "reconnected to node-1",
             ])
     }
@@ -60,7 +60,7 @@ import Testing
         cluster.takeovers = [takeover(heard)]
         let now = Date(timeIntervalSince1970: Double(try time(14.18).milliseconds) / 1000)
         let report = StatusReport(cluster: try cluster.document(), now: now)
-        let terminal = Terminal(isColoured: false, isInteractive: false, columns: 100)
+        let terminal = Terminal(usesColor: false, isInteractive: false, columns: 100)
         #expect(
             report.lines(isWide: false, terminal: terminal)[5]
                 == "Failovers:    node-2 failed 12s ago: 412 tasks moved to node-3, work resumed after 0.11s")
@@ -71,7 +71,7 @@ import Testing
     @Test func theLongestWaitNamesItsQueueIfKnown() throws {
         let moment = try SampleCluster().moment(at: 0)
         var report = StatusReport(cluster: moment.cluster)
-        let terminal = Terminal(isColoured: false, isInteractive: false, columns: 100)
+        let terminal = Terminal(usesColor: false, isInteractive: false, columns: 100)
         #expect(
             report.lines(isWide: false, terminal: terminal)[4] == "Longest wait: 1.8s")
         var queues = QueuesDocument([])
@@ -98,13 +98,13 @@ import Testing
     private func told(rows: Int) throws -> [String] {
         var page = StatusPage()
         var cluster = SampleCluster()
-        let terminal = Terminal(isColoured: false, isInteractive: true, columns: 100, rows: rows)
+        let terminal = Terminal(usesColor: false, isInteractive: true, columns: 100, rows: rows)
         var written = ""
         for round in 0..<12 {
             cluster.warnings.append("warning number \(round)")
             let report = StatusReport(
                 cluster: try cluster.document(), now: Date(timeIntervalSince1970: 1_800_000_000 + 3 * Double(round)))
-            written = page.redrawn(report, isWide: false, terminal: terminal)
+            written = page.renderUpdate(report, isWide: false, terminal: terminal)
         }
         return written.split(separator: "\n").map(String.init)
     }

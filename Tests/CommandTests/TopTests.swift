@@ -18,7 +18,7 @@ import Testing
     private func lines(
         _ data: TopData, _ state: inout TopState, columns: Int = 80, rows: Int = 24, isColoured: Bool = false
     ) -> [String] {
-        let terminal = Terminal(isColoured: isColoured, isInteractive: true, columns: columns, rows: rows)
+        let terminal = Terminal(usesColor: isColoured, isInteractive: true, columns: columns, rows: rows)
         var screen = TopScreen(data: data, terminal: terminal)
         return screen.lines(&state)
     }
@@ -36,7 +36,7 @@ import Testing
         for key in ["1", "2", "3", "4", "?"] as [Character] {
             for isColoured in [false, true] {
                 var state = TopState()
-                _ = state.press(.character(key))
+                _ = state.handleKey(.character(key))
                 let lines = lines(data, &state, columns: columns, rows: rows, isColoured: isColoured)
                 #expect(lines.count == rows)
                 for line in lines { #expect(ScreenText.width(line) < columns, "\(line)") }
@@ -60,7 +60,7 @@ import Testing
 
     /// Nobody sees short attempts run.
     @Test func whatHasEndedCountsAsMuchAsWhatRuns() throws {
-        #expect(try data().history.loads == ["resize-photo": 5, "email": 3, "report": 2, "idle": 0])
+        #expect(try data().history.busySlotsByType == ["resize-photo": 5, "email": 3, "report": 2, "idle": 0])
     }
 
     @Test func whatIsReadIsNotPushedOutByTheNewest() throws {
@@ -69,9 +69,9 @@ import Testing
         var (other, done) = (old, old)
         other.id = TaskID(high: 1, low: 2)
         done.status = "completed"
-        #expect([old].kept(with: [other, done]) == [done])
-        #expect([old].kept(with: [other]).map(\.status) == ["?"])
-        #expect([done].kept(with: []) == [done])
+        #expect([old].updatedInPlace(with: [other, done]) == [done])
+        #expect([old].updatedInPlace(with: [other]).map(\.status) == ["?"])
+        #expect([done].updatedInPlace(with: []) == [done])
     }
 
     /// An attempt that does not end, and the next one beside it.
@@ -83,12 +83,12 @@ import Testing
         data.tasks = [try #require(TopTask(slot, at: "node-1")), try #require(TopTask(other, at: "node-1"))]
         var state = TopState(.node)
         _ = lines(data, &state)
-        _ = state.press(.enter)
-        _ = state.press(.enter)
+        _ = state.handleKey(.enter)
+        _ = state.handleKey(.enter)
         let type = try #require(slot.taskType).prefix(10)
         let lines = lines(data, &state)
         #expect(lines[5].contains(type) && lines[6].contains(type), "\(lines)")
-        #expect(data.tasks?.kept(with: data.tasks ?? []) == data.tasks)
+        #expect(data.tasks?.updatedInPlace(with: data.tasks ?? []) == data.tasks)
         let id = try #require(slot.taskID)
         #expect(data.tasks?.compactMap { TaskID(row: $0.row) } == [id, id])
     }
@@ -100,10 +100,10 @@ import Testing
         task.error = "SMTPError: there is no such recipient"
         data.tasks = [task]
         var state = TopState()
-        _ = state.press(.character("4"))
+        _ = state.handleKey(.character("4"))
         #expect(lines(data, &state)[5].contains("there is no such"))
         #expect(lines(data, &state, columns: 140)[5].hasSuffix("  SMTPError: there is no such recipient"))
-        #expect(TopScreen.keys(true).allSatisfy { ScreenText.width($0) < 80 })
+        #expect(TopScreen.helpLines(true).allSatisfy { ScreenText.width($0) < 80 })
     }
 
     @Test func queuesStandByTheirLongestWaitAndNodesByName() throws {
@@ -111,7 +111,7 @@ import Testing
         let queues = lines(try data(), &state)
         #expect(names(queues) == ["mail", "images", "reports"])
         #expect(queues[7].contains("paused"))
-        #expect(state.press(.character("n")) == .load)
+        #expect(state.handleKey(.character("n")) == .load)
         var cluster = SampleCluster()
         cluster.nodes[1].state = "dead"
         cluster.nodes[1].since = 0
@@ -138,71 +138,71 @@ import Testing
 
     @Test func theSelectionStaysOnItsRow() throws {
         var list = TopList()
-        list.renew(["a", "b", "c"], at: 0, isNew: true)
-        list.move(by: 1, height: 10)
-        list.move(by: 1, height: 10)
+        list.updateRows(["a", "b", "c"], at: 0, forceReorder: true)
+        list.moveSelection(by: 1, height: 10)
+        list.moveSelection(by: 1, height: 10)
         #expect(list.selected == "b")
-        list.renew(["c", "b", "d", "a"], at: 9)
+        list.updateRows(["c", "b", "d", "a"], at: 9)
         #expect(list.order == ["a", "b", "c", "d"], "nothing moves while a row is selected")
         list.isFollowing = true
-        list.renew(["c", "d", "a", "b"], at: 10)
+        list.updateRows(["c", "d", "a", "b"], at: 10)
         #expect(list.order == ["c", "d", "a", "b"] && list.selected == "b")
-        list.renew(["b", "c", "d", "a"], at: 11)
+        list.updateRows(["b", "c", "d", "a"], at: 11)
         #expect(list.order.first == "c", "not twice in 2 s")
-        list.renew(["c"], at: 20)
+        list.updateRows(["c"], at: 20)
         #expect(list.selected == nil && list.order == ["c"])
     }
 
     @Test func aLongListScrollsWithTheSelection() {
         var list = TopList()
-        list.renew((0..<100).map(String.init), at: 0, isNew: true)
-        list.move(by: 12, height: 10)
-        #expect(Array(list.visible(height: 10)) == (2..<12).map(String.init))
-        list.move(by: .max / 2, height: 10)
-        #expect(list.selected == "99" && list.visible(height: 10).first == "90")
-        list.move(by: -.max / 2, height: 10)
-        #expect(list.selected == "0" && list.first == 0)
-        list.mark(height: 10)
-        list.mark(height: 10)
-        #expect(list.chosen == ["0", "1"] && list.selected == "2")
+        list.updateRows((0..<100).map(String.init), at: 0, forceReorder: true)
+        list.moveSelection(by: 12, height: 10)
+        #expect(Array(list.visibleRows(height: 10)) == (2..<12).map(String.init))
+        list.moveSelection(by: .max / 2, height: 10)
+        #expect(list.selected == "99" && list.visibleRows(height: 10).first == "90")
+        list.moveSelection(by: -.max / 2, height: 10)
+        #expect(list.selected == "0" && list.firstVisibleIndex == 0)
+        list.toggleMark(height: 10)
+        list.toggleMark(height: 10)
+        #expect(list.actionTargets == ["0", "1"] && list.selected == "2")
     }
 
     @Test func columnsAreSortedAndRowsFiltered() throws {
         var state = TopState()
         let data = try data()
         _ = lines(data, &state)
-        for _ in 0..<3 { _ = state.press(.character("<")) }
+        for _ in 0..<3 { _ = state.handleKey(.character("<")) }
         #expect(names(lines(data, &state)) == ["email", "report", "resize-photo"])
-        _ = state.press(.character("I"))
+        _ = state.handleKey(.character("I"))
         #expect(names(lines(data, &state)) == ["resize-photo", "report", "email"])
-        _ = state.press(.character("/"))
-        for letter in "REP?" { _ = state.press(.character(letter)) }
-        _ = state.press(.backspace)
+        _ = state.handleKey(.character("/"))
+        for letter in "REP?" { _ = state.handleKey(.character(letter)) }
+        _ = state.handleKey(.backspace)
         #expect(lines(data, &state).last?.hasPrefix("/REP") == true)
-        _ = state.press(.enter)
+        _ = state.handleKey(.enter)
         #expect(names(lines(data, &state)) == ["report"])
-        #expect(state.press(.escape) == nil)
+        #expect(state.handleKey(.escape) == nil)
         #expect(names(lines(data, &state)).count == 3)
-        #expect(state.press(.character("q")) == .quit)
+        #expect(state.handleKey(.character("q")) == .quit)
     }
 
     @Test func aRowLeadsToItsTasksAndBack() throws {
         var state = TopState()
         let data = try data()
         _ = lines(data, &state)
-        _ = state.press(.down)
+        _ = state.handleKey(.down)
         #expect(lines(data, &state)[5].hasPrefix(" ›resize-photo"))
-        #expect(state.press(.enter) == .load)
+        #expect(state.handleKey(.enter) == .load)
         #expect(state.layer.page == .tasks(.type("resize-photo")))
         var more = data
         more.tasks = try #require(data.history.last).workers.nodes[0].slots.compactMap { TopTask($0, at: "node-1") }
         let tasks = lines(more, &state)
         #expect(tasks[2].hasSuffix("› tasks of type resize-photo"))
         #expect(tasks[5].contains("email") && tasks[5].contains("running") && tasks[5].contains("456789ab"))
-        _ = state.press(.down)
-        #expect(state.press(.enter) == .load)
+        _ = state.handleKey(.down)
+        #expect(state.handleKey(.enter) == .load)
         #expect(lines(more, &state)[2].hasSuffix("› task"))
-        #expect(state.press(.character("q")) == .load && state.press(.character("q")) == .load)
+        #expect(state.handleKey(.character("q")) == .load && state.handleKey(.character("q")) == .load)
         #expect(state.layer.list.selected == "resize-photo", "as it was left")
     }
 
@@ -210,8 +210,8 @@ import Testing
         var state = TopState(.node)
         var data = try data()
         _ = lines(data, &state)
-        _ = state.press(.down)
-        #expect(state.press(.enter) == .load && state.layer.page == .tasks(.node("node-1")))
+        _ = state.handleKey(.down)
+        #expect(state.handleKey(.enter) == .load && state.layer.page == .tasks(.node("node-1")))
         data.tasks = try #require(data.history.last).workers.nodes[0].slots.compactMap { TopTask($0, at: "node-3") }
         let tasks = lines(data, &state)
         #expect(tasks[4].contains("OWNER") && tasks[5].contains(" node-1 ") && tasks[5].contains(" node-3 "))
@@ -220,21 +220,21 @@ import Testing
     @Test func nothingIsChangedWithoutWriteAndAYes() throws {
         let data = try data()
         var reader = TopState(.queue)
-        var writer = TopState(.queue, mayWrite: true)
+        var writer = TopState(.queue, allowsWrites: true)
         for _ in 0..<2 {
             _ = lines(data, &reader)
             _ = lines(data, &writer)
-            _ = reader.press(.down)
-            _ = writer.press(.down)
+            _ = reader.handleKey(.down)
+            _ = writer.handleKey(.down)
         }
-        #expect(reader.press(.character("P")) == nil && reader.question == nil)
+        #expect(reader.handleKey(.character("P")) == nil && reader.pendingAction == nil)
         #expect(lines(data, &reader).last?.contains("--write") == true)
-        #expect(writer.press(.character("P")) == nil)
+        #expect(writer.handleKey(.character("P")) == nil)
         #expect(lines(data, &writer).last?.hasPrefix("Pause queue images? [y/N]") == true)
-        #expect(writer.press(.character("n")) == nil && writer.question == nil)
-        _ = writer.press(.down)
-        _ = writer.press(.character("P"))
-        #expect(writer.press(.character("y")) == .act(.resumeQueue("reports")))
+        #expect(writer.handleKey(.character("n")) == nil && writer.pendingAction == nil)
+        _ = writer.handleKey(.down)
+        _ = writer.handleKey(.character("P"))
+        #expect(writer.handleKey(.character("y")) == .perform(.resumeQueue("reports")))
     }
 
     @Test func oldFiguresLookOld() throws {
@@ -242,7 +242,7 @@ import Testing
         var data = try data()
         data.now = 7
         data.problem = "no node answers"
-        let lines = lines(data, &state, isColoured: true).map { rendered($0) }
+        let lines = lines(data, &state, isColoured: true).map { renderForTerminal($0) }
         #expect(lines[0].contains("\u{1B}[31mupdated 7.0s ago"))
         #expect(lines[5].hasPrefix("\u{1B}[90m"))
         #expect(lines.last?.contains("no node answers") == true)

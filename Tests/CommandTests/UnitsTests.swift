@@ -24,7 +24,7 @@ import Testing
 
     @Test(arguments: sizes) func sizesAreParsedAndPrinted(text: String, bytes: Int?) {
         #expect(ByteSize.parse(text) == bytes)
-        if let bytes { #expect(ByteSize.parse(ByteSize.text(bytes)) == bytes) }
+        if let bytes { #expect(ByteSize.parse(ByteSize.format(bytes)) == bytes) }
     }
 
     private func settings(_ flags: [NodeSetting: String]) -> NodeSettings? {
@@ -33,15 +33,15 @@ import Testing
 
     @Test func settingsTakeUnitsAndBareNumbersKeepTheirMeaning() {
         let week = Duration.seconds(604_800)
-        for text in ["7", "7d", "168h"] { #expect(settings([.keepFiles: text])?.keepFiles == week) }
-        #expect(settings([.keepFiles: "0"])?.keepFiles == Duration.zero)
-        #expect(settings([.keepFiles: "59m"]) == nil && settings([.keepFiles: "36501"]) == nil)
+        for text in ["7", "7d", "168h"] { #expect(settings([.fileRetention: text])?.fileRetention == week) }
+        #expect(settings([.fileRetention: "0"])?.fileRetention == Duration.zero)
+        #expect(settings([.fileRetention: "59m"]) == nil && settings([.fileRetention: "36501"]) == nil)
         for text in ["2G", "2147483648"] { #expect(settings([.maxQueuedBytes: text])?.maxQueuedBytes == 2_147_483_648) }
         #expect(settings([.maxQueuedBytes: "63K"]) == nil)
     }
 
     @Test func printedSettingsHaveUnitsAndConventionalNames() throws {
-        let lines = try #require(settings([:])).shown.map { "\($0.setting.key) = \($0.value)" }
+        let lines = try #require(settings([:])).displayValues.map { "\($0.setting.key) = \($0.value)" }
         #expect(Set(lines).isSuperset(of: ["file-retention = 30d", "archive-size = 256M", "max-queued-bytes = 1G"]))
     }
 }

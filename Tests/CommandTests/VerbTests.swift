@@ -8,7 +8,7 @@ import Testing
 /// What people type who do not know the verbs by heart.
 @Suite struct VerbTests {
     private func parse(_ line: String) throws -> any ParsableCommand {
-        try Apus.parse(commandLine: line.split(separator: " ").map(String.init))
+        try ApusCommand.parse(commandLine: line.split(separator: " ").map(String.init))
     }
 
     @Test(arguments: [
@@ -50,7 +50,7 @@ import Testing
     @Test func everyCommandOffersJSON() {
         // These print a log or a script.
         let exceptions = ["logs", "completion"]
-        var commands = Apus.configuration.subcommands
+        var commands = ApusCommand.configuration.subcommands
         while let command = commands.popLast() {
             commands += command.configuration.subcommands
             guard command.configuration.subcommands.isEmpty, !exceptions.contains(command._commandName) else {
@@ -61,13 +61,17 @@ import Testing
     }
 
     @Test func theUsageOfErrorGroupsNamesTheirCommand() {
-        #expect(Apus.helpMessage(for: DeadLetters.GroupLetters.self, columns: 200).contains("USAGE: apus dlq groups "))
+        #expect(
+            ApusCommand.helpMessage(for: DeadLettersCommand.DeadLetterGroupsCommand.self, columns: 200).contains(
+                "USAGE: apus dlq groups "))
     }
 
     @Test func aLocalNodeIsNamedAsTheOutputPrintsIt() throws {
-        #expect(try Kill.parse(["node-2"]).index.number == 2)
-        #expect(try Restart.parse(["12"]).index.number == 12)
-        for wrong in ["node-", "node-x", "two", ""] { #expect(throws: (any Error).self) { try Kill.parse([wrong]) } }
+        #expect(try KillCommand.parse(["node-2"]).index.number == 2)
+        #expect(try RestartCommand.parse(["12"]).index.number == 12)
+        for wrong in ["node-", "node-x", "two", ""] {
+            #expect(throws: (any Error).self) { try KillCommand.parse([wrong]) }
+        }
     }
 
     /// To a server it would be a space.
@@ -75,6 +79,6 @@ import Testing
         var parts = URLComponents()
         parts.path = "/api/tasks"
         parts.queryItems = try TaskFilter.parse(["--metadata", "phone=+49 30"]).query
-        #expect(parts.target == "/api/tasks?metadata.phone=%2B49%2030")
+        #expect(parts.requestTarget == "/api/tasks?metadata.phone=%2B49%2030")
     }
 }

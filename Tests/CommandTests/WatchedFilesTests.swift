@@ -34,7 +34,7 @@ import Testing
         let known = try files.read()
         let (offers, offer) = AsyncStream.makeStream(of: String.self)
         let watch = Task {
-            await files.watch(after: known) { look in
+            await files.watch(startingWith: known) { look in
                 let text = (try? look.get()).map { String(decoding: $0[0], as: UTF8.self) } ?? "unreadable"
                 offer.yield(text)
                 return text != "bad"

@@ -84,12 +84,12 @@ struct FileTests {
         try await withDirectory { directory in
             let descriptor = try DurableFile.open(directory + "/f", O_RDWR | O_CREAT | O_CLOEXEC)
             defer { close(descriptor) }
-            let result = DurableFile.reserve(1 << 20, for: descriptor)
+            let result = DurableFile.reserveSpace(1 << 20, for: descriptor)
             var status = stat()
             #expect(fstat(descriptor, &status) == 0)
             #expect(status.st_size == 0)
             #expect(result == 0 && status.st_blocks * 512 >= 1 << 20, "this file system reserves nothing")
-            #expect(DurableFile.reserve(1, for: -1) == -1 && errno == EBADF)
+            #expect(DurableFile.reserveSpace(1, for: -1) == -1 && errno == EBADF)
         }
     }
 
@@ -175,15 +175,15 @@ struct FileTests {
                 let record = Record<Int32>()
                 loop.execute {
                     let store = FileStore(on: loop)
-                    for _ in 0..<FileStore.waiters + 2 {
+                    for _ in 0..<FileStore.maxWaiters + 2 {
                         store.replaceFile(directory + "/f", with: [1]) { result in
                             if case .failure(let error) = result { record.append(error.code) } else { record.append(0) }
                         }
                     }
                 }
-                let codes = try await record.wait(count: FileStore.waiters + 2)
+                let codes = try await record.wait(count: FileStore.maxWaiters + 2)
                 #expect(codes.filter { $0 == EBUSY }.count == 1)
-                #expect(codes.filter { $0 == 0 }.count == FileStore.waiters + 1)
+                #expect(codes.filter { $0 == 0 }.count == FileStore.maxWaiters + 1)
             }
         }
     }
@@ -208,7 +208,7 @@ struct FileTests {
         try await withDirectory { directory in
             let lock = try DirectoryLock(directory)
             let conflict = #expect(throws: DirectoryLock.Conflict.self) { _ = try DirectoryLock(directory) }
-            #expect(conflict?.holder == getpid())
+            #expect(conflict?.holderPID == getpid())
             #expect(conflict?.description.contains("in use by process \(getpid())") == true)
             lock.release()
             lock.release()
@@ -233,7 +233,7 @@ struct FileTests {
             }
             #expect(output.fileHandleForReading.availableData == Data("ready\n".utf8))
             let conflict = #expect(throws: DirectoryLock.Conflict.self) { _ = try DirectoryLock(directory) }
-            #expect(conflict?.holder == holder.processIdentifier)
+            #expect(conflict?.holderPID == holder.processIdentifier)
         }
     }
 

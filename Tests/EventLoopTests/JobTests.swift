@@ -82,7 +82,7 @@ struct JobTests {
                 #expect(answer == number)
             }
             let elapsed: Duration = loop.now - start
-            #expect(elapsed < EventLoop.heartbeat * (jobs / 2))
+            #expect(elapsed < EventLoop.heartbeatInterval * (jobs / 2))
         }
     }
 
@@ -95,10 +95,10 @@ struct JobTests {
                 if rest == 0 { record.append(0) } else { loop.execute { chain(rest - 1) } }
             }
             let start = loop.now
-            loop.execute { chain(turns * 2 * JobQueue.batch) }
+            loop.execute { chain(turns * 2 * JobQueue.batchSize) }
             try await record.wait(count: 1)
             let elapsed: Duration = loop.now - start
-            #expect(elapsed < EventLoop.heartbeat * (turns / 2))
+            #expect(elapsed < EventLoop.heartbeatInterval * (turns / 2))
         }
     }
 

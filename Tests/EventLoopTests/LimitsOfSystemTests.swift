@@ -15,10 +15,10 @@ import Testing
             try FileManager.default.createDirectory(atPath: folder, withIntermediateDirectories: true)
             try text.write(toFile: root + path, atomically: false, encoding: .utf8)
         }
-        return Processors.count(in: root)
+        return Processors.availableCount(in: root)
     }
 
-    private let all = Processors.count(in: "/nowhere")
+    private let all = Processors.availableCount(in: "/nowhere")
 
     @Test(arguments: ["100000 100000", "50000 100000\n", "1000 100000"])
     func aContainerHasTheTimeOfItsGroup(quota: String) throws {
@@ -53,9 +53,9 @@ import Testing
 
     /// What all of them take at a time leaves some to the node itself.
     @Test(arguments: [256, 1024, 4096, 65_536]) func filesAreSharedOut(limit: Int) {
-        let files = OpenFiles(limit: limit)
-        #expect(files.clients > 0 && files.requests > 0 && files.programs > 0)
-        #expect(files.clients + files.requests + 4 * files.programs <= limit * 7 / 8)
+        let files = OpenFileLimit(limit: limit)
+        #expect(files.maxClientConnections > 0 && files.maxOutboundConnections > 0 && files.maxPrograms > 0)
+        #expect(files.maxClientConnections + files.maxOutboundConnections + 4 * files.maxPrograms <= limit * 7 / 8)
     }
 
     @Test func whoHasNoFileLeftIsToldWhichLimitToRaise() {

@@ -64,7 +64,7 @@ struct ShutdownTests {
         await loop.shutdown()
         await withCheckedContinuation { continuation in
             DispatchQueue.global().async {
-                loop.stop()
+                loop.shutdownAndWait()
                 continuation.resume()
             }
         }

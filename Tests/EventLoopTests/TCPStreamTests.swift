@@ -14,18 +14,18 @@ private final class Listener: ByteStreamDelegate, @unchecked Sendable {
     var onBytes: ((UnsafeRawBufferPointer) -> Void)?
     var onFinished: (() -> Void)?
 
-    func connected() { record.append(.connected) }
-    func received(_ bytes: UnsafeRawBufferPointer) {
+    func didConnect() { record.append(.connected) }
+    func didReceive(_ bytes: UnsafeRawBufferPointer) {
         received.append(contentsOf: bytes)
         record.append(.bytes(received.count))
         onBytes?(bytes)
     }
-    func remoteFinished() {
+    func remoteDidFinish() {
         record.append(.finished)
         onFinished?()
     }
-    func drained() { record.append(.drained) }
-    func failed(_ error: SystemError) { record.append(.failed(error.code)) }
+    func didDrain() { record.append(.drained) }
+    func didFail(_ error: SystemError) { record.append(.failed(error.code)) }
 }
 
 struct TCPStreamTests {
@@ -49,9 +49,9 @@ struct TCPStreamTests {
             let port = try await listen(loop) { stream in
                 let echo = Listener()
                 echo.onBytes = { stream.write(Array($0)) }
-                echo.onFinished = { stream.finish() }
+                echo.onFinished = { stream.finishWriting() }
                 stream.setDelegate(echo)
-                stream.read(true)
+                stream.setReading(true)
             }
             let client = Listener()
             let bytes = (0..<20_000_000).map { UInt8(truncatingIfNeeded: $0 &* 2_654_435_761 >> 13) }
@@ -60,11 +60,11 @@ struct TCPStreamTests {
                 // Before the connection is there.
                 stream.write(Array(bytes.prefix(10)))
                 stream.write(Array(bytes.dropFirst(10)))
-                stream.finish()
+                stream.finishWriting()
                 return stream
             }
             try await client.record.wait { $0.first == .connected }
-            try await loop.run { stream.read(true) }
+            try await loop.run { stream.setReading(true) }
             try await client.record.wait { $0.last == .finished }
             #expect(client.received == bytes)
             try await loop.run { stream.close() }
@@ -111,18 +111,18 @@ struct TCPStreamTests {
                 let server = Listener()
                 server.onFinished = {
                     stream.write(Array("answer".utf8))
-                    stream.finish()
+                    stream.finishWriting()
                 }
                 stream.setDelegate(server)
-                stream.read(true)
+                stream.setReading(true)
             }
             let client = Listener()
             let stream = try await loop.run { TCPStream(on: loop, to: port.localAddress, delegate: client) }
             try await client.record.wait(count: 1)
             try await loop.run {
-                stream.read(true)
+                stream.setReading(true)
                 stream.write(Array("question".utf8))
-                stream.finish()
+                stream.finishWriting()
             }
             #expect(try await client.record.wait(count: 3) == [.connected, .bytes(6), .finished])
             try await loop.run { stream.close() }
@@ -145,7 +145,7 @@ struct TCPStreamTests {
             try await loop.run { stream.write([UInt8](repeating: 1, count: 30 << 20)) }
             #expect(try await loop.run { stream.queuedBytes } > 10 << 20)
             #expect(reader.record.values == [])
-            try await loop.run { other.read(true) }
+            try await loop.run { other.setReading(true) }
             try await reader.record.wait { $0.last == .bytes(30 << 20) }
             #expect(try await client.record.wait(count: 2) == [.connected, .drained])
             #expect(try await loop.run { stream.queuedBytes } == 0)
@@ -158,7 +158,7 @@ struct TCPStreamTests {
         try await withLoop { loop in
             let port = try await listen(loop) { stream in
                 stream.setDelegate(told)
-                stream.read(true)
+                stream.setReading(true)
                 accepted.append(stream)
             }
             let client = Listener()

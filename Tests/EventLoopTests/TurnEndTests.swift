@@ -9,12 +9,12 @@ struct TurnEndTests {
                 for phase in TurnPhase.allCases.reversed() { loop.execute(in: phase) { ran.append(phase) } }
             }
             let phases = try await ran.wait(count: 4)
-            #expect(phases == [.decide, .tell, .send, .write])
+            #expect(phases == [.decide, .dispatch, .send, .write])
         }
     }
 
     /// Nil: the work is ordinary jobs.
-    @Test(arguments: [nil, TurnPhase.decide, .tell]) func workWithoutAnEndHoldsUpNoWrite(_ phase: TurnPhase?)
+    @Test(arguments: [nil, TurnPhase.decide, .dispatch]) func workWithoutAnEndHoldsUpNoWrite(_ phase: TurnPhase?)
         async throws
     {
         try await withLoop { loop in

@@ -188,7 +188,7 @@ struct UDPSocketTests {
                 let sender = try UDPSocket(on: loop, bind: loopback) { _, _ in }
                 // As if the system took nothing: everything goes to the backlog.
                 let bytes = [UInt8](repeating: 0, count: 60_000)
-                for _ in 0..<40 { sender.sendLater(bytes, to: receiver.localAddress) }
+                for _ in 0..<40 { sender.enqueueForTesting(bytes, to: receiver.localAddress) }
                 return sender.counters
             }
             #expect(counters.dropped >= UInt64(40 - UDPSocket.backlogBytes / 60_000 - 1))

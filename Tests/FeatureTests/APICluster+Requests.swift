@@ -48,7 +48,7 @@ extension APICluster {
 
     func step(_ ref: String, of workflow: String) throws -> String {
         let id = try #require(TaskID(workflow))
-        return try #require(try call { try? await $0.steps([ref], of: id)[ref] }).description
+        return try #require(try call { try? await $0.stepIDs([ref], of: id)[ref] }).description
     }
 
     /// Acts as the worker until nothing is ready. Returns the refs that ran, or the payloads of tasks without one.

@@ -59,7 +59,7 @@ import Testing
 
     @Test func aTypeWithoutAWorkerIsOneAlert() throws {
         let cluster = try APICluster(nodes: 2)
-        _ = try cluster.call { await $0.declare(["invoice"]) }
+        _ = try cluster.call { await $0.declareTaskTypes(["invoice"]) }
         try cluster.post("/api/tasks", #"{"task_type": "invoice"}"#)
         cluster.world.run(for: .seconds(320))
         #expect(try alerts(of: cluster) == ["unserved"])
@@ -77,8 +77,8 @@ import Testing
         let cluster = try APICluster(nodes: 2)
         for process: UInt32 in [1, 2, 1] {
             var request = LeaseRequest(worker: try #require(NodeName("pdf")), taskTypes: ["work"])
-            request.card = WorkerCard(process: process, slots: 4, stuck: 2)
-            _ = try cluster.call(at: 0) { [request] in await $0.lease(request) }
+            request.info = WorkerInfo(process: process, slots: 4, stuck: 2)
+            _ = try cluster.call(at: 0) { [request] in await $0.leaseTasks(request) }
         }
         #expect(try alerts(of: cluster) == ["stuck", "shared_worker_name"])
     }
@@ -112,8 +112,8 @@ import Testing
         var purge = DeadLetterChange(isPurge: true)
         (purge.endedSince, purge.endedBefore) = (times[1], times[2])
         let outcome = try cluster.call { [purge] in await $0.changeDeadLetters(purge) }
-        #expect(outcome.done == 1)
-        let left = try cluster.call { await $0.tasks(TaskQuery(statuses: [.failed])) }.tasks.map(\.id)
+        #expect(outcome.changed == 1)
+        let left = try cluster.call { await $0.tasks(matching: TaskQuery(statuses: [.failed])) }.tasks.map(\.id)
         #expect(left == [letters[2], letters[0]])
     }
 

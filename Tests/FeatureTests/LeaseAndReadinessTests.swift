@@ -10,7 +10,7 @@ import Testing
         let cluster = try APICluster(nodes: 3)
         try cluster.submit(at: 0)
         let lease = try #require(try cluster.lease(for: .seconds(5), at: 1).first).lease
-        #expect(try cluster.call(at: 1) { await $0.extend([lease], by: .seconds(600)) } == [])
+        #expect(try cluster.call(at: 1) { await $0.extendLeases([lease], by: .seconds(600)) } == [])
         cluster.world.nodes[0].crash(.kill)
         cluster.world.run(for: .seconds(20))
         #expect(try cluster.lease().isEmpty)
@@ -47,7 +47,7 @@ import Testing
         let cluster = try APICluster(nodes: 2) { $0.minCopies = 2 }
         try cluster.submit(at: 0)
         cluster.world.nodes[1].leave()
-        try cluster.wait(for: "the node to leave") { cluster.world.running.count == 1 }
+        try cluster.wait(for: "the node to leave") { cluster.world.runningNodes.count == 1 }
         try cluster.wait(for: "the node to be unready") {
             try cluster.request("GET", "/readyz").text.contains("--min-replicas")
         }
@@ -67,7 +67,7 @@ import Testing
         let id = try cluster.submit(at: 2)
         cluster.world.nodes[2].crash(.kill)
         cluster.world.addNode(named: cluster.world.nodes[2].name).start()
-        try cluster.wait(for: "the loss") { cluster.world.nodes[0].look { $0.view?.losses.isEmpty } == false }
+        try cluster.wait(for: "the loss") { cluster.world.nodes[0].inspect { $0.view?.losses.isEmpty } == false }
         cluster.world.run(for: .seconds(3))
         #expect(try cluster.request("GET", "/api/tasks/\(id)", at: 0).status == 503)
         try cluster.wait(for: "the final answer") {

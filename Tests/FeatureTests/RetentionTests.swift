@@ -11,7 +11,9 @@ import Testing
         throws
     {
         let cluster = try APICluster {
-            ($0.retention.archivedOutcomes, $0.retention.keptOutcomes, $0.hasRedis) = (2, 2, event != "no Redis")
+            ($0.retention.cachedOutcomes, $0.retention.outcomesWithoutRegistry, $0.hasRedis) = (
+                2, 2, event != "no Redis"
+            )
             $0.inlineResultBytes = 200
         }
         let contents = ["\"small\"", "\"\(String(repeating: "x", count: 500))\""]
@@ -32,7 +34,7 @@ import Testing
             $0.hasPrefix(#"{"kind":"key""#)
         }
         let lines = Array((keys.joined(separator: "\n") + "\n").utf8)
-        #expect(try cluster.call { try? await $0.restore(lines, RestoreOptions()).keys } == 1)
+        #expect(try cluster.call { try? await $0.restoreBackup(lines, RestoreOptions()).keys } == 1)
         #expect(try cluster.request("POST", "/api/signals/x", "8")["recorded"] == "true")
         try cluster.wait(for: try cluster.submit(#""depends_on": [{"signal": "x"}]"#), toBe: "pending")
     }
@@ -123,6 +125,6 @@ import Testing
         let cluster = try APICluster(nodes: 3) { $0.inlineResultBytes = 200 }
         for node in 0..<3 { try cluster.post("/api/files", "\"\(String(repeating: "x", count: 500))\"", at: node) }
         for node in cluster.world.nodes { node.leave() }
-        try cluster.wait(for: "all nodes to leave", upTo: .seconds(5)) { cluster.world.running.isEmpty }
+        try cluster.wait(for: "all nodes to leave", upTo: .seconds(5)) { cluster.world.runningNodes.isEmpty }
     }
 }

@@ -68,7 +68,7 @@ import Testing
     }
 
     @Test(arguments: [0, 5]) func aCancelledTaskFreesItsKeyForThePeriod(laterTasks: Int) throws {
-        let cluster = try APICluster { $0.retention.archivedOutcomes = 1 }
+        let cluster = try APICluster { $0.retention.cachedOutcomes = 1 }
         let key = #""unique": {"key": "k", "until": 600}"#
         _ = try cluster.request("DELETE", "/api/tasks/\(try cluster.submit(key + #", "payload": 1"#))")
         if laterTasks > 0 { try cluster.churn(laterTasks) }
@@ -78,7 +78,7 @@ import Testing
     }
 
     @Test func aDeadLetterDoesNotRunAfterThePayloadThatReplacedIt() throws {
-        let cluster = try APICluster { $0.retention.archivedOutcomes = 1 }
+        let cluster = try APICluster { $0.retention.cachedOutcomes = 1 }
         let key = #""unique": {"key": "k", "on_repeat": "replace"}"#
         let old = try cluster.submit(key + #", "payload": 1"#)
         try cluster.work(failing: ["1"])

@@ -62,9 +62,9 @@ import Testing
     {
         let request = LeaseRequest(
             worker: try #require(NodeName("poller")), taskTypes: [APICluster.workType], limit: 4, wait: wait,
-            holding: holding)
+            heldLeases: holding)
         let start = cluster.world.now
-        guard case .tasks(let tasks, let stopped) = try cluster.call(at: node, { await $0.lease(request) }) else {
+        guard case .tasks(let tasks, let stopped) = try cluster.call(at: node, { await $0.leaseTasks(request) }) else {
             throw APICluster.Failure("the lease request was rejected")
         }
         return (tasks.map(\.lease), stopped.map(\.reason), cluster.world.now - start)

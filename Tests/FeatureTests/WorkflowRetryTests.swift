@@ -192,7 +192,7 @@ import Testing
     }
 
     @Test func aRetriedCallbackGetsTheResultsOfAGroup() throws {
-        let cluster = try APICluster { $0.retention.archivedOutcomes = 1 }
+        let cluster = try APICluster { $0.retention.cachedOutcomes = 1 }
         try cluster.submitWorkflow(
             ["a": #""group": "g""#, "b": #""group": "g""#], #""on_success": {"task_type": "work"}"#)
         try cluster.work(failing: ["on_success"])

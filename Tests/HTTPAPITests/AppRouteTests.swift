@@ -82,7 +82,7 @@ import Testing
     }
 
     @Test func nodesThatDoNotKnowAppsHaveToBeUpgradedFirst() async throws {
-        api.service.update { $0.appOutcome = .tooOld(Samples.node(3)) }
+        api.service.update { $0.appOutcome = .memberTooOld(Samples.node(3)) }
         let problem = try await put(Self.shop).problem()
         #expect(problem.status == 409 && problem.detail.contains("node-3 runs an older version"))
         #expect(problem.detail.contains("upgrade it first"))

@@ -6,8 +6,8 @@ import Testing
     @Test func eachFailureHasItsStatus() async throws {
         let api = Routes()
         let failures: [(BackupFailure, Int)] = [
-            (.invalid("line 1", "is wrong"), 422), (.tooOld(Samples.cluster.answeredBy), 409),
-            (.refused(.tooManySchedules), 409), (.full("no room"), 503), (.unavailable("away"), 503),
+            (.invalid("line 1", "is wrong"), 422), (.memberTooOld(Samples.cluster.respondingNode), 409),
+            (.rejected(.tooManySchedules), 409), (.full("no room"), 503), (.unavailable("away"), 503),
         ]
         for (failure, status) in failures {
             api.service.update { $0.backupFailure = failure }

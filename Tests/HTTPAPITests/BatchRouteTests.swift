@@ -95,12 +95,12 @@ private let lines: HTTPFields = [.contentType: "application/x-ndjson"]
     }
 
     @Test(arguments: [
-        (SubmissionRefusal.full(retryAfter: 7), 503, "7" as String?), (.unavailable("no majority"), 503, "1"),
-        (.diskFull([FullDisk(node: Samples.node(1), folder: "/var/a")]), 507, nil),
+        (SubmissionRejection.full(retryAfter: 7), 503, "7" as String?), (.unavailable("no majority"), 503, "1"),
+        (.diskFull([FullDisk(node: Samples.node(1), directory: "/var/a")]), 507, nil),
         (.unconfirmed(Samples.id), 504, nil),
     ])
     func whatTheClusterRefusesIsToldOfEachTask(
-        refusal: SubmissionRefusal, status: Int, retryAfter: String?
+        refusal: SubmissionRejection, status: Int, retryAfter: String?
     ) async throws {
         api.service.update { $0.refusal = refusal }
         let answer = try await api.submit(#"[{"task_type":"a"},{"task_type":"b"}]"#, to: "/api/tasks/batch")

@@ -4,7 +4,7 @@ import Testing
 @testable import ApusHTTPAPI
 
 @Suite struct CanonicalJSONTests {
-    private func canonical(_ text: String) -> [UInt8]? { CanonicalJSON.of(Array(text.utf8)) }
+    private func canonical(_ text: String) -> [UInt8]? { CanonicalJSON.canonicalize(Array(text.utf8)) }
 
     /// A document whose meaning follows from `meaning`, and whose spelling from `spelling`. Its numbers count up.
     private func document(
@@ -31,9 +31,9 @@ import Testing
             return document(depth: 0, &meaning, &spelling, &number)
         }
         let one = try #require(canonical(spelled(seed + 1000)))
-        #expect(one == canonical(spelled(seed + 2000)) && one == CanonicalJSON.of(one))
+        #expect(one == canonical(spelled(seed + 2000)) && one == CanonicalJSON.canonicalize(one))
         #expect(one != canonical(spelled(seed + 1000, from: 1)))
-        #expect(CanonicalJSON.of(Array(one.dropLast(1 + Int(seed) % one.count))) == nil)
+        #expect(CanonicalJSON.canonicalize(Array(one.dropLast(1 + Int(seed) % one.count))) == nil)
     }
 
     @Test(arguments: [

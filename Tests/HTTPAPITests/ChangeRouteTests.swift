@@ -25,7 +25,7 @@ import Testing
         (#"{"run_at":"2020-01-15T08:00:00Z"}"#, .change(priority: nil, delay: 0)),
     ])
     func aChangeIsPassedOn(body: String, wish: TaskChange) async throws {
-        api.service.update { $0.wishes[Samples.id] = .success(.done(Samples.task)) }
+        api.service.update { $0.wishes[Samples.id] = .success(.applied(Samples.task)) }
         let answer = try await patch(body)
         #expect(answer.status == 200)
         #expect(try answer.decoded(as: TaskDocument.self).id == Samples.id)
@@ -53,17 +53,17 @@ import Testing
     }
 
     @Test(arguments: [
-        (Result<TaskChangeOutcome, Untold>.success(.refused(.running, Samples.task)), 409),
-        (.success(.refused(.ended, nil)), 409),
-        (.success(.refused(.notEnded, Samples.task)), 409), (.success(.refused(.completed, nil)), 409),
-        (.success(.refused(.noLetter, nil)), 409),
-        (.success(.refused(.wouldExpire, nil)), 422), (.success(.refused(.full, nil)), 503),
-        (.success(.refused(.unsettled, nil)), 503),
+        (Result<TaskChangeOutcome, TaskLookupError>.success(.rejected(.running, Samples.task)), 409),
+        (.success(.rejected(.ended, nil)), 409),
+        (.success(.rejected(.notEnded, Samples.task)), 409), (.success(.rejected(.completed, nil)), 409),
+        (.success(.rejected(.notDeadLetter, nil)), 409),
+        (.success(.rejected(.wouldExpire, nil)), 422), (.success(.rejected(.full, nil)), 503),
+        (.success(.rejected(.unsettled, nil)), 503),
         (.failure(.archived([])), 409), (.failure(.unknown), 404), (.failure(.unavailable("x")), 503),
         (.failure(.unconfirmed("x")), 504),
-        (.success(.done(Samples.task)), 200), (.failure(.expired), 409),
+        (.success(.applied(Samples.task)), 200), (.failure(.expired), 409),
     ])
-    func outcomesAreAnswered(outcome: Result<TaskChangeOutcome, Untold>, status: Int) async throws {
+    func outcomesAreAnswered(outcome: Result<TaskChangeOutcome, TaskLookupError>, status: Int) async throws {
         api.service.update { $0.wishes[Samples.id] = outcome }
         for answer in [try await patch(#"{"priority":1}"#), try await api(.post, "/tasks/\(Samples.id)/retry")] {
             #expect(answer.status == status)
@@ -86,28 +86,28 @@ import Testing
 
     @Test func theHistoryAndTheReasonAreTold() async throws {
         api.service.update { $0.story = .success(Samples.story) }
-        let events = try await api(.get, "/api/tasks/\(Samples.id)/events").decoded(as: EventsDocument.self)
+        let events = try await api(.get, "/api/tasks/\(Samples.id)/events").decoded(as: TaskEventsDocument.self)
         #expect(events.events.count == TaskTransition.Kind.allCases.count + 1)
         #expect(events.events.first?.event == "accepted")
         #expect(events.events.last?.node == nil)
-        #expect(events.cut == 4)
-        let why = try await api(.get, "/tasks/\(Samples.id)/why").decoded(as: WhyDocument.self)
+        #expect(events.droppedCount == 4)
+        let why = try await api(.get, "/tasks/\(Samples.id)/why").decoded(as: TaskExplanationDocument.self)
         #expect(why.reason == "behind")
         #expect(why.ahead == 7)
         #expect(why.status == "failed")
     }
 
     @Test(arguments: [
-        (Untold.unknown, 404, 404, nil as String?), (.expired, 410, 200, "ended"),
+        (TaskLookupError.unknown, 404, 404, nil as String?), (.expired, 410, 200, "ended"),
         (.archived(Array("{}".utf8)), 410, 200, "ended"),
         (.unavailable("node-2 is away"), 503, 200, "owner_unreachable"),
     ])
-    func whatNoOwnerTellsIsSaid(untold: Untold, events: Int, why: Int, reason: String?) async throws {
+    func whatNoOwnerTellsIsSaid(untold: TaskLookupError, events: Int, why: Int, reason: String?) async throws {
         api.service.update { $0.story = .failure(untold) }
         #expect(try await api(.get, "/api/tasks/\(Samples.id)/events").status == events)
         let answer = try await api(.get, "/api/tasks/\(Samples.id)/why")
         #expect(answer.status == why)
-        if let reason { #expect(try answer.decoded(as: WhyDocument.self).reason == reason) }
+        if let reason { #expect(try answer.decoded(as: TaskExplanationDocument.self).reason == reason) }
     }
 
     // MARK: Dead letters
@@ -173,7 +173,7 @@ import Testing
         let other = TaskID(high: Samples.id.high, low: Samples.id.low + 1)
         api.service.update {
             $0.lookups[Samples.id] = .found(Samples.task)
-            $0.wishes[Samples.id] = .success(.done(nil))
+            $0.wishes[Samples.id] = .success(.applied(nil))
         }
         for verb in ["retry", "purge"] {
             let body = #"{"ids":["\#(Samples.id)","\#(other)","\#(Samples.id)"]}"#
@@ -200,7 +200,7 @@ import Testing
         #expect(query.statuses == [.pending, .processing])
         #expect((query.queue, query.before) == ("mail", next))
         #expect(query.labels == [TaskSpec.Label(key: "customer", value: "7")])
-        #expect(query.budget != nil)
+        #expect(query.scanLimit != nil)
         _ = try await api(.delete, "/api/tasks?all=true&dry_run=true")
         #expect(api.service.update { $0.trials } == [false, true])
     }
@@ -228,7 +228,7 @@ import Testing
         #expect(api.service.update { $0.wished }.isEmpty)
         api.service.update { $0.lookups[Samples.id] = .archived(Array("{}".utf8)) }
         #expect(try await api(.get, path).status == 404)
-        api.service.update { $0.wishes[Samples.id] = .success(.done(nil)) }
+        api.service.update { $0.wishes[Samples.id] = .success(.applied(nil)) }
         #expect(try await api(.post, path + "/purge").status == 200)
     }
 
@@ -259,11 +259,11 @@ import Testing
     }
 
     @Test(arguments: [
-        (Result<EarlierLookup, Untold>.success(.notAccepted(at: Samples.time)), 404),
-        (.success(.notKept(since: Samples.time)), 410), (.failure(.archived([])), 410),
+        (Result<HistoricalLookup, TaskLookupError>.success(.notAccepted(at: Samples.time)), 404),
+        (.success(.notRetained(since: Samples.time)), 410), (.failure(.archived([])), 410),
         (.failure(.expired), 410), (.failure(.unknown), 404), (.failure(.unavailable("away")), 503),
     ])
-    func whatIsNotKnownOfThePastIsSaid(lookup: Result<EarlierLookup, Untold>, status: Int) async throws {
+    func whatIsNotKnownOfThePastIsSaid(lookup: Result<HistoricalLookup, TaskLookupError>, status: Int) async throws {
         api.service.update { $0.earlier[Samples.time] = lookup }
         let answer = try await api(.get, "/api/tasks/\(Samples.id)?at=2027-01-15T08:00:00Z")
         #expect(answer.status == status)

@@ -13,7 +13,7 @@ import Testing
 
     @Test func theProgramHasEveryFile() async throws {
         let names = try Self.files.get()
-        #expect(PageFile.all.keys.sorted() == names, "dashboard.c lists what is in the program")
+        #expect(DashboardFile.all.keys.sorted() == names, "dashboard.c lists what is in the program")
         for name in names {
             let answer = try await api(.get, "/assets/\(name)")
             #expect(answer.body == Array(try Data(contentsOf: Self.folder.appendingPathComponent(name))))
@@ -27,7 +27,7 @@ import Testing
 
     /// The budget applies to the bytes that a browser downloads, so comments and formatting cost little.
     @Test func compressedSizeIsWithinBudget() {
-        let sizes: [Int] = PageFile.all.values.map { (PageFile.gzipped[$0.name] ?? $0.bytes).count }
+        let sizes: [Int] = DashboardFile.all.values.map { (DashboardFile.gzipped[$0.name] ?? $0.bytes).count }
         #expect(sizes.reduce(0, +) <= 120_000)
     }
 
@@ -62,7 +62,7 @@ import Testing
             "innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", "new Function", "srcdoc",
             "javascript:",
         ]
-        for (name, file) in PageFile.all {
+        for (name, file) in DashboardFile.all {
             let text = String(decoding: file.bytes, as: UTF8.self)
             for word in forbidden { #expect(!text.contains(word), "\(name) has \(word)") }
             #expect(!text.contains("https://") && !text.contains("//cdn"), "\(name)")

@@ -29,6 +29,6 @@ import Testing
     }
 
     @Test func descriptionsStayText() {
-        #expect(HTML.prose("Use `<b>` & more.") == "Use <code>&lt;b&gt;</code> &amp; more.")
+        #expect(HTML.renderDescription("Use `<b>` & more.") == "Use <code>&lt;b&gt;</code> &amp; more.")
     }
 }

@@ -75,14 +75,14 @@ import Testing
                 server.service.update { $0.pulse.members[1].state = .dead }
                 let member = try await Self.next("member", of: client)
                 #expect(member.name == "node-2" && member.state == "dead" && member.was == "alive")
-                let takeover = Takeover(
+                let takeover = Failover(
                     ledger: LedgerID(2), term: Term(2), from: Samples.node(2), to: Samples.node(1), at: Samples.time,
-                    recovered: 9, course: Takeover.Course(left: 9))
-                server.service.update { $0.pulse.nodes[Samples.node(1)]?.takeovers = [takeover] }
+                    recovered: 9, progress: Failover.Progress(remaining: 9))
+                server.service.update { $0.pulse.nodes[Samples.node(1)]?.failovers = [takeover] }
                 #expect(try await Self.next("takeover", of: client).left == 9)
                 server.service.update { state in
-                    state.pulse.nodes[Samples.node(1)]?.takeovers[0].course?.firstStart = Samples.time
-                    state.pulse.nodes[Samples.node(1)]?.takeovers[0].course?.left = 7
+                    state.pulse.nodes[Samples.node(1)]?.failovers[0].progress?.firstStart = Samples.time
+                    state.pulse.nodes[Samples.node(1)]?.failovers[0].progress?.remaining = 7
                 }
                 #expect(try await Self.next("recovery", of: client).left == 7)
             }
@@ -195,7 +195,7 @@ import Testing
             // Large samples fill what the system takes for a client that does not read.
             server.service.update { state in
                 state.pulse.ledgers = (0..<20_000).map {
-                    ClusterPulse.Ledger(id: LedgerID($0), primary: Samples.node(1), backups: [Samples.node(2)])
+                    ClusterLiveStats.Ledger(id: LedgerID($0), primary: Samples.node(1), backups: [Samples.node(2)])
                 }
             }
             try await server.connected { slow in
@@ -254,7 +254,7 @@ import Testing
         for number in 1...3000 as ClosedRange<UInt64> {
             backlog.add(event(number % 2 == 0 ? .sample : .member, number))
         }
-        let (events, skipped) = backlog.take()
+        let (events, skipped) = backlog.takeAll()
         #expect(events.map(\.number) == events.map(\.number).sorted())
         #expect(events.last?.number == 3000 && events.count(where: { $0.kind == .sample }) == 1)
         #expect(skipped[.sample] == 1499)
@@ -275,13 +275,14 @@ import Testing
     }
 
     @Test func theHistoryHasANumberForEachSecond() throws {
-        let moment = NodeMoment(second: 98, accepted: 1, completed: 2, failed: 3, ready: 4, running: 5, oldest: 15)
-        let history = ClusterHistory(nodes: [Samples.node(1): [moment]], missing: [Samples.node(2)])
-        let document = HistoryDocument(history, seconds: 3, until: Timestamp(milliseconds: 100_900))
+        let moment = NodeStatsSample(
+            second: 98, accepted: 1, completed: 2, failed: 3, ready: 4, running: 5, oldestAge: 15)
+        let history = ClusterSamples(nodes: [Samples.node(1): [moment]], missing: [Samples.node(2)])
+        let document = SampleHistoryDocument(history, seconds: 3, until: Timestamp(milliseconds: 100_900))
         #expect(document.from == Timestamp(milliseconds: 97_000))
         #expect(document.nodes["node-1"]?.done == [nil, 2, nil])
         #expect(document.nodes["node-1"]?.oldest == [nil, 1.5, nil])
-        let decoded = try JSONDecoder().decode(HistoryDocument.self, from: Data(JSONWriter.bytes(of: document)))
+        let decoded = try JSONDecoder().decode(SampleHistoryDocument.self, from: Data(JSONWriter.bytes(of: document)))
         #expect(decoded == document)
     }
 }

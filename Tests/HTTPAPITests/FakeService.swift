@@ -13,38 +13,39 @@ final class FakeService: ClusterService {
         var submitted: [TaskSpec] = []
         var tasks: [TaskID: TaskSnapshot] = [:]
         var lookups: [TaskID: TaskLookup] = [:]
-        var cancels: [TaskID: Result<CancelOutcome, Untold>] = [:]
-        var wishes: [TaskID: Result<TaskChangeOutcome, Untold>] = [:]
+        var cancels: [TaskID: Result<CancelOutcome, TaskLookupError>] = [:]
+        var wishes: [TaskID: Result<TaskChangeOutcome, TaskLookupError>] = [:]
         var wished: [TaskChange] = []
         var sweeps: [DeadLetterChange] = []
         /// Of each wish to cancel all that fit: whether they were only to be counted.
         var trials: [Bool] = []
         var recall = CancelAllOutcome(cancelled: 4, requested: 1, next: nil, missing: [])
         var drafts: [WorkflowDraft] = []
-        var workflow: Result<WorkflowSnapshot, Untold> = .failure(.unknown)
-        var standings: [TaskID: WorkflowStanding] = [:]
-        var workflowSubmission: WorkflowSubmission?
-        var workflowExtension: WorkflowExtension?
-        var sweep = DeadLetterChangeOutcome(done: 3, left: 1, missing: [])
+        var workflow: Result<WorkflowSnapshot, TaskLookupError> = .failure(.unknown)
+        var standings: [TaskID: WorkflowProgress] = [:]
+        var workflowSubmission: WorkflowSubmissionOutcome?
+        var workflowExtension: WorkflowExtensionOutcome?
+        var sweep = DeadLetterChangeOutcome(changed: 3, remaining: 1, missing: [])
         var backupFailure: BackupFailure?
-        var order = OrderOutcome.done
+        var order = NodeAdminOutcome.accepted
         var retired: [NodeName: Bool] = [:]
         var levels: [String] = []
-        var story: Result<TaskStory, Untold> = .failure(.unknown)
-        var earlier: [Timestamp: Result<EarlierLookup, Untold>] = [:]
+        var story: Result<TaskDiagnosis, TaskLookupError> = .failure(.unknown)
+        var earlier: [Timestamp: Result<HistoricalLookup, TaskLookupError>] = [:]
         /// Instead of accepting.
-        var refusal: SubmissionRefusal?
+        var refusal: SubmissionRejection?
         var durability = AcceptedTask.Durability.replicated
-        var archiveQueries: [EndedQuery] = []
+        var archiveQueries: [ArchiveQuery] = []
         var trackedRetries: [[TaskID]] = []
         var queries: [TaskQuery] = []
         var page = TaskPage(tasks: [], next: nil, missing: [])
         var report = Samples.cluster
-        var keys = KeyReport(isRequired: false, members: [.init(name: Samples.cluster.answeredBy, keys: ["a1b2c3d4"])])
+        var keys = ClusterKeyReport(
+            isRequired: false, members: [.init(name: Samples.cluster.respondingNode, keys: ["a1b2c3d4"])])
         var pulse = Samples.pulse
-        var past = PastReport()
-        var ended = EndedReport()
-        var history = ClusterHistory(nodes: [:], missing: [])
+        var past = HistoryReport()
+        var ended = ArchiveReport()
+        var history = ClusterSamples(nodes: [:], missing: [])
         var isLive = true
         var unreadiness: String?
         var arrival: String?
@@ -57,7 +58,7 @@ final class FakeService: ClusterService {
         var schedules: [String: ScheduleReport] = [:]
         var settingsOutcome: SettingsOutcome?
         var knowsNewestSettings = true
-        var hindrance: Hindrance?
+        var hindrance: UpgradeBlocker?
         var tokenless: Set<String> = []
         var appOutcome: AppOutcome?
         var signsCallbacks = true
@@ -65,13 +66,13 @@ final class FakeService: ClusterService {
         var declared: [String] = []
         var takesTypes = true
         var leaseRequests: [LeaseRequest] = []
-        var leaseAnswer = LeaseAnswer.tasks([], stopped: [])
+        var leaseAnswer = LeaseResponse.tasks([], stopped: [])
         var settled: [LeaseOutcome] = []
         var leaseVerdict = LeaseVerdict.settled(isRecorded: true, status: .completed, next: nil)
         var extensions: [Duration] = []
         var stopped: [StoppedLease]? = []
-        var news: [AttemptNews] = []
-        var newsAnswer: AttemptNews.Answer? = .noted
+        var news: [AttemptUpdate] = []
+        var newsAnswer: AttemptUpdate.Response? = .recorded
         var drains: [Bool] = []
         var waiters: [TaskID: [Int: CheckedContinuation<Void, Never>]] = [:]
         var waits = 0
@@ -89,29 +90,29 @@ final class FakeService: ClusterService {
 
     var submitted: [TaskSpec] { update { $0.submitted } }
 
-    func pulse() async -> ClusterPulse { update { $0.pulse } }
-    func past(_ query: PastQuery) async -> PastReport { update { $0.past } }
-    func ended(_ query: EndedQuery) async -> EndedReport {
+    func liveStats() async -> ClusterLiveStats { update { $0.pulse } }
+    func metricsHistory(matching query: HistoryQuery) async -> HistoryReport { update { $0.past } }
+    func archivedTasks(matching query: ArchiveQuery) async -> ArchiveReport {
         update { state in
             state.archiveQueries.append(query)
             return state.ended
         }
     }
-    func history(seconds: Int) async -> ClusterHistory { update { $0.history } }
+    func recentSamples(seconds: Int) async -> ClusterSamples { update { $0.history } }
     func clientAddresses() async -> [Address] { update { $0.pulse.members.map(\.http) } }
 
-    func lease(_ request: LeaseRequest) async -> LeaseAnswer {
+    func leaseTasks(_ request: LeaseRequest) async -> LeaseResponse {
         update { state in
             state.leaseRequests.append(request)
             return state.leaseAnswer
         }
     }
 
-    func settle(
-        _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], asking request: LeaseRequest
-    ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask]) { (await settle(outcomes), []) }
+    func reportOutcomes(
+        _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
+    ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask]) { (await reportOutcomes(outcomes), []) }
 
-    func settle(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict] {
+    func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict] {
         let outcomes = outcomes.map(\.outcome)
         return update { state in
             state.settled += outcomes
@@ -121,28 +122,28 @@ final class FakeService: ClusterService {
 
     func taskTypeReports() async -> [TaskTypeReport] {
         [
-            TaskTypeReport(name: "echo", nodes: [nodeName], workersSince: nil),
-            TaskTypeReport(name: "resize", nodes: [], workersSince: Samples.time),
+            TaskTypeReport(name: "echo", nodes: [nodeName], lastServedAt: nil),
+            TaskTypeReport(name: "resize", nodes: [], lastServedAt: Samples.time),
         ]
     }
 
-    func declare(_ types: [String]) async -> Bool {
+    func declareTaskTypes(_ types: [String]) async -> Bool {
         update { state in
             state.declared += types
             return state.takesTypes
         }
     }
 
-    func forgetTaskType(_ name: String) async -> Bool { name == "resize" }
+    func deleteTaskType(_ name: String) async -> Bool { name == "resize" }
 
-    func extend(_ leases: [WorkerLease], by silence: Duration) async -> [StoppedLease]? {
+    func extendLeases(_ leases: [WorkerLease], by silence: Duration) async -> [StoppedLease]? {
         update { state in
             state.extensions.append(silence)
             return state.stopped
         }
     }
 
-    func note(_ news: AttemptNews, of lease: WorkerLease) async -> AttemptNews.Answer? {
+    func reportProgress(_ news: AttemptUpdate, for lease: WorkerLease) async -> AttemptUpdate.Response? {
         update { state in
             state.news.append(news)
             return state.newsAnswer
@@ -163,8 +164,8 @@ final class FakeService: ClusterService {
     func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         update { state in
             specs.map { spec in
-                if let refusal = state.refusal { return .refused(refusal) }
-                if spec.type == "unknown" { return .refused(.unknownTaskType(nearest: "echo")) }
+                if let refusal = state.refusal { return .rejected(refusal) }
+                if spec.type == "unknown" { return .rejected(.unknownTaskType(nearest: "echo")) }
                 let id = state.generator.next(for: LedgerID(1), microseconds: 1_800_000_000_000_000)
                 state.submitted.append(spec)
                 state.tasks[id] = TaskSnapshot(
@@ -177,7 +178,7 @@ final class FakeService: ClusterService {
         }
     }
 
-    func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmission {
+    func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
         update { state in
             state.drafts.append(workflow)
             if let submission = state.workflowSubmission { return submission }
@@ -191,7 +192,9 @@ final class FakeService: ClusterService {
         }
     }
 
-    func extend(_ id: TaskID, with more: WorkflowDraft) async throws(Untold) -> WorkflowExtension {
+    func extendWorkflow(_ id: TaskID, with more: WorkflowDraft) async throws(TaskLookupError)
+        -> WorkflowExtensionOutcome
+    {
         update { state in
             state.drafts.append(more)
             return state.workflowExtension
@@ -200,21 +203,21 @@ final class FakeService: ClusterService {
         }
     }
 
-    func workflow(_ id: TaskID) async throws(Untold) -> WorkflowSnapshot { try update { $0.workflow }.get() }
-    func export(after cursor: String?, onlySettings: Bool) async throws(BackupFailure) -> BackupPage {
+    func workflow(_ id: TaskID) async throws(TaskLookupError) -> WorkflowSnapshot { try update { $0.workflow }.get() }
+    func exportBackup(after cursor: String?, onlySettings: Bool) async throws(BackupFailure) -> BackupPage {
         if let failure = update({ $0.backupFailure }) { throw failure }
         return BackupPage(lines: Array("{\"kind\":\"end\"}\n".utf8), next: nil)
     }
 
-    func restore(_ lines: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport {
+    func restoreBackup(_ lines: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport {
         if let failure = update({ $0.backupFailure }) { throw failure }
         return RestoreReport()
     }
 
-    func standings(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowStanding] { update { $0.standings } }
+    func workflowProgress(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowProgress] { update { $0.standings } }
 
-    func task(_ id: TaskID, wait: Duration?, hasRoom: @Sendable (Int) async -> Bool) async -> TaskLookup {
-        if let detached = update({ $0.tasks[id]?.detached }), await !hasRoom(Int(detached.byteCount)) {
+    func task(_ id: TaskID, wait: Duration?, hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup {
+        if let detached = update({ $0.tasks[id]?.detached }), await !hasCapacity(Int(detached.byteCount)) {
             return .unavailable("no room")
         }
         if let wait, update({ $0.tasks[id].map { !$0.status.isFinal } ?? false }) { await waitForEnd(of: id, wait) }
@@ -251,38 +254,40 @@ final class FakeService: ClusterService {
         }
     }
 
-    func tasks(_ query: TaskQuery) async -> TaskPage {
+    func tasks(matching query: TaskQuery) async -> TaskPage {
         update { state in
             state.queries.append(query)
             return state.page
         }
     }
 
-    func cancel(_ id: TaskID) async throws(Untold) -> CancelOutcome {
+    func cancel(_ id: TaskID) async throws(TaskLookupError) -> CancelOutcome {
         try update { $0.cancels[id] ?? .failure(.unknown) }.get()
     }
-    func cancelAll(_ query: TaskQuery, isTrial: Bool) async -> CancelAllOutcome {
+    func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelAllOutcome {
         update { state in
             state.queries.append(query)
-            state.trials.append(isTrial)
+            state.trials.append(isDryRun)
             return state.recall
         }
     }
 
-    func carryOut(_ wish: TaskChange, for id: TaskID) async throws(Untold) -> TaskChangeOutcome {
+    func applyChange(_ wish: TaskChange, to id: TaskID) async throws(TaskLookupError) -> TaskChangeOutcome {
         update { $0.wished.append(wish) }
         return try update { $0.wishes[id] ?? .failure(.unknown) }.get()
     }
 
     /// `Tests/Python` has what real nodes make of these four.
-    func answer(_ id: TaskID, with answer: ClientAnswer) async throws(Untold) -> AnswerOutcome {
-        .ended(.completed, isRecorded: true)
+    func completeExternally(_ id: TaskID, with answer: ExternalCompletionRequest) async throws(TaskLookupError)
+        -> ExternalCompletionOutcome
+    {
+        .finished(.completed, isRecorded: true)
     }
 
-    func useNewWords() async -> SubmissionRefusal? { nil }
-    func groupedSteps(_ refs: [String], of workflow: TaskID) async throws(Untold) -> [String: TaskID] { [:] }
+    func raiseFeatureLevel() async -> SubmissionRejection? { nil }
+    func groupedSteps(_ refs: [String], of workflow: TaskID) async throws(TaskLookupError) -> [String: TaskID] { [:] }
 
-    func parents(of task: TaskID, after cursor: TaskID?) async throws(Untold) -> ParentPage {
+    func parents(of task: TaskID, after cursor: TaskID?) async throws(TaskLookupError) -> ParentPage {
         ParentPage(parents: [PagedParent(id: task, ref: "a", outcome: ParentOutcome(end: .completed))], next: cursor)
     }
 
@@ -298,109 +303,111 @@ final class FakeService: ClusterService {
         return RetryID(number: 0x5f3a, count: UInt32(ids.count))
     }
 
-    func letterGroups(_ query: TaskQuery) async -> DeadLetterOverview {
+    func deadLetterGroups(matching query: TaskQuery) async -> DeadLetterOverview {
         update { $0.queries.append(query) }
         return Samples.letterGroups
     }
 
-    func errors(_ query: TaskQuery) async -> ErrorOverview {
+    func errorGroups(matching query: TaskQuery) async -> ErrorOverview {
         update { $0.queries.append(query) }
         return ErrorOverview(groups: ErrorGroups(), at: Samples.time, missing: [])
     }
 
     func outcome(of retry: RetryID) async -> RetryOutcome { RetryOutcome(id: retry, counts: TaskCounts(), missing: []) }
-    func troubles() async -> TroubleReport { TroubleReport(troubles: [Trouble(.cluster, .cluster, "a")], missing: []) }
+    func alerts() async -> AlertReport { AlertReport(alerts: [ClusterAlert(.cluster, .cluster, "a")], missing: []) }
 
-    func task(_ id: TaskID, at time: Timestamp) async throws(Untold) -> EarlierLookup {
+    func task(_ id: TaskID, at time: Timestamp) async throws(TaskLookupError) -> HistoricalLookup {
         try update { $0.earlier[time] ?? .failure(.unknown) }.get()
     }
-    func story(of id: TaskID) async throws(Untold) -> TaskStory { try update { $0.story }.get() }
+    func diagnosis(of id: TaskID) async throws(TaskLookupError) -> TaskDiagnosis { try update { $0.story }.get() }
     var settings: ClusterSettings? { update { $0.settings } }
     func currentSettings() async -> ClusterSettings? { settings }
-    func change(_ operation: SettingsOperation) async -> SettingsOutcome {
+    func changeSettings(_ operation: SettingsOperation) async -> SettingsOutcome {
         update { state in
             if let outcome = state.settingsOutcome { return outcome }
             if case .deleteSchedule(let name) = operation, state.schedules.removeValue(forKey: name) != nil {
-                return .done(state.settings ?? ClusterSettings())
+                return .applied(state.settings ?? ClusterSettings())
             }
-            do throws(SettingsRefusal) {
+            do throws(SettingsRejection) {
                 let settings = try (state.settings ?? ClusterSettings()).applying(operation, in: 7)
                 state.settings = settings
-                return .done(settings)
+                return .applied(settings)
             } catch {
-                return .refused(error)
+                return .rejected(error)
             }
         }
     }
     var tokenRules: TokenRules? { update { $0.settings.map { TokenRules($0) } } }
-    var knowsNewestSettings: Bool { update { $0.knowsNewestSettings } }
-    func hindranceToTokens() async -> Hindrance? { update { $0.hindrance } }
-    func noteTokenless(_ host: String) { update { _ = $0.tokenless.insert(host) } }
-    func tokenless() async -> TokenlessReport { update { TokenlessReport(hosts: $0.tokenless.sorted(), missing: []) } }
+    var hasLatestSettings: Bool { update { $0.knowsNewestSettings } }
+    func upgradeBlockerForTokens() async -> UpgradeBlocker? { update { $0.hindrance } }
+    func recordUnauthenticatedRequest(from host: String) { update { _ = $0.tokenless.insert(host) } }
+    func unauthenticatedClients() async -> UnauthenticatedClientReport {
+        update { UnauthenticatedClientReport(hosts: $0.tokenless.sorted(), missing: []) }
+    }
     func setSchedule(_ draft: ScheduleDraft) async -> ScheduleOutcome {
         update { state in
             if let outcome = state.scheduleOutcome { return outcome }
             let report = Samples.schedule(draft)
-            return state.schedules.updateValue(report, forKey: draft.name) == nil ? .made(report) : .changed(report)
+            return state.schedules.updateValue(report, forKey: draft.name) == nil ? .created(report) : .changed(report)
         }
     }
-    func declare(_ app: AppDraft, isTrial: Bool) async -> AppOutcome {
+    func declareApp(_ app: AppDraft, isDryRun: Bool) async -> AppOutcome {
         let schedules = app.schedules.map {
             ScheduleSettings(name: $0.name, timing: $0.timing, task: [1], since: Samples.time)
         }
         return carryOut(
             .app(AppDeclaration(name: app.name, types: app.types, queues: app.queues, schedules: schedules)), app.name,
-            isTrial: isTrial)
+            isTrial: isDryRun)
     }
-    func deleteApp(_ name: String, isTrial: Bool) async -> AppOutcome {
-        carryOut(.deleteApp(name), name, isTrial: isTrial)
+    func deleteApp(_ name: String, isDryRun: Bool) async -> AppOutcome {
+        carryOut(.deleteApp(name), name, isTrial: isDryRun)
     }
     private func carryOut(_ operation: SettingsOperation, _ app: String, isTrial: Bool) -> AppOutcome {
         update { state in
             if let outcome = state.appOutcome { return outcome }
             let before = state.settings ?? ClusterSettings()
-            do throws(SettingsRefusal) {
+            do throws(SettingsRejection) {
                 let after = try before.applying(operation, in: 7)
                 if !isTrial { state.settings = after }
-                return .done(AppReport(app, from: before, to: after))
+                return .applied(AppReport(app, from: before, to: after))
             } catch {
-                return .refused(error)
+                return .rejected(error)
             }
         }
     }
-    func schedules(_ name: String?) async -> [ScheduleReport] {
+    func schedules(named name: String?) async -> [ScheduleReport] {
         update { state in
             state.schedules.values.filter { name == nil || $0.draft.name == name }.sorted {
                 $0.draft.name < $1.draft.name
             }
         }
     }
-    func workforce() async -> Workforce { Workforce(nodes: update { $0.workers }, workers: Samples.ownWorkers) }
-    func queues() async -> [QueueSummary] { Samples.queues }
-    func cluster() async -> ClusterReport { update { $0.report } }
+    func workerList() async -> WorkerList { WorkerList(nodes: update { $0.workers }, workers: Samples.ownWorkers) }
+    func queueSummaries() async -> [QueueSummary] { Samples.queues }
+    func clusterReport() async -> ClusterReport { update { $0.report } }
     func health() async -> NodeHealth { Samples.health }
     func metrics() async -> [Metric] { Samples.metrics }
-    func keyReport() async -> KeyReport? { update { $0.keys } }
+    func clusterKeyReport() async -> ClusterKeyReport? { update { $0.keys } }
 
     func isLive() async -> Bool { update { $0.isLive } }
-    func unreadiness() async -> String? { update { $0.unreadiness } }
+    func notReadyReason() async -> String? { update { $0.unreadiness } }
     func replicaShortage() async -> String? { nil }
-    func arrival() async -> String? { update { $0.arrival } }
-    func recovery() async -> ApusService.RecoveryReport? { update { $0.recovery } }
-    func recover(givingUp: Bool) async -> RecoveryOutcome {
+    func rollingRestartBlocker() async -> String? { update { $0.arrival } }
+    func recoveryReport() async -> ApusService.RecoveryReport? { update { $0.recovery } }
+    func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome {
         update { state in
-            state.givesUp = givingUp
+            state.givesUp = abandoningLedgers
             return state.recoveryOutcome
         }
     }
     func drain(leave: Bool) async { update { $0.drains.append(leave) } }
-    func log(from level: Logger.Level, for time: Duration?, at node: NodeName) async -> OrderOutcome {
+    func setLogLevel(_ level: Logger.Level, for time: Duration?, on node: NodeName) async -> NodeAdminOutcome {
         update { state in
             state.levels.append("\(node) \(level)" + (time.map { " \($0)" } ?? ""))
             return state.order
         }
     }
-    func retire(_ node: NodeName, leave: Bool) async -> OrderOutcome {
+    func drainNode(_ node: NodeName, leave: Bool) async -> NodeAdminOutcome {
         update { state in
             state.retired[node] = leave
             return state.order

@@ -78,7 +78,7 @@ import Testing
     }
 
     @Test func tasks() throws {
-        try expect(JSONWriter.bytes(of: TaskDocument(try task(), told: "pending")), "task.json")
+        try expect(JSONWriter.bytes(of: TaskDocument(try task(), callbackStatus: "pending")), "task.json")
         try expect(JSONWriter.bytes(of: TaskDocument(try plainTask())), "task-plain.json")
         let page = TaskPage(tasks: [try task(), try plainTask()], next: Samples.id, missing: [Samples.node(2)])
         try expect(JSONWriter.bytes(of: TaskListDocument(page)), "tasks.json")
@@ -140,30 +140,34 @@ import Testing
                 incarnation: member.incarnation, profile: member.profile, load: LoadDigest()))
         report.members[0].status?.files = .init(count: 10, bytes: 11, limit: 12)
         report.members[0].status?.disk.workBytes = 13
-        report.retention = .init(outcomes: 14, outcomeBytes: 15, cut: 16, queuedBytes: 17)
+        report.retention = .init(outcomes: 14, outcomeBytes: 15, evicted: 16, queuedBytes: 17)
         try expect(JSONWriter.bytes(of: ClusterDocument(report)), "cluster.json")
     }
 
     /// The file has a line for each.
     @Test func smallerReports() throws {
         let (node, missing) = (Samples.node(1), [Samples.node(2)])
-        let moment = NodeMoment(
-            second: 1_799_999_999, accepted: 1, completed: 2, failed: 3, ready: 4, running: 5, oldest: 6)
+        let moment = NodeStatsSample(
+            second: 1_799_999_999, accepted: 1, completed: 2, failed: 3, ready: 4, running: 5, oldestAge: 6)
         var queue = Samples.queues[0]
         (queue.statistics.arrivals, queue.statistics.completions, queue.statistics.span) = (5, 4, .seconds(2))
         queue.statistics.runs.add(.milliseconds(250))
         (queue.settings.maxLength, queue.settings.retry, queue.settings.rate) = (9, Samples.spec.retry, 1500)
         var type = TaskTypeReport(name: "echo")
-        type.figures = TypeFigures(name: "echo")
+        type.stats = TypeStats(name: "echo")
         let documents: [any JSONWritable] = [
             HealthDocument(Samples.health), StatusDocument(status: "live", node: "n"),
-            LogLevelDocument(node: node, level: "debug", time: .milliseconds(1500)),
-            HistoryDocument(ClusterHistory(nodes: [node: [moment]], missing: missing), seconds: 2, until: Samples.time),
+            LogLevelDocument(node: node, level: "debug", duration: .milliseconds(1500)),
+            SampleHistoryDocument(
+                ClusterSamples(nodes: [node: [moment]], missing: missing), seconds: 2, until: Samples.time),
             RecoveryDocument(Samples.recovery), QueuesDocument(Samples.queues + [queue]), TaskTypesDocument([type]),
             ScalingDocument(ScalingReport([queue], Samples.workers, at: Samples.time)),
-            CancelledDocument(CancelAllOutcome(cancelled: 1, requested: 2, next: nil, missing: missing), isTrial: true),
-            DeadLetterChangeDocument(DeadLetterChangeOutcome(done: 1, left: 2, missing: missing), isPurge: true),
-            DeadLetterGroupsDocument(Samples.letterGroups), EventsDocument(Samples.story), WhyDocument(Samples.story),
+            CancelledDocument(
+                CancelAllOutcome(cancelled: 1, requested: 2, next: nil, missing: missing), isDryRun: true),
+            DeadLetterChangeDocument(
+                DeadLetterChangeOutcome(changed: 1, remaining: 2, missing: missing), isPurge: true),
+            DeadLetterGroupsDocument(Samples.letterGroups), TaskEventsDocument(Samples.story),
+            TaskExplanationDocument(Samples.story),
         ]
         let lines = documents.map { JSONWriter.bytes(of: $0) }
         try expect(Array(lines.joined(separator: "\n".utf8)), "reports.jsonl")

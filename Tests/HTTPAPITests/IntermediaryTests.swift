@@ -18,7 +18,7 @@ import Testing
     /// A quiet time that a test can wait for.
     private static func settings(quietTime: Duration = .milliseconds(60)) -> ServerSettings {
         var settings = ServerSettings()
-        settings.quietTime = quietTime
+        settings.keepAliveInterval = quietTime
         settings.linger = .milliseconds(200)
         return settings
     }
@@ -83,7 +83,7 @@ import Testing
 
     @Test func aClientThatGoesOnSendingIsNotWaitedForForEver() async throws {
         var settings = Self.settings()
-        settings.longestLinger = .milliseconds(100)
+        settings.maxBodyLinger = .milliseconds(100)
         try await withServer(settings: settings) { server in
             try await server.connected { client in
                 try await client.send("POST /tasks HTTP/1.1\r\nHost: x\r\nContent-Length: \(1 << 40)\r\n\r\n")
@@ -100,7 +100,7 @@ import Testing
     /// Their length is known at the end: they take the room that they need.
     @Test func manyUploadsInChunksHaveRoomTogether() async throws {
         var settings = Self.settings()
-        settings.limits.bodiesBytes = 300_000
+        settings.limits.totalBodyBytes = 300_000
         try await withServer(settings: settings) { server in
             var clients: [RawClient] = []
             for _ in 0..<20 {

@@ -12,8 +12,10 @@ import Testing
     let api = Routes()
 
     private func give(_ keys: [[String]?], isRequired: Bool = false) throws {
-        let members = try keys.enumerated().map { KeyReport.Member(name: try #require(NodeName("n\($0)")), keys: $1) }
-        api.service.update { $0.keys = KeyReport(isRequired: isRequired, members: members) }
+        let members = try keys.enumerated().map {
+            ClusterKeyReport.Member(name: try #require(NodeName("n\($0)")), keys: $1)
+        }
+        api.service.update { $0.keys = ClusterKeyReport(isRequired: isRequired, members: members) }
     }
 
     @Test func theKeyIsRequiredOnlyWhenAllHaveOneInCommon() async throws {
@@ -25,18 +27,18 @@ import Testing
             try give(keys)
             let problem = try await api(.post, "/api/cluster/key/require").problem()
             #expect(problem.status == 409 && problem.detail.contains(words) && problem.title.contains("Cluster key"))
-            #expect(api.service.settings?.isSealed != true)
+            #expect(api.service.settings?.requiresClusterKey != true)
         }
         try give([["a", "b"], ["b"]])
-        let done = try await api(.post, "/api/cluster/key/require").decoded(as: KeyDocument.self)
-        #expect(done.required && done.common == ["b"] && api.service.settings?.isSealed == true)
-        #expect(try await !api(.post, "/api/cluster/key/relax").decoded(as: KeyDocument.self).required)
-        #expect(api.service.settings?.isSealed == false)
+        let done = try await api(.post, "/api/cluster/key/require").decoded(as: ClusterKeyDocument.self)
+        #expect(done.required && done.common == ["b"] && api.service.settings?.requiresClusterKey == true)
+        #expect(try await !api(.post, "/api/cluster/key/relax").decoded(as: ClusterKeyDocument.self).required)
+        #expect(api.service.settings?.requiresClusterKey == false)
     }
 
     @Test func theAdviceNamesWhatIsStillOpenOrUnknown() async throws {
         let stopped = try #require(NodeName("n9"))
-        let cases: [([String], @Sendable (inout KeyReport) -> Void, String)] = [
+        let cases: [([String], @Sendable (inout ClusterKeyReport) -> Void, String)] = [
             (["a", "b"], { $0.absent = [stopped] }, "the keys of n9 are unknown"),
             (["b"], { $0.mismatches = ["n9 is locked out"] }, "n9 is locked out"),
             (["b"], { $0.openAPINotice = "the HTTP API is open" }, "the HTTP API is open"),
@@ -44,7 +46,7 @@ import Testing
         for (keys, change, words) in cases {
             try give([keys], isRequired: true)
             api.service.update { change(&$0.keys) }
-            let advice = try await api(.get, "/api/cluster/key").decoded(as: KeyDocument.self).advice
+            let advice = try await api(.get, "/api/cluster/key").decoded(as: ClusterKeyDocument.self).advice
             #expect(advice.contains(words) && !advice.contains("can now remove") && !advice.contains("no action"))
         }
     }
@@ -56,7 +58,7 @@ import Testing
         ]
         for (keys, words) in steps {
             try give(keys, isRequired: true)
-            #expect(try await api(.get, "/api/cluster/key").decoded(as: KeyDocument.self).advice.contains(words))
+            #expect(try await api(.get, "/api/cluster/key").decoded(as: ClusterKeyDocument.self).advice.contains(words))
         }
     }
 }

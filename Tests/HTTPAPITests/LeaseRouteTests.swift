@@ -27,8 +27,8 @@ import Testing
         #expect(answer.status == 200)
         let request = try #require(api.service.update { $0.leaseRequests }.first)
         #expect(request.worker.rawValue == "pdf-1" && request.taskTypes == ["resize", "a b"])
-        #expect(request.queues == ["mail"] && request.limit == 4 && request.holding == [lease])
-        #expect(request.wait == .milliseconds(1500) && request.silence == .seconds(5))
+        #expect(request.queues == ["mail"] && request.limit == 4 && request.heldLeases == [lease])
+        #expect(request.wait == .milliseconds(1500) && request.leaseDuration == .seconds(5))
         #expect(api.service.update { $0.settled } == [.completed(Array("[1.50]".utf8))])
     }
 
@@ -39,26 +39,27 @@ import Testing
         _ = try await api(.post, "/api/leases", body: body)
         api.service.update { $0.leaseVerdict = .unavailable("the owner is unreachable") }
         _ = try await api(.post, "/api/leases", body: body)
-        #expect(api.service.update { $0.leaseRequests.map(\.holding) } == [[], [Samples.lease]])
+        #expect(api.service.update { $0.leaseRequests.map(\.heldLeases) } == [[], [Samples.lease]])
     }
 
     @Test func aWorkerSaysWhatItIsInAHeader() async throws {
-        func card(_ header: String) async throws -> WorkerCard? {
+        func card(_ header: String) async throws -> WorkerInfo? {
             let answer = try await api(
                 .post, "/api/leases", headers: [.apusWorker: header, .contentType: "application/json"],
                 body: #"{"worker":"w","task_types":["a"]}"#)
             #expect(answer.status == 200, "\(answer.text)")
-            return api.service.update { $0.leaseRequests.last?.card }
+            return api.service.update { $0.leaseRequests.last?.info }
         }
         #expect(
             try await card(#"host="web-3", pid=77, slots=8, stuck=0, app="shop 41", library="python 1.2""#)
-                == WorkerCard(host: "web-3", process: 77, slots: 8, stuck: 0, app: "shop 41", library: "python 1.2"))
+                == WorkerInfo(host: "web-3", process: 77, slots: 8, stuck: 0, app: "shop 41", library: "python 1.2"))
         // What a later version says is no error, nor is what nobody can list.
         #expect(
             try await card(#"new=(1 "a";b 2.5);c=?0, flag, host=%"z%c3%bcrich";x=:aGk=:, at=@1700000000, host=w"#)
-                == WorkerCard(host: "w"))
-        #expect(try await card("app=\"\(String(repeating: "x", count: 300))\"")?.app?.utf8.count == Limits.cardBytes)
-        #expect(try await card("") == WorkerCard())
+                == WorkerInfo(host: "w"))
+        #expect(
+            try await card("app=\"\(String(repeating: "x", count: 300))\"")?.app?.utf8.count == Limits.workerInfoBytes)
+        #expect(try await card("") == WorkerInfo())
     }
 
     @Test(arguments: [
@@ -78,8 +79,8 @@ import Testing
     @Test func whatIsLeftOutHasItsDefault() async throws {
         _ = try await api(.post, "/api/leases", body: #"{"worker":"w","task_types":[],"holding":null,"max":null}"#)
         let request = try #require(api.service.update { $0.leaseRequests }.first)
-        #expect(request.limit == 1 && request.wait == .zero && request.silence == .seconds(30))
-        #expect(request.holding == nil && request.queues == [])
+        #expect(request.limit == 1 && request.wait == .zero && request.leaseDuration == .seconds(30))
+        #expect(request.heldLeases == nil && request.queues == [])
     }
 
     @Test func everythingThatIsWrongIsSaidAtOnceAndNothingIsDone() async throws {

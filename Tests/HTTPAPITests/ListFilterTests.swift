@@ -89,7 +89,7 @@ import Testing
     }
 
     @Test func aRetryByIDsReturnsAnIDThatCoversOnlyRetriedTasks() async throws {
-        api.service.update { $0.wishes[Samples.id] = .success(.done(Samples.task)) }
+        api.service.update { $0.wishes[Samples.id] = .success(.applied(Samples.task)) }
         let body = #"{"ids":["\#(Samples.id)","\#(Self.id(99))"]}"#
         let retry = try await api(.post, "/api/dead-letters/retry", body: body).decoded(as: JSONValue.self)
         #expect(retry["id"] == JSONValue.string("5f3a-1"))
@@ -162,7 +162,7 @@ import Testing
         // The owner of workflow 1 does not report its step counts.
         let roots = [root(4, pauses: true), root(3, pauses: true), root(2, pauses: false), root(1, pauses: true)]
         let standings = [(4, stuck), (3, active), (2, stuck)].map {
-            WorkflowStanding(id: Self.id($0.0), steps: $0.1, holds: [])
+            WorkflowProgress(id: Self.id($0.0), steps: $0.1, blockers: [])
         }
         api.service.update { state in
             state.page = TaskPage(tasks: roots, next: nil, missing: [])
@@ -179,7 +179,7 @@ import Testing
     // MARK: Archive
 
     @Test func theArchiveEndsAtSince() async throws {
-        api.service.update { $0.ended.page.next = EndedTask.Key(finishedAt: Samples.time, id: Samples.id) }
+        api.service.update { $0.ended.page.next = ArchiveEntry.Key(finishedAt: Samples.time, id: Samples.id) }
         func cursor(since: Timestamp) async throws -> JSONValue? {
             try await api(.get, "/api/archive?since=\(since.rfc3339)").decoded(as: JSONValue.self)["next_cursor"]
         }
@@ -189,6 +189,6 @@ import Testing
 
     @Test func theArchiveStartsAtUntil() async throws {
         #expect(try await api(.get, "/api/archive?\(Self.range)").status == 200)
-        #expect(api.service.update { $0.archiveQueries.map(\.before) } == [EndedTask.Key(finishedAt: Self.later)])
+        #expect(api.service.update { $0.archiveQueries.map(\.before) } == [ArchiveEntry.Key(finishedAt: Self.later)])
     }
 }

@@ -68,11 +68,11 @@ final class RawClient: Sendable {
     private final class Receiver: ByteStreamDelegate, Sendable {
         let state = Mutex(State())
 
-        func connected() { state.withLock { $0.isConnected = true } }
-        func received(_ bytes: UnsafeRawBufferPointer) { state.withLock { $0.bytes.append(contentsOf: bytes) } }
-        func remoteFinished() { state.withLock { $0.isClosed = true } }
-        func drained() {}
-        func failed(_ error: SystemError) { state.withLock { ($0.isClosed, $0.hasFailed) = (true, true) } }
+        func didConnect() { state.withLock { $0.isConnected = true } }
+        func didReceive(_ bytes: UnsafeRawBufferPointer) { state.withLock { $0.bytes.append(contentsOf: bytes) } }
+        func remoteDidFinish() { state.withLock { $0.isClosed = true } }
+        func didDrain() {}
+        func didFail(_ error: SystemError) { state.withLock { ($0.isClosed, $0.hasFailed) = (true, true) } }
     }
 
     /// Of all clients; never shut down.
@@ -93,7 +93,7 @@ final class RawClient: Sendable {
             TCPStream(on: loop, to: Address(host: "127.0.0.1", port: port), delegate: receiver)
         }
         _ = try await eventually { self.receiver.state.withLock { $0.isConnected || $0.isClosed } ? true : nil }
-        await loop.run { [stream] in stream.read(true) }
+        await loop.run { [stream] in stream.setReading(true) }
     }
 
     /// Returns when the system has taken it, or the connection has ended.
@@ -108,9 +108,9 @@ final class RawClient: Sendable {
     /// Sends what the server may refuse to take.
     func sendUntilRefused(_ text: String) async { await loop.run { [stream] in stream.write(Array(text.utf8)) } }
 
-    func finishSending() async throws { await loop.run { [stream] in stream.finish() } }
-    func readNothing() async throws { await loop.run { [stream] in stream.read(false) } }
-    func readEverything() async throws { await loop.run { [stream] in stream.read(true) } }
+    func finishSending() async throws { await loop.run { [stream] in stream.finishWriting() } }
+    func readNothing() async throws { await loop.run { [stream] in stream.setReading(false) } }
+    func readEverything() async throws { await loop.run { [stream] in stream.setReading(true) } }
     func close() async { await loop.run { [stream] in stream.close() } }
 
     var hasFailed: Bool { receiver.state.withLock { $0.hasFailed } }

@@ -160,7 +160,7 @@ private func settings(_ change: (inout ServerSettings) -> Void) -> ServerSetting
 
     /// `SharedLimitTests` has several clients.
     @Test func aBodyWithoutRoomIsToComeAgainAndItsConnectionStays() async throws {
-        try await withServer(settings: settings { $0.limits.bodiesBytes = 200_000 }) { server in
+        try await withServer(settings: settings { $0.limits.totalBodyBytes = 200_000 }) { server in
             let large = #"{"type":"a"}"# + String(repeating: " ", count: 199_988)
             try await server.connected { client in
                 try await client.send(post(large + " "))
@@ -250,7 +250,7 @@ private func settings(_ change: (inout ServerSettings) -> Void) -> ServerSetting
             state.tasks[Samples.id] = task
         }
         let settings = settings {
-            $0.limits.answersBytes = 2 * bytes
+            $0.limits.responseBudgetBytes = 2 * bytes
             change(&$0)
         }
         try await withServer(service, settings: settings) { server in
@@ -270,7 +270,7 @@ private func settings(_ change: (inout ServerSettings) -> Void) -> ServerSetting
     }
 
     @Test func whoDoesNotReadGivesWayToOthers() async throws {
-        try await Self.besideNonReaders({ $0.stallPatience = .milliseconds(100) }) { silent, reader in
+        try await Self.besideNonReaders({ $0.stallTimeout = .milliseconds(100) }) { silent, reader in
             let answer = try await reader.response()
             #expect(answer.status == 200 && answer.body.count > 16 << 20)
             try await silent.readEverything()
@@ -279,7 +279,7 @@ private func settings(_ change: (inout ServerSettings) -> Void) -> ServerSetting
     }
 
     @Test func largeAnswersWaitForRoomAndNotForEver() async throws {
-        try await Self.besideNonReaders({ $0.roomPatience = .milliseconds(100) }) { silent, reader in
+        try await Self.besideNonReaders({ $0.responseBudgetTimeout = .milliseconds(100) }) { silent, reader in
             let refusal = try await reader.response()
             #expect(refusal.status == 503 && refusal.headers[.retryAfter] == "1")
             // Small ones need no room.
@@ -293,7 +293,8 @@ private func settings(_ change: (inout ServerSettings) -> Void) -> ServerSetting
     }
 
     @Test func connectionsPastTheLimitAreRefused() async throws {
-        try await withServer(settings: settings { ($0.connections, $0.idlePatience) = (2, .seconds(3600)) }) { server in
+        try await withServer(settings: settings { ($0.connections, $0.minIdleBeforeEviction) = (2, .seconds(3600)) }) {
+            server in
             try await server.connected { first in
                 try await server.connected { second in
                     for client in [first, second] {

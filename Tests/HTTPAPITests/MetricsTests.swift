@@ -39,7 +39,7 @@ import Testing
     }
 
     @Test func labelsAreEscaped() {
-        let text = MetricsText([.split("a", .gauge, "A.", by: "l", [("\"\\\n", 1)])])
+        let text = PrometheusText([.labeled("a", .gauge, "A.", by: "l", [("\"\\\n", 1)])])
         #expect(String(decoding: text.bytes, as: UTF8.self).hasSuffix("a{l=\"\\\"\\\\\\n\"} 1\n"))
     }
 
@@ -77,9 +77,9 @@ import Testing
         return summary
     }
 
-    private func workers(_ nodes: Int = 3, running ages: [Duration] = []) -> [NodeWorkers] {
+    private func workers(_ nodes: Int = 3, running ages: [Duration] = []) -> [NodeSlots] {
         (1...nodes).map { number in
-            NodeWorkers(
+            NodeSlots(
                 node: Samples.node(number), isReachable: true,
                 slots: (0..<4).map { index in
                     guard number == 1, index < ages.count else { return .init(index: index) }
@@ -90,7 +90,7 @@ import Testing
     }
 
     private func wanted(_ queue: QueueSummary, running ages: [Duration] = []) -> Double {
-        ScalingReport([queue], workers(running: ages), at: Self.now).queues[0].slotsWanted
+        ScalingReport([queue], workers(running: ages), at: Self.now).queues[0].desiredSlots
     }
 
     private func isNear(_ value: Double, _ other: Double) -> Bool { abs(value - other) <= 0.07 * other }
@@ -134,14 +134,14 @@ import Testing
         #expect(wanted(queue(depth: [.pending: 5]) { $0.settings.isPaused = true }) == 0)
         #expect(wanted(queue(depth: [.pending: 5, .processing: 1]) { $0.settings.isPaused = true }) == 1)
         let many = ScalingReport((0..<100).map { _ in queue(depth: [.pending: 1]) }, workers(), at: Self.now)
-        #expect(many.slotsWanted == 1, "they share it")
+        #expect(many.desiredSlots == 1, "they share it")
     }
 
     @Test func nodesFollowTheirSlotsAndAreNeverFewerThanThree() {
         let some = ScalingReport([queue(arrivals: 600, run: .seconds(1))], workers(), at: Self.now)
         #expect(some.slots == 12 && some.nodes == 3)
-        #expect((14...16).contains(some.slotsWanted) && some.nodesWanted == 4)
-        #expect(ScalingReport([], workers(1), at: Self.now).nodesWanted == 3)
+        #expect((14...16).contains(some.desiredSlots) && some.desiredNodes == 4)
+        #expect(ScalingReport([], workers(1), at: Self.now).desiredNodes == 3)
         var silent = workers()
         silent[1].isReachable = false
         #expect(ScalingReport([], silent, at: Self.now).missing == [Samples.node(2)])

@@ -48,7 +48,7 @@ import Testing
     }
 
     @Test(arguments: [
-        (RecoveryOutcome.refused("2 of 3 voters are there"), 409, nil as String?), (.unavailable("not yet"), 503, "1"),
+        (RecoveryOutcome.rejected("2 of 3 voters are there"), 409, nil as String?), (.unavailable("not yet"), 503, "1"),
     ])
     func aRecoveryThatIsNotDoneSaysWhy(outcome: RecoveryOutcome, status: Int, retryAfter: String?) async throws {
         api.service.update { $0.recoveryOutcome = outcome }
@@ -56,7 +56,7 @@ import Testing
         #expect(answer.status == status)
         #expect(answer.headers[.retryAfter] == retryAfter)
         switch outcome {
-        case .refused(let reason), .unavailable(let reason): #expect(try answer.problem().detail == reason)
+        case .rejected(let reason), .unavailable(let reason): #expect(try answer.problem().detail == reason)
         case .forced: break
         }
     }

@@ -64,7 +64,7 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
         api.service.update { state in
             state.lookups[Samples.id] = .found(Samples.task)
             state.cancels[Samples.id] = .success(.requested(Samples.task))
-            state.wishes[Samples.id] = .success(.done(Samples.task))
+            state.wishes[Samples.id] = .success(.applied(Samples.task))
             state.story = .success(Samples.story)
             state.schedules["nightly"] = Samples.schedule()
             state.workflow = .success(Samples.workflow)
@@ -101,7 +101,7 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
             // A purged task is answered without the task.
             let isPurge = path.hasSuffix("purge")
             api.service.update { state in
-                state.wishes[Samples.id] = .success(.done(isPurge ? nil : Samples.task))
+                state.wishes[Samples.id] = .success(.applied(isPurge ? nil : Samples.task))
                 state.settings?.subscriptions = [Self.subscription].compactMap(\.self)
                 state.settings?.apps = [Self.app]
                 state.settings?.tokens = [Self.token]
@@ -137,7 +137,7 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
         Subscription(name: "audit", pattern: $0, task: Array(#"{"task_type":"echo"}"#.utf8))
     }
 
-    private static let token = TokenSettings(
+    private static let token = APITokenSettings(
         name: "operator", digest: Array(repeating: 1, count: 32), scopes: .admin, createdAt: Samples.time)
 
     private static let app = AppSettings(

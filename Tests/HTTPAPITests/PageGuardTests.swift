@@ -32,9 +32,10 @@ import Testing
         if let field = HTTPField.Name("X-Forwarded-Host") { request.headers[field] = forwarded }
         let listening = Address(host: address, port: 8000)
         do {
-            _ = try await PageGuard(listeningOn: listening, sites: told.compactMap(WebSite.init)).check(request) {
-                members
-            }
+            _ = try await OriginGuard(listeningOn: listening, publicOrigins: told.compactMap(WebOrigin.init))
+                .checkOrigin(of: request) {
+                    members
+                }
             return nil
         } catch {
             return error.document
@@ -84,11 +85,11 @@ import Testing
         api.service.update { $0.pulse.members[1].http = Address(host: "10.0.0.7", port: 8000) }
         let answer = try await api(.get, "/api/cluster", headers: [.origin: origin])
         #expect(answer.headers[.accessControlAllowOrigin] == origin)
-        let asked = try await api(
+        let polled = try await api(
             .options, "/api/tasks", headers: [.origin: origin, .accessControlRequestMethod: "POST"])
-        #expect(asked.status == 204)
-        #expect(asked.headers[.accessControlAllowMethods]?.contains("POST") == true)
-        #expect(asked.headers[.accessControlAllowHeaders]?.contains("Content-Type") == true)
+        #expect(polled.status == 204)
+        #expect(polled.headers[.accessControlAllowMethods]?.contains("POST") == true)
+        #expect(polled.headers[.accessControlAllowHeaders]?.contains("Content-Type") == true)
         let problem = try await api(.get, "/nothing", headers: [.origin: origin])
         #expect(problem.status == 404 && problem.headers[.accessControlAllowOrigin] == origin)
     }
@@ -144,7 +145,7 @@ import Testing
 
     @Test func originIsAddedToAnExistingVaryHeader() {
         let asset = Response(status: .ok, headers: [.vary: "Accept-Encoding"], body: [])
-        #expect(asset.readable(by: "http://127.0.0.1:8001").headers[.vary] == "Accept-Encoding, Origin")
+        #expect(asset.withCORSHeaders(allowing: "http://127.0.0.1:8001").headers[.vary] == "Accept-Encoding, Origin")
     }
 
     @Test func aRefusalNamesHostAndTheSetting() async throws {
@@ -163,15 +164,15 @@ import Testing
             ("https://a:443", "https://a"),
             ("https://[::1]:8443/x/y", "https://[::1]:8443"), ("http://10.0.0.7:8080", "http://10.0.0.7:8080"),
         ] {
-            #expect(WebSite(text)?.description == site)
-            #expect(WebSite(site) == WebSite(text))
+            #expect(WebOrigin(text)?.description == site)
+            #expect(WebOrigin(site) == WebOrigin(text))
         }
         for text in [
             "", "queue.example", "ftp://a", "http://", "http://:80", "http://a:0", "http://a:65536", "http://a:b",
             "http://u@a",
             "http://[::1", "http://[::1]x", "http://a b", "https://a?b", "http://a:1:2",
         ] {
-            #expect(WebSite(text) == nil, "\(text)")
+            #expect(WebOrigin(text) == nil, "\(text)")
         }
     }
 

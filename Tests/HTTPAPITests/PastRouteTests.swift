@@ -35,8 +35,8 @@ import Testing
         let body = #"{"scopes":["read"],"queues":["post"],"types":["ec*"]}"#
         let token = try await api(.post, "/api/tokens/mailer", as: GuardedRoutes.root, body: body)
             .decoded(as: NewTokenDocument.self).token
-        let deploy = PastMark(.deploy, key: "v", text: "v", at: Samples.time, taskTypes: ["echo", "secret"])
-        api.service.update { $0.past.marks = [deploy] }
+        let deploy = HistoryAnnotation(.deploy, key: "v", text: "v", at: Samples.time, taskTypes: ["echo", "secret"])
+        api.service.update { $0.past.annotations = [deploy] }
         for filter in ["", "&queue=post", "&queue=mail&task_type=echo"] {
             #expect(await api(.get, path + filter, as: token).status == 403)
         }

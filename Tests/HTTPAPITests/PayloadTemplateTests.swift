@@ -7,7 +7,7 @@ import Testing
         #"{"id": 1.50, "name": "Ann \"B\"", "to": ["a@b", {"x": null}], "n": {"deep": {"er": true}} , "e": []}"#
 
     private func filled(_ template: String, upTo limit: Int = 1000) -> String? {
-        let bytes = PayloadTemplate(Array(template.utf8)).filled(upTo: limit) { path in
+        let bytes = PayloadTemplate(Array(template.utf8)).rendered(upTo: limit) { path in
             JSONPullParser.value(at: path.split(separator: ".")[...], in: Array(Self.message.utf8))
         }
         return bytes.map { String(decoding: $0, as: UTF8.self) }
@@ -33,11 +33,11 @@ import Testing
     }
 
     @Test func placesAreNamed() {
-        #expect(PayloadTemplate(Array(#"{"a": "{{x.y}} {{ z }}"}"#.utf8)).paths == ["x.y", "z"])
+        #expect(PayloadTemplate(Array(#"{"a": "{{x.y}} {{ z }}"}"#.utf8)).placeholderPaths == ["x.y", "z"])
     }
 
     @Test func aValueOfSeveralLinesFitsIntoAText() {
-        let filled = PayloadTemplate(Array(#""x{{a}}""#.utf8)).filled(upTo: 100) { _ in Array("[1,\n2]".utf8)[...] }
+        let filled = PayloadTemplate(Array(#""x{{a}}""#.utf8)).rendered(upTo: 100) { _ in Array("[1,\n2]".utf8)[...] }
         #expect(filled == Array(#""x[1, 2]""#.utf8))
     }
 }

@@ -59,7 +59,7 @@ import Testing
     }
 
     @Test(arguments: [
-        (SettingsOutcome.refused(.tooManyQueues), 409), (.refused(.invalid), 422), (.unavailable("x"), 503),
+        (SettingsOutcome.rejected(.tooManyQueues), 409), (.rejected(.invalid), 422), (.unavailable("x"), 503),
         (.unconfirmed("x"), 503),
     ])
     func what_becomes_of_a_change_is_told(outcome: SettingsOutcome, status: Int) async throws {

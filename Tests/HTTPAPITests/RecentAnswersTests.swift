@@ -9,21 +9,21 @@ import Testing
 
 /// `max_age` and `Server-Timing`, which all reads have.
 @Suite struct RecentAnswersTests {
-    private let recent = RecentAnswers()
+    private let recent = ResponseCache()
     private let start = ContinuousClock.now
 
-    private static func answer(_ status: HTTPResponse.Status = .ok, bytes: Int = 1) -> RecentAnswers.Answer {
-        .init(response: Response(status: status, body: Array(repeating: 0, count: bytes)), work: .milliseconds(3))
+    private static func answer(_ status: HTTPResponse.Status = .ok, bytes: Int = 1) -> ResponseCache.CachedResponse {
+        .init(response: Response(status: status, body: Array(repeating: 0, count: bytes)), buildTime: .milliseconds(3))
     }
 
     /// Whether the answer had to be made.
     private func isMade(
         _ target: String = "/", after milliseconds: Int = 0, maxAge: Duration = .milliseconds(500),
-        _ answer: RecentAnswers.Answer = answer()
+        _ answer: ResponseCache.CachedResponse = answer()
     ) async throws -> Bool {
         var isMade = false
         let now = start + .milliseconds(milliseconds)
-        _ = try await recent.answer(for: .init(token: nil, target: target), maxAge: maxAge, at: now) {
+        _ = try await recent.cachedResponse(for: .init(token: nil, target: target), maxAge: maxAge, at: now) {
             isMade = true
             return answer
         }
@@ -33,25 +33,25 @@ import Testing
     @Test func anAnswerIsRepeatedWhileItIsYoungEnough() async throws {
         #expect(try await isMade())
         #expect(try await !isMade(after: 499))
-        let again = try await recent.answer(
+        let again = try await recent.cachedResponse(
             for: .init(token: nil, target: "/"), maxAge: .seconds(1), at: start + .milliseconds(700)
         ) { Self.answer(.notFound) }
-        #expect((again.response.status, again.age, again.work) == (.ok, .milliseconds(700), .milliseconds(3)))
+        #expect((again.response.status, again.age, again.buildTime) == (.ok, .milliseconds(700), .milliseconds(3)))
         #expect(try await isMade(after: 500))
         #expect(try await isMade(after: 600, maxAge: .zero))
         #expect(try await !isMade(after: 1099), "the newest one is kept")
     }
 
     @Test func whatIsNoSuccessOrTooLargeIsNotKept() async throws {
-        for answer in [Self.answer(.serviceUnavailable), Self.answer(bytes: APILimits.recentAnswerBytes + 1)] {
+        for answer in [Self.answer(.serviceUnavailable), Self.answer(bytes: APILimits.cachedResponseBytes + 1)] {
             #expect(try await isMade("/", answer))
         }
-        #expect(try await isMade("/", Self.answer(bytes: APILimits.recentAnswerBytes)))
+        #expect(try await isMade("/", Self.answer(bytes: APILimits.cachedResponseBytes)))
         #expect(try await !isMade())
     }
 
     @Test func theOldestAnswerGoesWhenThereAreTooMany() async throws {
-        for number in 0..<APILimits.recentAnswers { #expect(try await isMade("/\(number)")) }
+        for number in 0..<APILimits.cachedResponses { #expect(try await isMade("/\(number)")) }
         #expect(try await !isMade("/0"))
         #expect(try await isMade("/one more"))
         #expect(try await !isMade("/1"))
@@ -60,7 +60,7 @@ import Testing
 
     @Test func theOldestAnswerGoesWhenTheyAreTooLarge() async throws {
         // With its target of two bytes, each is an eighth of the room.
-        let large = Self.answer(bytes: APILimits.recentBytes / 8 - 2)
+        let large = Self.answer(bytes: APILimits.responseCacheBytes / 8 - 2)
         for number in 0..<8 { #expect(try await isMade("/\(number)", large)) }
         #expect(try await !isMade("/0"))
         #expect(try await isMade("/", Self.answer(bytes: 0)))
@@ -71,13 +71,13 @@ import Testing
     /// After a failure each makes his own, since it may have been that of one client alone.
     @Test(arguments: [false, true]) func requestsUnderWayShareOneAnswer(fails: Bool) async throws {
         let made = Counter()
-        let key = RecentAnswers.Key(token: nil, target: "/")
+        let key = ResponseCache.Key(token: nil, target: "/")
         let told = await withTaskGroup(of: Bool.self) { [recent, start] group in
             for _ in 0..<20 {
                 group.addTask {
-                    let answer = try? await recent.answer(for: key, maxAge: .seconds(1), at: start) {
+                    let answer = try? await recent.cachedResponse(for: key, maxAge: .seconds(1), at: start) {
                         guard made.next() == 1 else { return Self.answer() }
-                        _ = try await eventually { recent.waiting == 19 ? true : nil }
+                        _ = try await eventually { recent.waiterCount == 19 ? true : nil }
                         if fails { throw Problem.unavailable("not now") }
                         return Self.answer()
                     }
@@ -86,7 +86,7 @@ import Testing
             }
             return await group.reduce(0) { $0 + ($1 ? 1 : 0) }
         }
-        #expect((made.next() - 1, told, recent.waiting) == (fails ? 20 : 1, fails ? 19 : 20, 0))
+        #expect((made.next() - 1, told, recent.waiterCount) == (fails ? 20 : 1, fails ? 19 : 20, 0))
     }
 
     private final class Counter: Sendable {
@@ -139,7 +139,7 @@ import Testing
     @Test func allReadsTakeItAndSaySo() async throws {
         let others = ["/api/events", "/api/export", "/api/files/{id}"]
         let reads = Route.all.filter { $0.method == .get && $0.path.hasPrefix("/api/") && !others.contains($0.path) }
-        #expect(reads.map(\.path) == Route.all.filter(\.isRead).map(\.path))
+        #expect(reads.map(\.path) == Route.all.filter(\.isJSONRead).map(\.path))
         for route in reads {
             guard case .array(let parameters)? = OpenAPI.document["paths"]?[route.path]?["get"]?["parameters"] else {
                 Issue.record("\(route.path) has no parameters")
@@ -153,7 +153,7 @@ import Testing
     }
 
     @Test func pagesOfOtherMembersMayReadTheTiming() {
-        let headers = Response(status: .ok).readable(by: "http://127.0.0.1:8001").headers
+        let headers = Response(status: .ok).withCORSHeaders(allowing: "http://127.0.0.1:8001").headers
         #expect(headers[.constant("Access-Control-Expose-Headers")]?.contains("Server-Timing") == true)
     }
 }

@@ -84,9 +84,9 @@ import Testing
             texts: ["https://queue.example.com/apus", "http://[::1]:8000", "HTTP://Host:80"],
             words: [":", "[", "]", "/", "@", "+", "443"])
         let accepted = await mutator.runTexts(8000) { text in
-            guard let site = WebSite(text) else { return false }
-            #expect(WebSite(site.description) == site, "\(text.debugDescription)")
-            #expect(site.isMeant(by: "\(site.host):\(site.port)"), "\(text.debugDescription)")
+            guard let site = WebOrigin(text) else { return false }
+            #expect(WebOrigin(site.description) == site, "\(text.debugDescription)")
+            #expect(site.matches(hostHeader: "\(site.host):\(site.port)"), "\(text.debugDescription)")
             return true
         }
         #expect(accepted > 800)

@@ -27,19 +27,19 @@ enum Samples {
         isCancelRequested: true, duplicatesDiscarded: 3)
 
     static let lease = WorkerLease(
-        attempt: AttemptID(ledger: LedgerID(3), id: id, token: Token(run: 1, term: Term(2), attempt: 1)),
+        attempt: AttemptID(ledger: LedgerID(3), id: id, token: FencingToken(run: 1, term: Term(2), attempt: 1)),
         holder: NodeID(name: node(9), generation: Generation(255)))
 
     static let leased = LeasedTask(lease: lease, spec: spec, parents: [])
 
-    static let story = TaskStory(
+    static let story = TaskDiagnosis(
         task: task,
         transitions: TaskTransition.Kind.allCases.map {
             TaskTransition(
                 kind: $0, at: time, node: node(2), run: 1, attempt: 2, term: Term(3), failure: task.failure,
                 priority: .high, isBlamed: true)
         } + [TaskTransition(kind: .accepted, at: time, run: 1)],
-        cut: 4,
+        truncatedCount: 4,
         explanation: Explanation(reason: .behind, detail: "others come first", ahead: 7, until: time))
 
     static let workflow: WorkflowSnapshot = {
@@ -68,26 +68,27 @@ enum Samples {
         id: id, status: .pending, owner: node(1), durability: .degraded, holders: [node(1)], createdAt: time)
 
     static let workers = [
-        NodeWorkers(
+        NodeSlots(
             node: node(1), isReachable: true,
             slots: [
                 .init(index: 0, task: id, taskType: "echo", queue: "mail", owner: node(2), since: time),
                 .init(index: 1),
-            ], taskTypes: ["echo", "sleep"]), NodeWorkers(node: node(2), isReachable: false, slots: [], taskTypes: []),
+            ], taskTypes: ["echo", "sleep"]), NodeSlots(node: node(2), isReachable: false, slots: [], taskTypes: []),
     ]
 
     /// One that says all that it can, and one that says nothing of itself.
     static let ownWorkers = {
         var full = WorkerSummary(
             name: node(3), state: .alive,
-            card: WorkerCard(host: "web-3", process: 77, slots: 8, stuck: 1, app: "shop 41", library: "python 1.2"),
-            taskTypes: ["load", "resize"], queues: ["mail"], slots: 8, node: node(1), silence: .milliseconds(400))
+            info: WorkerInfo(host: "web-3", process: 77, slots: 8, stuck: 1, app: "shop 41", library: "python 1.2"),
+            taskTypes: ["load", "resize"], queues: ["mail"], slots: 8, node: node(1),
+            timeSinceContact: .milliseconds(400))
         full.busy = 2
-        full.runs = [WorkerSummary.Run(task: id, taskType: "load", since: time)]
-        return [full, WorkerSummary(name: node(4), state: .silent)]
+        full.runningTasks = [WorkerSummary.RunningTask(task: id, taskType: "load", since: time)]
+        return [full, WorkerSummary(name: node(4), state: .unresponsive)]
     }()
 
-    static let workforce = Workforce(nodes: workers, workers: ownWorkers)
+    static let workforce = WorkerList(nodes: workers, workers: ownWorkers)
 
     static let queues = [
         QueueSummary(
@@ -103,14 +104,14 @@ enum Samples {
             draft: draft, version: 7, createdAt: time, changedAt: time, next: draft.isPaused ? [] : [time],
             home: node(2),
             recent: [
-                PastFiring(time: Timestamp(milliseconds: 1000), outcome: .fired(id)),
-                PastFiring(time: Timestamp(milliseconds: 2000), outcome: .leftOut(id)),
+                FiringRecord(time: Timestamp(milliseconds: 1000), outcome: .fired(id)),
+                FiringRecord(time: Timestamp(milliseconds: 2000), outcome: .skipped(id)),
             ], problem: "the queue mail is full")
     }
 
     static let metrics: [Metric] = [
         .counter("a_total", "Counts.", 7), .gauge("b", "There is none now.", nil),
-        .split("c", .gauge, "By one label.", by: "queue", [("x", 1), ("y", 0.25)]),
+        .labeled("c", .gauge, "By one label.", by: "queue", [("x", 1), ("y", 0.25)]),
         .histogram("d_seconds", "How long.", Histogram(bounds: [0.5, 1], counts: [2, 0, 1], sum: 9.5)),
     ]
 
@@ -123,7 +124,7 @@ enum Samples {
             name: node(number), state: state, since: time, generation: Generation(9), incarnation: Incarnation(1),
             profile: MemberProfile(
                 gossip: address, peer: address, http: address, disk: StoreID(1), store: StoreID(2), slots: 4),
-            load: LoadDigest(ready: 1, open: 2, headPriority: 8, isDraining: false, freeSlots: 3, oldestAge: 15),
+            load: LoadDigest(ready: 1, unfinished: 2, headPriority: 8, isDraining: false, freeSlots: 3, oldestAge: 15),
             isVoter: true, dataAge: .milliseconds(20), status: status(number))
     }
 
@@ -133,48 +134,48 @@ enum Samples {
             load: LoadDigest(), slotCount: 4,
             busy: [.init(index: 0, task: id, taskType: "echo", queue: "mail", ledger: LedgerID(1), since: time)],
             taskTypes: [], completed: 2, failed: 3, duplicatesDiscarded: 4, stolen: 5, unwrittenResults: 7,
-            isRegistryConnected: true, ledgers: [], queues: [], takeovers: [],
+            isRegistryConnected: true, ledgers: [], queues: [], failovers: [],
             disk: .init(
                 journalBytes: 123_456_789, isFull: true, sync: "interval:100ms", sinceSync: .milliseconds(1500),
                 worstSync: .microseconds(2345)),
-            standing: .init(mayStart: false, reachesMajority: true, unreadiness: "it waits"),
+            readiness: .init(mayStart: false, reachesMajority: true, notReadyReason: "it waits"),
             turns: .init(
-                usual: .microseconds(1200), longest: .milliseconds(7), usualWork: .microseconds(900),
+                p999: .microseconds(1200), longest: .milliseconds(7), p999Work: .microseconds(900),
                 longestWork: .milliseconds(5)))
     }
 
-    static func pulse(_ change: (inout ClusterPulse) -> Void) -> ClusterPulse {
+    static func pulse(_ change: (inout ClusterLiveStats) -> Void) -> ClusterLiveStats {
         var pulse = pulse
         change(&pulse)
         return pulse
     }
 
-    static let pulse: ClusterPulse = {
-        var nodes: [NodeName: NodePulse] = [:]
+    static let pulse: ClusterLiveStats = {
+        var nodes: [NodeName: NodeLiveStats] = [:]
         for number in 1...2 {
-            var node = NodePulse(node: NodeID(name: Self.node(number), generation: Generation(7)), slots: 4)
-            node.load = LoadDigest(ready: 3, open: 5, oldestAge: 18)
-            node.running = [NodePulse.Share(owner: Self.node(1), count: 2)]
-            node.flows = number == 2 ? [NodePulse.Share(owner: Self.node(1), count: 9)] : []
-            (node.accepted, node.completed, node.failed, node.letters) = (20, 10, 1, 2)
-            node.queues = [NodePulse.Queue(name: "mail", ready: 3, running: 2, oldest: .milliseconds(1800))]
-            node.ledgers = number == 1 ? [NodePulse.Ledger(id: LedgerID(1), open: 5)] : []
+            var node = NodeLiveStats(node: NodeID(name: Self.node(number), generation: Generation(7)), slots: 4)
+            node.load = LoadDigest(ready: 3, unfinished: 5, oldestAge: 18)
+            node.running = [NodeLiveStats.OwnerCount(owner: Self.node(1), count: 2)]
+            node.stolen = number == 2 ? [NodeLiveStats.OwnerCount(owner: Self.node(1), count: 9)] : []
+            (node.accepted, node.completed, node.failed, node.deadLetters) = (20, 10, 1, 2)
+            node.queues = [NodeLiveStats.Queue(name: "mail", ready: 3, running: 2, oldestAge: .milliseconds(1800))]
+            node.ledgers = number == 1 ? [NodeLiveStats.Ledger(id: LedgerID(1), unfinished: 5)] : []
             nodes[Self.node(number)] = node
         }
-        return ClusterPulse(
+        return ClusterLiveStats(
             at: time, cluster: "c", clusterID: ClusterID(high: 1, low: 2),
-            answeredBy: NodeID(name: node(1), generation: Generation(7)),
+            respondingNode: NodeID(name: node(1), generation: Generation(7)),
             members: (1...2).map {
-                ClusterPulse.Member(
+                ClusterLiveStats.Member(
                     name: node($0), state: .alive, generation: Generation(7),
                     http: Address(host: "127.0.0.1", port: UInt16(8000 + $0)))
             }, viewNumber: 6, voters: [node(1)],
-            ledgers: [ClusterPulse.Ledger(id: LedgerID(1), primary: node(1), backups: [node(2)])], nodes: nodes,
+            ledgers: [ClusterLiveStats.Ledger(id: LedgerID(1), primary: node(1), backups: [node(2)])], nodes: nodes,
             pausedQueues: [])
     }()
 
     static let cluster = ClusterReport(
-        name: "c", id: ClusterID(high: 1, low: 2), answeredBy: node(1), viewNumber: 6, viewDigest: 0xAB,
+        name: "c", id: ClusterID(high: 1, low: 2), respondingNode: node(1), viewNumber: 6, viewDigest: 0xAB,
         viewsAgree: true,
         voters: [node(1), node(2)], copies: 2, members: [member(1), member(2, .left)],
         ledgers: [
@@ -182,21 +183,23 @@ enum Samples {
                 id: LedgerID(1), term: Term(2), primary: node(1), backups: [node(2)], founder: node(1),
                 isAvailable: true, isFullyReplicated: true, openTasks: 4)
         ],
-        takeovers: [
+        failovers: [
             .init(ledger: LedgerID(1), term: Term(2), from: node(2), to: node(1), at: time, recovered: 10),
             .init(ledger: LedgerID(3), term: Term(2), from: node(2), to: node(1), at: time, recovered: 5),
         ], losses: [.init(ledger: LedgerID(4), primary: node(3), view: 7, tasks: 2)],
-        letters: .init(count: 5, bytes: 6000, oldest: time, dropped: 1), warnings: [])
+        deadLetters: .init(count: 5, bytes: 6000, oldest: time, dropped: 1), warnings: [])
 
     static let recovery = RecoveryReport(
-        answeredBy: node(1), viewNumber: 6, voters: 3, majority: 2,
+        respondingNode: node(1), viewNumber: 6, voters: 3, majority: 2,
         missingVoters: [
-            .init(name: node(2), hasOtherDisk: false), .init(name: node(3), hasOtherDisk: true),
+            .init(name: node(2), hasDifferentDisk: false), .init(name: node(3), hasDifferentDisk: true),
         ],
         lostLedgers: [
-            .init(id: LedgerID(3), founder: node(3), primary: node(3), replicas: [node(3), node(2)], living: [])
+            .init(id: LedgerID(3), founder: node(3), primary: node(3), replicas: [node(3), node(2)], liveReplicas: [])
         ],
-        keptLedgers: [
-            .init(id: LedgerID(1), founder: node(1), primary: node(1), replicas: [node(1), node(2)], living: [node(1)])
+        survivingLedgers: [
+            .init(
+                id: LedgerID(1), founder: node(1), primary: node(1), replicas: [node(1), node(2)],
+                liveReplicas: [node(1)])
         ], isNeeded: true)
 }

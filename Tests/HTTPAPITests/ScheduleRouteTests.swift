@@ -23,7 +23,7 @@ import Testing
     /// Programs that know only the others want a task for each.
     @Test func aMissedFiringStandsBesideTheOthers() throws {
         var report = Samples.schedule()
-        report.recent.append(PastFiring(time: Timestamp(milliseconds: 3000), outcome: .missed))
+        report.recent.append(FiringRecord(time: Timestamp(milliseconds: 3000), outcome: .missed))
         let text = String(decoding: JSONWriter.bytes(of: ScheduleDocument(report)), as: UTF8.self)
         #expect(text.contains(#""missed":["1970-01-01T00:00:03.000Z"]"#), "\(text)")
         let shown = try JSONDecoder().decode(ScheduleDocument.self, from: Data(text.utf8))
@@ -125,8 +125,8 @@ import Testing
     @Test(arguments: [
         (ScheduleOutcome.unknownTimeZone("there is no time zone Mars/Olympus"), 422, "invalid-input"),
         (.unknownTaskType(nearest: "echo"), 422, "unknown-task-type"),
-        (.refused(.tooManySchedules), 409, "too-many-schedules"),
-        (.refused(.schedulesTooLarge), 409, "too-many-schedules"), (.refused(.invalid), 422, "invalid-input"),
+        (.rejected(.tooManySchedules), 409, "too-many-schedules"),
+        (.rejected(.schedulesTooLarge), 409, "too-many-schedules"), (.rejected(.invalid), 422, "invalid-input"),
         (.unavailable("x"), 503, "unavailable"), (.unconfirmed("x"), 503, "unavailable"),
     ])
     func whatBecomesOfAChangeIsTold(outcome: ScheduleOutcome, status: Int, type: String) async throws {

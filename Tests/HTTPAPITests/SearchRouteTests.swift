@@ -21,7 +21,7 @@ import Testing
         var query = TaskQuery(before: TaskID(high: 1_800_000_001_000 << 16, low: 0))
         query.labels = [.init(key: "a b", value: "c=d"), .init(key: "customer", value: "7")]
         query.since = Samples.time
-        query.budget = 50_000
+        query.scanLimit = 50_000
         #expect(api.service.update { $0.queries } == [query])
     }
 
@@ -122,12 +122,12 @@ import Testing
     }
 
     @Test(arguments: [
-        ("node-22", OrderOutcome.unknownNode([Samples.node(1), Samples.node(2)]), 404, "did you mean \"node-2\""),
+        ("node-22", NodeAdminOutcome.unknownNode([Samples.node(1), Samples.node(2)]), 404, "did you mean \"node-2\""),
         ("zebra", .unknownNode([Samples.node(1), Samples.node(2)]), 404, "the members are node-1, node-2"),
-        ("NODE", .done, 404, "is not a valid node name"), ("node-2", .unavailable("it is away"), 503, "it is away"),
-        ("node-2", .impossible, 409, "controls its log level"),
+        ("NODE", .accepted, 404, "is not a valid node name"), ("node-2", .unavailable("it is away"), 503, "it is away"),
+        ("node-2", .unsupported, 409, "controls its log level"),
     ])
-    func whoCannotBeToldIsSaid(node: String, outcome: OrderOutcome, status: Int, reason: String) async throws {
+    func whoCannotBeToldIsSaid(node: String, outcome: NodeAdminOutcome, status: Int, reason: String) async throws {
         api.service.update { $0.order = outcome }
         let answer = try await api(.post, "/api/nodes/\(node)/drain")
         #expect(answer.status == status)

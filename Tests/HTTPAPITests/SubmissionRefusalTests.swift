@@ -4,13 +4,13 @@ import Testing
 
 /// What a client is told when several nodes refuse, each for its own reason.
 @Suite struct SubmissionRefusalTests {
-    private static let here = FullDisk(node: Samples.node(2), folder: "/b")
-    private static let there = FullDisk(node: Samples.node(1), folder: "/a")
+    private static let here = FullDisk(node: Samples.node(2), directory: "/b")
+    private static let there = FullDisk(node: Samples.node(1), directory: "/a")
 
     @Test(arguments: [
         (
-            SubmissionRefusal.diskFull([here]), SubmissionRefusal.diskFull([there]),
-            SubmissionRefusal.diskFull([there, here])
+            SubmissionRejection.diskFull([here]), SubmissionRejection.diskFull([there]),
+            SubmissionRejection.diskFull([there, here])
         ),
         (.diskFull([here]), .full(retryAfter: 1), .full(retryAfter: 1)),
         (.full(retryAfter: 1), .diskFull([there]), .full(retryAfter: 1)),
@@ -19,7 +19,7 @@ import Testing
         (.unavailable("it drains"), .full(retryAfter: 1), .full(retryAfter: 1)),
         (.unconfirmed(Samples.id), .full(retryAfter: 1), .unconfirmed(Samples.id)),
     ])
-    func whatIsOverFirstIsTold(first: SubmissionRefusal, second: SubmissionRefusal, told: SubmissionRefusal) {
-        #expect(first.weighed(against: second) == told)
+    func whatIsOverFirstIsTold(first: SubmissionRejection, second: SubmissionRejection, told: SubmissionRejection) {
+        #expect(first.combined(with: second) == told)
     }
 }

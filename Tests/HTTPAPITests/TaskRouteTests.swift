@@ -116,12 +116,12 @@ import Testing
     }
 
     @Test(arguments: [
-        (SubmissionRefusal.full(retryAfter: 7), 503, "7" as String?), (.unavailable("no majority"), 503, "1"),
+        (SubmissionRejection.full(retryAfter: 7), 503, "7" as String?), (.unavailable("no majority"), 503, "1"),
         (.unknownTaskType(nearest: "echo"), 422, nil), (.unknownParents([1]), 422, nil),
         (.unconfirmed(Samples.id), 504, nil), (.keysFull(Samples.node(2), retryAfter: 12), 503, "12"),
-        (.diskFull([FullDisk(node: Samples.node(1), folder: "/var/a")]), 507, nil),
+        (.diskFull([FullDisk(node: Samples.node(1), directory: "/var/a")]), 507, nil),
     ])
-    func refusalsAreProblems(refusal: SubmissionRefusal, status: Int, retryAfter: String?) async throws {
+    func refusalsAreProblems(refusal: SubmissionRejection, status: Int, retryAfter: String?) async throws {
         api.service.update { $0.refusal = refusal }
         let answer = try await api.submit(#"{"task_type":"ecko"}"#)
         #expect(answer.status == status)
@@ -160,14 +160,15 @@ import Testing
     }
 
     @Test(arguments: [
-        ("wait=5", Wait(duration: .seconds(5), isPreference: true)),
-        ("WAIT = 5", Wait(duration: .seconds(5), isPreference: true)),
-        ("a, wait=61;x=y", Wait(duration: .seconds(60), isPreference: true)), ("wait=0", nil), ("wait=x", nil),
+        ("wait=5", RequestedWait(duration: .seconds(5), isFromPreferHeader: true)),
+        ("WAIT = 5", RequestedWait(duration: .seconds(5), isFromPreferHeader: true)),
+        ("a, wait=61;x=y", RequestedWait(duration: .seconds(60), isFromPreferHeader: true)), ("wait=0", nil),
+        ("wait=x", nil),
         ("", nil),
         ("wait", nil), (",;", nil),
     ])
-    func preferencesAreReadOrIgnored(header: String, wait: Wait?) throws {
-        #expect(try Wait.parse(query: nil, prefer: [header]) == wait)
+    func preferencesAreReadOrIgnored(header: String, wait: RequestedWait?) throws {
+        #expect(try RequestedWait.parse(query: nil, prefer: [header]) == wait)
     }
 
     @Test func whoSubmitsATaskCanBeSaidWhereverItIsDescribed() async throws {
@@ -184,7 +185,7 @@ import Testing
         #expect(try await api(.put, "/api/subscriptions/s", body: "{\"topic\":\"a\",\"task\":\(task)}").status == 201)
         let settings = try #require(api.service.update { $0.settings })
         let subscription = try #require(settings.subscriptions.first)
-        #expect(TopicParser.task(of: subscription, now: Samples.time, settings: settings)?.submittedBy == "ada")
+        #expect(TopicParser.parseTask(of: subscription, now: Samples.time, settings: settings)?.submittedBy == "ada")
         for wrong in ["", String(repeating: "a", count: 129)] {
             let refused = try await api.submit("{\"task_type\":\"t\",\"submitted_by\":\"\(wrong)\"}")
             #expect(try refused.problem().errors.first?.detail == "must be 1 to 128 bytes long, got \(wrong.count)")
@@ -212,12 +213,12 @@ import Testing
     }
 
     @Test(arguments: [
-        (Result<CancelOutcome, Untold>.success(.cancelled(Samples.task)), 200),
+        (Result<CancelOutcome, TaskLookupError>.success(.cancelled(Samples.task)), 200),
         (.success(.requested(Samples.task)), 202), (.success(.finished(Samples.task)), 409),
         (.failure(.archived([])), 409),
         (.failure(.unknown), 404), (.failure(.unavailable("x")), 503), (.failure(.expired), 409),
     ])
-    func cancellingIsAnswered(outcome: Result<CancelOutcome, Untold>, status: Int) async throws {
+    func cancellingIsAnswered(outcome: Result<CancelOutcome, TaskLookupError>, status: Int) async throws {
         api.service.update { $0.cancels[Samples.id] = outcome }
         let answer = try await api(.delete, "/api/tasks/\(Samples.id)")
         #expect(answer.status == status)
@@ -230,7 +231,7 @@ import Testing
             .get, "/api/tasks?status=failed,pending&queue=mail&task_type=a%20b&limit=7&cursor=\(Samples.id)")
         var query = TaskQuery(
             statuses: [.failed, .pending], queue: "mail", taskType: "a b", limit: 7, before: Samples.id)
-        query.budget = Limits.searchedTasks
+        query.scanLimit = Limits.searchScanLimit
         #expect(api.service.update { $0.queries } == [query])
         let list = try answer.decoded(as: TaskListDocument.self)
         #expect(list.nextCursor == Samples.id)

@@ -36,19 +36,19 @@ final class GuardedRoutes: Sendable {
     static let root = Caller.newToken(named: "root")
 
     let service = FakeService()
-    let gate: TokenGate
+    let gate: TokenAuthenticator
     private let shared = Shared()
     private let responder: APIResponder
 
     init(host: String = "10.0.0.7", isRequired: Bool = true, isAlwaysRequired: Bool = false, hasRoot: Bool = true) {
         let clock = { @Sendable [shared] in shared.time.withLock { $0 } }
         let addresses = [Address(host: "127.0.0.1", port: 8000), Address(host: host, port: 9000)]
-        gate = TokenGate(service, addresses: addresses, isAlwaysRequired: isAlwaysRequired, clock: clock)
+        gate = TokenAuthenticator(service, addresses: addresses, isAlwaysRequired: isAlwaysRequired, clock: clock)
         if hasRoot { gate.setRootTokens([Self.root]) }
         service.update { $0.settings?.requiresTokens = isRequired }
         var api = API(
             service: service, clock: clock, logger: Logger(label: "test") { [shared] _ in Recorder(shared: shared) })
-        api.gate = gate
+        api.authenticator = gate
         responder = APIResponder(api: api, routes: RouteTable(Route.all))
     }
 

@@ -99,7 +99,7 @@ import Testing
         #expect(Set(documented) == Set(current.map { String($0.path.split(separator: "/")[1]) }))
 
         let alerts = try manual("Troubleshooting.md").matches(of: /Alert `(\w+)`:/).map { String($0.output.1) }
-        #expect(alerts.sorted() == Trouble.Name.allCases.map(\.rawValue).sorted())
+        #expect(alerts.sorted() == ClusterAlert.Name.allCases.map(\.rawValue).sorted())
     }
 
     @Test func everyRouteRequiresItsScope() async throws {
@@ -217,10 +217,10 @@ import Testing
 
     @Test func wrongTokensAreLimitedForEachAddress() async {
         let wrong = Caller.newToken(named: "old")
-        for _ in 0..<Limits.wrongTokens { #expect(await api(.get, "/health", as: wrong).status == 401) }
+        for _ in 0..<Limits.invalidTokensPerSecond { #expect(await api(.get, "/health", as: wrong).status == 401) }
         #expect(await api(.get, "/health", as: wrong).status == 429)
         #expect(await api(.get, "/health", as: wrong, from: "10.0.0.10").status == 401)
-        #expect(api.audit.count == Limits.auditedRefusals)
+        #expect(api.audit.count == Limits.auditedRejectionsPerSecond)
         let metrics = await api(.get, "/metrics", as: root).text
         #expect(metrics.contains("apus_http_refusals_total{code=\"401\"} 11\n"))
         api.pass(.seconds(1))
@@ -231,10 +231,10 @@ import Testing
         let token = try await api.add("shop", "submit")
         let task = try await api.submit(#""task_type":"echo""#, as: token)
         let statuses = try await withThrowingTaskGroup(of: Int.self) { [api] group in
-            for _ in 0..<Limits.longPollsOfToken {
+            for _ in 0..<Limits.longPollsPerToken {
                 group.addTask { await api(.get, task + "?wait=5", as: token).status }
             }
-            _ = try await eventually { api.service.update { $0.waits } == Limits.longPollsOfToken ? true : nil }
+            _ = try await eventually { api.service.update { $0.waits } == Limits.longPollsPerToken ? true : nil }
             #expect(await api(.get, task + "?wait=5", as: token).status == 429)
             #expect(await api(.get, task, as: token).status == 200)
             #expect(await api(.delete, "/api/tokens/shop", as: root).status == 204)
@@ -268,7 +268,7 @@ import Testing
     @Test func requiringThemWantsAWayBackAndMembersThatKnowThem() async throws {
         let api = GuardedRoutes(isRequired: false, hasRoot: false)
         #expect(try await api(.post, "/api/access/require", as: nil).problem().detail.contains("--scopes admin"))
-        api.service.update { $0.hindrance = .tooOld(Samples.node(2)) }
+        api.service.update { $0.hindrance = .memberTooOld(Samples.node(2)) }
         let refused = try await api(.post, "/api/tokens/a", as: nil, body: #"{"scopes":["admin"]}"#).problem()
         #expect(refused.status == 409 && refused.detail.hasPrefix("node-2 runs an older version"))
         api.service.update { $0.hindrance = nil }
@@ -314,7 +314,7 @@ import Testing
         let token = Caller.newToken(named: "page")
         try await withServer { server in
             let tokens = [token, Caller.newToken(named: "other")].map {
-                TokenSettings(name: "page", digest: Caller.digest(of: $0), scopes: .watch, createdAt: Samples.time)
+                APITokenSettings(name: "page", digest: Caller.digest(of: $0), scopes: .watch, createdAt: Samples.time)
             }
             server.service.update { $0.settings?.tokens = tokens }
             try await server.connected { client in

@@ -181,7 +181,7 @@ import Testing
         api.service.update { $0.workflow = .failure(.unavailable("nobody is there")) }
         let later = try await api(.post, "/api/workflows", headers: headers, body: body)
         #expect(later.status == 503 && later.headers[.location] == "/api/workflows/\(id)")
-        api.service.update { $0.workflowSubmission = .refused(.keyConflict(id), step: nil) }
+        api.service.update { $0.workflowSubmission = .rejected(.keyConflict(id), step: nil) }
         #expect(try await api(.post, "/api/workflows", headers: headers, body: body).status == 422)
     }
 }

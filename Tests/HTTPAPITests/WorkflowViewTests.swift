@@ -16,9 +16,9 @@ import Testing
         #expect(try await api(.get, "/api/workflows?\(query)&cursor=\(Samples.id)").status == 200)
         #expect(try await api(.get, "/api/workflows?text=").status == 200)
         var plain = TaskQuery()
-        plain.isOfWorkflows = true
+        plain.listsWorkflows = true
         var wanted = plain
-        (wanted.statuses, wanted.text, wanted.isOfMessages) = ([.blocked, .failed], "Order 7", false)
+        (wanted.statuses, wanted.text, wanted.listsMessages) = ([.blocked, .failed], "Order 7", false)
         (wanted.since, wanted.limit, wanted.before) = (Samples.time, 7, Samples.id)
         #expect(api.service.update { $0.queries } == [wanted, plain])
     }
@@ -64,7 +64,7 @@ import Testing
     }
 
     private func graph(_ steps: [Step]) -> WorkflowGraphDocument {
-        WorkflowGraphDocument(WorkflowDocument(snapshot(steps)), hold: nil)
+        WorkflowGraphDocument(WorkflowDocument(snapshot(steps)), blocker: nil)
     }
 
     @Test func fourOfAKindAreOneBoxAndThreeAreNot() {
@@ -84,14 +84,14 @@ import Testing
         let boxes = graph(steps).boxes
         #expect(boxes.map(\.name) == ["load", "parse"] && boxes.map(\.after) == [[], [0]])
         #expect((boxes[0].steps.completed, boxes[0].steps.failed, boxes[1].steps.waiting) == (499, 1, 500))
-        #expect(boxes[0].tasks.count == Limits.tasksOfBox && boxes[0].tasks[0].id == Self.id(917))
+        #expect(boxes[0].tasks.count == Limits.listedTasksPerBox && boxes[0].tasks[0].id == Self.id(917))
     }
 
-    @Test(arguments: [0, 1, Limits.boxes, Limits.boxes + 1, Limits.workflowTasks])
+    @Test(arguments: [0, 1, Limits.graphBoxes, Limits.graphBoxes + 1, Limits.workflowTasks])
     func aLongChainSharesBoxes(length: Int) {
         let steps = (0..<length).map { Step(ref: "s\($0)", type: "t\($0 % 2)", parents: $0 == 0 ? [] : [$0 - 1]) }
         let boxes = graph(steps).boxes
-        #expect(boxes.count == min(length, Limits.boxes))
+        #expect(boxes.count == min(length, Limits.graphBoxes))
         #expect(boxes.flatMap(\.tasks).map(\.name) == steps.map(\.ref))
         #expect(boxes.allSatisfy { $0.after == ($0.index == 0 ? [] : [$0.index - 1]) })
         #expect(boxes.allSatisfy { ($0.taskType == nil) == ($0.steps.total > 1) })
@@ -105,7 +105,7 @@ import Testing
             return Step(ref: "s\(place)", type: "t\(Int.random(in: 0..<9, using: &random))", parents: parents.sorted())
         }
         let boxes = graph(steps).boxes
-        #expect(boxes.count <= Limits.boxes && boxes.reduce(0) { $0 + $1.steps.total } == steps.count)
+        #expect(boxes.count <= Limits.graphBoxes && boxes.reduce(0) { $0 + $1.steps.total } == steps.count)
         let boxOf = Dictionary(uniqueKeysWithValues: boxes.flatMap { box in box.tasks.map { ($0.name, box.index) } })
         for step in steps {
             for parent in step.parents {

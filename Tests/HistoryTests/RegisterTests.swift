@@ -4,51 +4,53 @@ import Testing
 @testable import ApusHistory
 
 @Suite struct RegisterTests {
-    private let folder = MemoryFolder()
+    private let folder = InMemoryHistoryDirectory()
 
-    private func batch(_ tasks: some Sequence<EndedTask>, hiding hidden: [HiddenRuns.Entry] = []) -> RegisterBatch {
-        var batch = RegisterBatch()
+    private func batch(_ tasks: some Sequence<ArchiveEntry>, hiding hidden: [HiddenRuns.Entry] = []) -> ArchiveBatch {
+        var batch = ArchiveBatch()
         for task in tasks { batch.add(task) }
         batch.hidden = HiddenRuns(hidden)
         return batch
     }
 
     /// All pages, as a cluster answers.
-    private func all(_ first: EndedQuery, in folders: [MemoryFolder], budget: Int = .max) throws -> [EndedTask] {
-        var (query, found) = (first, [EndedTask]())
+    private func all(_ first: ArchiveQuery, in folders: [InMemoryHistoryDirectory], budget: Int = .max) throws
+        -> [ArchiveEntry]
+    {
+        var (query, found) = (first, [ArchiveEntry]())
         while true {
-            let pages = try folders.map { try RegisterSearch(in: $0, budget: budget).page(query) }
-            let page = EndedPage(merging: pages, limit: query.limit)
+            let pages = try folders.map { try ArchiveSearch(in: $0, budget: budget).readPage(query) }
+            let page = ArchivePage(merging: pages, limit: query.limit)
             found += page.tasks
             guard let next = page.next else { return found }
             try #require(query.before.map { next < $0 } ?? true)
-            query.before = EndedTask.Key(next.description)
+            query.before = ArchiveEntry.Key(next.description)
         }
     }
 
     /// Each task is at two of three nodes, only about in the order of the ends, and writers begin anew.
     @Test(arguments: 0..<6 as Range<UInt64>) func pagesHaveWhatFitsOnceAndInOrder(seed: UInt64) throws {
         var samples = Samples(seed: seed)
-        let folders = [folder, MemoryFolder(), MemoryFolder()]
-        var writers = folders.map { RegisterWriter(in: $0, room: 32_000) }
-        var tasks: [EndedTask] = []
+        let folders = [folder, InMemoryHistoryDirectory(), InMemoryHistoryDirectory()]
+        var writers = folders.map { ArchiveWriter(in: $0, capacity: 32_000) }
+        var tasks: [ArchiveEntry] = []
         for number in 0..<150 {
             var task = samples.task()
             task.key.finishedAt = Samples.start + .milliseconds(number / 2 + samples.number(below: 8))
             tasks.append(task)
             let left = samples.number(below: 3)
             for node in 0..<3 where node != left { try writers[node].write(batch([task])) }
-            if number % 40 == 0 { writers[left] = RegisterWriter(in: folders[left], room: 32_000) }
+            if number % 40 == 0 { writers[left] = ArchiveWriter(in: folders[left], capacity: 32_000) }
         }
         tasks.sort { $0.key > $1.key }
-        func check(_ change: (inout EndedQuery) -> Void, _ fits: (EndedTask) -> Bool) throws {
-            var query = EndedQuery(limit: 10 + samples.number(below: 30))
+        func check(_ change: (inout ArchiveQuery) -> Void, _ fits: (ArchiveEntry) -> Bool) throws {
+            var query = ArchiveQuery(limit: 10 + samples.number(below: 30))
             change(&query)
             let found = try all(query, in: folders, budget: seed % 2 == 0 ? 1 : .max)
             let fitting = tasks.filter(fits)
             #expect(found == fitting && !fitting.isEmpty)
         }
-        func texts(_ task: EndedTask) -> [String] {
+        func texts(_ task: ArchiveEntry) -> [String] {
             [task.taskType, task.queue, task.worker, task.cause, task.orderingKey] + task.metadata.map(\.value)
         }
         let (one, step) = (tasks[70], try #require(tasks.first { $0.workflow != nil }))
@@ -70,19 +72,19 @@ import Testing
         let (retried, purged) = (samples.task(), samples.task())
         var again = retried
         (again.run, again.key.finishedAt) = (2, retried.key.finishedAt + .seconds(1))
-        var writer = RegisterWriter(in: folder, room: 1 << 20)
+        var writer = ArchiveWriter(in: folder, capacity: 1 << 20)
         try writer.write(batch([retried, purged], hiding: [.init(retried.key.id, upTo: 1), .init(purged.key.id)]))
-        #expect(try all(EndedQuery(), in: [folder]).isEmpty)
+        #expect(try all(ArchiveQuery(), in: [folder]).isEmpty)
         try writer.write(batch([again]))
-        #expect(try all(EndedQuery(), in: [folder]) == [again])
-        let asked = HiddenRuns([.init(again.key.id, upTo: 2), .init(purged.key.id, upTo: 1)])
-        #expect(try RegisterSearch(in: folder).hidden(among: asked).entries.map(\.id) == [purged.key.id])
+        #expect(try all(ArchiveQuery(), in: [folder]) == [again])
+        let polled = HiddenRuns([.init(again.key.id, upTo: 2), .init(purged.key.id, upTo: 1)])
+        #expect(try ArchiveSearch(in: folder).hiddenRuns(among: polled).entries.map(\.id) == [purged.key.id])
     }
 
     @Test func theOldestLinesGoAndNoHiddenOneComesBack() throws {
         var samples = Samples(seed: 2)
-        var writer = RegisterWriter(in: folder, room: 8000, hiddenRoom: 400)
-        var (kept, hidden) = ([EndedTask](), Set<TaskID>())
+        var writer = ArchiveWriter(in: folder, capacity: 8000, hiddenCapacity: 400)
+        var (kept, hidden) = ([ArchiveEntry](), Set<TaskID>())
         for number in 0..<400 {
             var task = samples.task()
             task.key.finishedAt = Samples.start + .seconds(number)
@@ -91,34 +93,34 @@ import Testing
             hidden.formUnion(gone)
             kept.append(task)
             try writer.write(batch([task], hiding: gone.map { .init($0) }))
-            let sizes = folder.sizes()
+            let sizes = folder.fileSizes()
             #expect(sizes.values.reduce(0, +) <= 8000)
             #expect(sizes.filter { $0.key.hasSuffix("hidden") }.values.reduce(0, +) <= 400)
             guard number % 50 == 49 else { continue }
-            let found = try all(EndedQuery(limit: 200), in: [folder])
+            let found = try all(ArchiveQuery(limit: 200), in: [folder])
             #expect(found.count > 5 && found == kept.suffix(found.count).reversed())
         }
-        writer = RegisterWriter(in: folder, room: 0)
+        writer = ArchiveWriter(in: folder, capacity: 0)
         try writer.write(batch(kept))
-        #expect(folder.sizes().isEmpty)
+        #expect(folder.fileSizes().isEmpty)
     }
 
     @Test func restartsLeaveNoMoreThanSoManyFiles() throws {
         for number in 1...Limits.smallSegments { folder.append([0], to: "\(number).5.5.ended") }
-        var writer = RegisterWriter(in: folder, room: 1 << 20)
-        try writer.write(RegisterBatch())
-        #expect(folder.sizes().count == Limits.smallSegments - 1 && folder.sizes()["1.5.5.ended"] == nil)
+        var writer = ArchiveWriter(in: folder, capacity: 1 << 20)
+        try writer.write(ArchiveBatch())
+        #expect(folder.fileSizes().count == Limits.smallSegments - 1 && folder.fileSizes()["1.5.5.ended"] == nil)
     }
 
     @Test func aPageOfLongLinesEndsEarly() throws {
         var samples = Samples(seed: 3)
-        let label = EndedTask.Label(key: "k", value: String(repeating: "x", count: Limits.pastTextBytes))
+        let label = ArchiveEntry.Label(key: "k", value: String(repeating: "x", count: Limits.packedTextBytes))
         var tasks = (0..<140).map { _ in samples.task() }
         for place in tasks.indices { tasks[place].metadata = Array(repeating: label, count: Limits.metadataEntries) }
-        var writer = RegisterWriter(in: folder, room: 1 << 30)
+        var writer = ArchiveWriter(in: folder, capacity: 1 << 30)
         try writer.write(batch(tasks))
-        let page = try RegisterSearch(in: folder).page(EndedQuery(limit: 1000))
-        #expect(page.tasks.count < 140 && page.tasks.reduce(0) { $0 + $1.packed.count } <= Limits.endedPageBytes)
+        let page = try ArchiveSearch(in: folder).readPage(ArchiveQuery(limit: 1000))
+        #expect(page.tasks.count < 140 && page.tasks.reduce(0) { $0 + $1.packed.count } <= Limits.archivePageBytes)
         #expect(page.next == page.tasks.last?.key && page.knownSince == tasks.map(\.key.finishedAt).min())
     }
 }

@@ -15,28 +15,29 @@ struct Samples {
     mutating func time() -> Timestamp { Self.start + .milliseconds(number(below: 3_600_000)) }
     mutating func word() -> String { ["", "a", "Mail", "ORDER-4711", "Größe", "größe 47", "日本"][number(below: 7)] }
 
-    mutating func row(at time: Timestamp) -> PastRow {
-        var row = PastRow(at: PastStep.minute.begin(of: time))
+    mutating func row(at time: Timestamp) -> HistoryRow {
+        var row = HistoryRow(at: HistoryStep.minute.start(of: time))
         row.markSampled()
         for _ in 0..<number(below: 4) {
-            let subject = PastRow.Subject(taskType: word(), queue: "q\(number(below: 2))")
+            let subject = HistoryRow.Subject(taskType: word(), queue: "q\(number(below: 2))")
             let (count, wait) = (UInt64(number(below: 1000)), Duration.milliseconds(number(below: 3)))
-            row.change(subject) { figures in
-                figures.accepted += count
-                figures.completed += count / 2
-                figures.waitingMinutes += count / 3
-                figures.longestWait = wait
-                figures.isPaused = count % 5 == 0
-                figures.runs.add(wait)
+            row.updateStats(subject) { stats in
+                stats.accepted += count
+                stats.completed += count / 2
+                stats.waitingMinutes += count / 3
+                stats.longestWait = wait
+                stats.isPaused = count % 5 == 0
+                stats.runs.add(wait)
             }
             row.errors.add(
-                PastError(group: UInt32(count % 3), subject: .init(taskType: "a", queue: "q"), cause: "c", at: time))
+                HistoryErrorCount(
+                    group: UInt32(count % 3), subject: .init(taskType: "a", queue: "q"), cause: "c", at: time))
         }
         return row
     }
 
-    mutating func task() -> EndedTask {
-        var task = EndedTask(
+    mutating func task() -> ArchiveEntry {
+        var task = ArchiveEntry(
             .init(finishedAt: time(), id: id()), status: UInt8(4 + number(below: 4)), taskType: word(), queue: word())
         if number(below: 2) == 0 { (task.startedAt, task.workflow) = (time(), id()) }
         (task.worker, task.cause, task.orderingKey) = (word(), word(), word())

@@ -35,7 +35,7 @@ struct BenchmarkTests {
                 report(
                     "64 writers, \(policy): \(Int(Double(status.records) / 3)) entries/s, "
                         + "\(Int(status.meanRecordsPerGroup)) per group, \(status.syncs) syncs, "
-                        + "worst \(status.worstSync)")
+                        + "worst \(status.maxSyncTime)")
                 let _: Bool = await loop.wait { journal.close($0) }
             }
         }
@@ -75,7 +75,9 @@ struct BenchmarkTests {
     @Test func checksum() {
         let bytes = (0..<64 << 20).map { UInt8(truncatingIfNeeded: $0 &* 31) }
         var sum: UInt32 = 0
-        let took = ContinuousClock().measure { for _ in 0..<8 { sum ^= bytes.withUnsafeBytes { CRC32C.of($0) } &+ 1 } }
+        let took = ContinuousClock().measure {
+            for _ in 0..<8 { sum ^= bytes.withUnsafeBytes { CRC32C.checksum(of: $0) } &+ 1 }
+        }
         report("CRC-32C: \(Int(Double(bytes.count * 8) / 1e6 / took.secondsValue)) MB/s (\(sum))")
     }
 }

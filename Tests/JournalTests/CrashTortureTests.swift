@@ -40,7 +40,7 @@ let policies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never]
         }
         // What was told is durable, and recovery leaves nothing to be cut.
         let again = try Found(disk.survivor(.synced, scheduler))
-        guard again.numbered == found.numbered, again.journal.cut == nil else {
+        guard again.numbered == found.numbered, again.journal.truncation == nil else {
             throw Violation(description: "\(found.numbered) were told, and then \(again.numbered)")
         }
         let second = try Workload(policy: policy, turns: 3, seed: 99).run(on: disk, scheduler, found)
@@ -98,8 +98,8 @@ let policies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never]
                     let isHeader = bytes.count == SegmentHeader.bytes
                     let isWhole = torn == length || torn == length - bytes.count
                     let cut = isHeader || isWhole ? nil : torn - (length - bytes.count)
-                    if found.journal.cut?.bytes != cut {
-                        Issue.record("the cut is \(found.journal.cut as Any): \(context)")
+                    if found.journal.truncation?.bytes != cut {
+                        Issue.record("the cut is \(found.journal.truncation as Any): \(context)")
                     }
                 } catch {
                     Issue.record("\(error): \(context)")

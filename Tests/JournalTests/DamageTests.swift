@@ -27,12 +27,12 @@ import Testing
         let last = try #require(check.last)
         let content = try #require(volume.contents[last.file])
         return content.withUnsafeBytes { file in
-            let place = GroupCodec.Place(store: owner.store, segment: last.number)
+            let place = GroupCodec.Location(store: owner.store, segment: last.number)
             var offset = SegmentHeader.bytes
             var result = (last.file, offset..<offset, 0)
-            while offset < last.bytes, let group = try? GroupCodec.group(file, at: offset, place: place) {
-                result = (last.file, offset..<group.end(from: offset), group.count)
-                offset = group.end(from: offset)
+            while offset < last.bytes, let group = try? GroupCodec.readHeader(file, at: offset, location: place) {
+                result = (last.file, offset..<group.endOffset(from: offset), group.count)
+                offset = group.endOffset(from: offset)
             }
             return result
         }
@@ -41,11 +41,11 @@ import Testing
     /// The first segment has the number 1, and after each there is a next one.
     @Test(arguments: ["journal-0000000000000000", "journal-ffffffffffffffff"])
     func whatCannotBeASegmentIsNone(name: String) throws {
-        #expect(SegmentName.number(name) == nil)
+        #expect(SegmentName.segmentNumber(of: name) == nil)
         let volume = MemoryVolume(VirtualScheduler())
         volume.set(name, [])
         let check = try JournalCheck(volume, expected: owner, checkingRecords: true)
-        #expect(check.refusal == nil && check.segments.isEmpty)
+        #expect(check.rejection == nil && check.segments.isEmpty)
     }
 
     /// Every bit of the journal: in what is named it is refused with the place, in the last group it is cut and
@@ -79,11 +79,11 @@ import Testing
                     }
                     let lost = isLast ? last.records : 0
                     if found.numbered != numbered - lost { Issue.record("\(found.numbered): bit \(bit) of \(file)") }
-                    if isLast, found.journal.cut?.offset != last.range.lowerBound {
-                        Issue.record("the cut is \(found.journal.cut as Any): bit \(bit) of \(file)")
+                    if isLast, found.journal.truncation?.offset != last.range.lowerBound {
+                        Issue.record("the cut is \(found.journal.truncation as Any): bit \(bit) of \(file)")
                     }
                     cut += isLast ? 1 : 0
-                } catch JournalRefusal.damaged(let refusedFile, let offset, _) {
+                } catch JournalRejection.damaged(let refusedFile, let offset, _) {
                     refused += 1
                     guard !isLast, !isEmpty, refusedFile == file, offset <= bit / 8 else {
                         Issue.record("\(refusedFile) at \(offset) is refused: bit \(bit) of \(file)")
@@ -114,7 +114,7 @@ import Testing
             let found = try Found(disk)
             #expect(found.numbered == numbered - last.records, "\(length) bytes")
             let cut = length - last.range.lowerBound
-            #expect(found.journal.cut?.bytes == (cut == 0 ? nil : cut), "\(length) bytes")
+            #expect(found.journal.truncation?.bytes == (cut == 0 ? nil : cut), "\(length) bytes")
             #expect(disk.contents[last.file]?.count == last.range.lowerBound, "\(length) bytes")
         }
     }
@@ -129,7 +129,7 @@ import Testing
             await Task.yield()
             let disk = volume.survivor(.everything, VirtualScheduler())
             disk.set(segment.file, Array(content.prefix(length)))
-            let refusal = #expect(throws: JournalRefusal.self, "\(length) bytes") { try Found(disk) }
+            let refusal = #expect(throws: JournalRejection.self, "\(length) bytes") { try Found(disk) }
             guard case .damaged(segment.file, let offset, _) = refusal else {
                 Issue.record("\(refusal as Any)")
                 continue
@@ -149,7 +149,7 @@ import Testing
         #expect(try Found(torn).numbered == numbered - last.records)
         content[last.range.lowerBound - 1] ^= 1
         volume.set(last.file, content)
-        #expect(throws: JournalRefusal.self) { try Found(volume) }
+        #expect(throws: JournalRejection.self) { try Found(volume) }
     }
 
     /// Two groups in the first segment, and one, which nothing names, in the second.
@@ -170,12 +170,12 @@ import Testing
     @Test func damageBeforeASegmentThatHasBegunIsRefusedThoughNothingNamesIt() throws {
         let volume = try twoSegments()
         for (segment, offset) in [(UInt64(1), 128 + 364), (2, 128)] {
-            let file = SegmentName.of(segment)
+            let file = SegmentName.fileName(for: segment)
             var content = try #require(volume.contents[file])
             for index in offset..<content.count { content[index] = 0 }
             volume.set(file, content)
         }
-        let refusal = #expect(throws: JournalRefusal.self) {
+        let refusal = #expect(throws: JournalRejection.self) {
             try Journal.recover(volume, identity: owner, item: { _ in })
         }
         guard case .damaged("journal-0000000000000001", 492, _) = refusal else {
@@ -187,14 +187,14 @@ import Testing
     /// The header was synced before the group came: its damage is no torn write, although nothing names the group.
     @Test func aDamagedHeaderBeforeAGroupIsRefused() async throws {
         let volume = try twoSegments()
-        let file = SegmentName.of(2)
+        let file = SegmentName.fileName(for: 2)
         let content = try #require(volume.contents[file])
         for bit in 0..<SegmentHeader.bytes * 8 {
             await Task.yield()
             var flipped = content
             flipped[bit / 8] ^= 1 << UInt8(bit % 8)
             volume.set(file, flipped)
-            let refusal = #expect(throws: JournalRefusal.self) {
+            let refusal = #expect(throws: JournalRejection.self) {
                 try Journal.recover(volume, identity: owner, item: { _ in })
             }
             guard case .damaged(file, 0, _) = refusal else {
@@ -212,7 +212,7 @@ import Testing
         for segment in check.segments where segment.number < last {
             let disk = volume.survivor(.everything, VirtualScheduler())
             disk.delete(segment.file)
-            let refusal = #expect(throws: JournalRefusal.self) { try Found(disk) }
+            let refusal = #expect(throws: JournalRejection.self) { try Found(disk) }
             let from = segment.number == check.segments.first?.number ? 1 : segment.number
             #expect(refusal == .missing(from: from, to: segment.number))
             #expect(refusal?.description.contains(segment.file) == true)
@@ -229,14 +229,14 @@ import Testing
             #expect(journal.append([UInt8](repeating: UInt8(number), count: 20)))
             scheduler.settle()
         }
-        let file = SegmentName.of(1)
+        let file = SegmentName.fileName(for: 1)
         var content = try #require(volume.contents[file])
         let size = GroupCodec.headerBytes + GroupCodec.recordHeaderBytes + 20
         let first = SegmentHeader.bytes..<SegmentHeader.bytes + size
         let second = first.upperBound..<first.upperBound + size
         content.replaceSubrange(second, with: content[first])
         volume.set(file, content)
-        let refusal = #expect(throws: JournalRefusal.self) {
+        let refusal = #expect(throws: JournalRejection.self) {
             try Journal.recover(volume, identity: owner, item: { _ in })
         }
         guard case .damaged(file, second.lowerBound, _) = refusal else {
@@ -257,7 +257,7 @@ import Testing
         scheduler.settle()
         #expect(journal.append(payload))
         scheduler.settle()
-        let file = SegmentName.of(1)
+        let file = SegmentName.fileName(for: 1)
         let content = try #require(volume.contents[file])
         volume.set(file, content.dropLast(1))
         var records: [[UInt8]] = []
@@ -265,6 +265,7 @@ import Testing
             if case .record(let bytes, _, _, _) = item { records.append(Array(bytes)) }
         }
         #expect(records == [[1, 2, 3]])
-        #expect(recovered.cut?.bytes == payload.count + GroupCodec.headerBytes + GroupCodec.recordHeaderBytes - 1)
+        #expect(
+            recovered.truncation?.bytes == payload.count + GroupCodec.headerBytes + GroupCodec.recordHeaderBytes - 1)
     }
 }

@@ -11,17 +11,17 @@ struct DiskVolumeTests {
     @Test func everyOperationDoesWhatItsNameSays() async throws {
         try await withFolder { folder in
             let volume = DiskVolume(folder)
-            try volume.performNow([.create("a", reserving: 1 << 20), .append("a", [1, 2, 3]), .append("a", [4])])
+            try volume.performBlocking([.create("a", reserving: 1 << 20), .append("a", [1, 2, 3]), .append("a", [4])])
             #expect(try volume.list() == ["a"])
             #expect(try volume.read("a", upTo: 4) == [1, 2, 3, 4])
             #expect(try volume.read("b", upTo: 4) == nil)
-            try volume.performNow([
-                .truncate("a", to: 2), .append("a", [5]), .sync("a"), .rename("a", to: "b"), .syncFolder,
+            try volume.performBlocking([
+                .truncate("a", to: 2), .append("a", [5]), .sync("a"), .rename("a", to: "b"), .syncDirectory,
             ])
             #expect(try volume.read("b", upTo: 10) == [1, 2, 5])
-            try volume.performNow([.append("b", [6]), .remove("b")])
+            try volume.performBlocking([.append("b", [6]), .remove("b")])
             #expect(try volume.list() == [])
-            try volume.replaceNow("c", with: [9])
+            try volume.replaceBlocking("c", with: [9])
             try FileManager.default.createDirectory(atPath: folder + "/d", withIntermediateDirectories: false)
             #expect(try volume.list() == ["c"])
         }
@@ -33,7 +33,7 @@ struct DiskVolumeTests {
             try await withLoop { loop in
                 let volume = DiskVolume(folder, on: loop)
                 let bytes = (0..<600_000).map { UInt8(truncatingIfNeeded: $0 &* 31) }
-                try volume.performNow([.create("a", reserving: 0), .append("a", bytes)])
+                try volume.performBlocking([.create("a", reserving: 0), .append("a", bytes)])
                 func load(_ name: String, _ offset: Int, _ count: Int) async throws -> [UInt8]? {
                     let result: Result<[UInt8]?, SystemError> = await loop.wait { done in
                         volume.load(name, from: offset, count: count) { done($0) }
@@ -53,14 +53,14 @@ struct DiskVolumeTests {
         try await withFolder { folder in
             let volume = DiskVolume(folder)
             let bytes = (0..<600_000).map { UInt8(truncatingIfNeeded: $0 &* 31) }
-            try volume.performNow([.create("a", reserving: 1 << 20), .append("a", bytes)])
+            try volume.performBlocking([.create("a", reserving: 1 << 20), .append("a", bytes)])
             for offset in [0, 1, 1 << 18, 599_999, 600_000] {
-                try volume.performNow([.rewrite("a", from: offset), .sync("a")])
+                try volume.performBlocking([.rewrite("a", from: offset), .sync("a")])
                 #expect(try volume.read("a", upTo: 1 << 20) == bytes, "from \(offset)")
             }
-            try volume.performNow([.append("a", [7])])
+            try volume.performBlocking([.append("a", [7])])
             #expect(try volume.read("a", upTo: 1 << 20) == bytes + [7])
-            let error = #expect(throws: SystemError.self) { try volume.performNow([.rewrite("b", from: 0)]) }
+            let error = #expect(throws: SystemError.self) { try volume.performBlocking([.rewrite("b", from: 0)]) }
             #expect(error?.code == ENOENT)
         }
     }
@@ -75,11 +75,11 @@ struct DiskVolumeTests {
             }
             let volume = DiskVolume(folder)
             let other = StoreHolder(name: owner.name, store: StoreID(owner.store.rawValue + 1))
-            #expect(throws: JournalRefusal.self) { try Journal.recover(volume, identity: other, item: { _ in }) }
+            #expect(throws: JournalRejection.self) { try Journal.recover(volume, identity: other, item: { _ in }) }
             let recovered = try Journal.recover(volume, identity: owner, item: { _ in })
             #expect(recovered.isNew)
             #expect(!recovered.segments.isEmpty)
-            try Journal.clear(volume, recovered)
+            try Journal.removePreparedSegments(volume, recovered)
             #expect(try volume.list() == [])
             #expect(try Journal.recover(volume, identity: other, item: { _ in }).isNew)
         }
@@ -88,13 +88,13 @@ struct DiskVolumeTests {
     @Test func whatCannotBeDoneIsAnErrorThatNamesTheFile() async throws {
         try await withFolder { folder in
             let volume = DiskVolume(folder)
-            try volume.performNow([.create("a", reserving: 0), .append("a", [1, 2, 3])])
+            try volume.performBlocking([.create("a", reserving: 0), .append("a", [1, 2, 3])])
             let cases: [(FileOperation, Int32)] = [
                 (.create("a", reserving: 0), EEXIST), (.append("b", [1]), ENOENT), (.truncate("b", to: 0), ENOENT),
                 (.sync("b"), ENOENT), (.remove("b"), ENOENT), (.rename("b", to: "c"), ENOENT),
             ]
             for (operation, code) in cases {
-                let error = #expect(throws: SystemError.self) { try volume.performNow([operation]) }
+                let error = #expect(throws: SystemError.self) { try volume.performBlocking([operation]) }
                 #expect(error?.code == code, "\(operation)")
                 #expect(error?.operation.contains(folder) == true)
             }
@@ -108,7 +108,7 @@ struct DiskVolumeTests {
     /// The room is taken at once, and the length stays 0.
     @Test func roomIsReserved() async throws {
         try await withFolder { folder in
-            try DiskVolume(folder).performNow([.create("a", reserving: 1 << 20)])
+            try DiskVolume(folder).performBlocking([.create("a", reserving: 1 << 20)])
             var status = stat()
             #expect(stat(folder + "/a", &status) == 0)
             #expect(status.st_size == 0)
@@ -120,7 +120,7 @@ struct DiskVolumeTests {
         try await withFolder { folder in
             let volume = DiskVolume(folder)
             for number in 0..<10 {
-                try volume.performNow([.create("\(number)", reserving: 0), .append("\(number)", [1])])
+                try volume.performBlocking([.create("\(number)", reserving: 0), .append("\(number)", [1])])
             }
             var found = 0
             for entry in try FileManager.default.contentsOfDirectory(atPath: "/proc/self/fd") {
@@ -133,7 +133,7 @@ struct DiskVolumeTests {
             }
             #expect(found == Limits.volumeDescriptors)
             // One that was closed in between goes on at its end.
-            try volume.performNow([.append("0", [2])])
+            try volume.performBlocking([.append("0", [2])])
             #expect(try volume.read("0", upTo: 10) == [1, 2])
         }
     }
@@ -171,11 +171,11 @@ struct DiskVolumeTests {
                         return -1
                     }
                     let volume = DiskVolume(folder, on: nil, calls: calls)
-                    try volume.performNow([.create("f", reserving: 4096)])
-                    for piece in pieces { try volume.performNow([.append("f", piece), .sync("f")]) }
+                    try volume.performBlocking([.create("f", reserving: 4096)])
+                    for piece in pieces { try volume.performBlocking([.append("f", piece), .sync("f")]) }
                     let content = try volume.read("f", upTo: 4096)
                     #expect(content == whole, "\(part) bytes at call \(number)")
-                    try volume.performNow([.remove("f")])
+                    try volume.performBlocking([.remove("f")])
                 }
             }
         }
@@ -195,8 +195,8 @@ struct DiskVolumeTests {
                 return -1
             }
             let volume = DiskVolume(folder, on: nil, calls: calls)
-            try volume.performNow([.create("f", reserving: 0)])
-            let error = #expect(throws: SystemError.self) { try volume.performNow([.append("f", [1, 2, 3, 4])]) }
+            try volume.performBlocking([.create("f", reserving: 0)])
+            let error = #expect(throws: SystemError.self) { try volume.performBlocking([.append("f", [1, 2, 3, 4])]) }
             #expect(error?.code == code)
             #expect(try volume.read("f", upTo: 10) == [1, 2])
         }
@@ -210,7 +210,9 @@ struct DiskVolumeTests {
                 return -1
             }
             let volume = DiskVolume(folder, on: nil, calls: calls)
-            let error = #expect(throws: SystemError.self) { try volume.performNow([.create("f", reserving: 4096)]) }
+            let error = #expect(throws: SystemError.self) {
+                try volume.performBlocking([.create("f", reserving: 4096)])
+            }
             #expect(error?.code == ENOSPC)
             #expect(try volume.list() == [])
             calls.reserve = { _, _ in
@@ -218,7 +220,7 @@ struct DiskVolumeTests {
                 return -1
             }
             let other = DiskVolume(folder, on: nil, calls: calls)
-            try other.performNow([.create("f", reserving: 4096)])
+            try other.performBlocking([.create("f", reserving: 4096)])
             #expect(try other.list() == ["f"])
         }
     }
@@ -231,18 +233,18 @@ struct DiskVolumeTests {
                 Issue.record("an attempt at reserving")
                 return 0
             }
-            calls.room = { _ in 16 + (256 << 10) }
+            calls.freeBytes = { _ in 16 + (256 << 10) }
             let volume = DiskVolume(folder, on: nil, calls: calls)
             let error = #expect(throws: SystemError.self) {
-                try volume.performNow([.create("f", reserving: 256 << 10)])
+                try volume.performBlocking([.create("f", reserving: 256 << 10)])
             }
             #expect(error?.code == ENOSPC)
             #expect(try volume.list() == [])
-            calls.reserve = { DurableFile.reserve($0, for: $1) }
+            calls.reserve = { DurableFile.reserveSpace($0, for: $1) }
             for room in [nil, (16 + 1) << 14] {
-                calls.room = { _ in room }
+                calls.freeBytes = { _ in room }
                 let other = DiskVolume(folder, on: nil, calls: calls)
-                try other.performNow([.create("f", reserving: 256 << 10), .remove("f")])
+                try other.performBlocking([.create("f", reserving: 256 << 10), .remove("f")])
             }
         }
     }
@@ -369,7 +371,7 @@ extension SystemCalls {
             return -1
         }
         calls.reserve = { room, descriptor in
-            guard count.next() == number else { return DurableFile.reserve(room, for: descriptor) }
+            guard count.next() == number else { return DurableFile.reserveSpace(room, for: descriptor) }
             errno = code
             return -1
         }

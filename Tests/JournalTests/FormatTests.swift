@@ -27,7 +27,7 @@ struct FormatTests {
             ("", 0), ("123456789", 0xE306_9283), ("a", 0xC1D0_4330), ("abc", 0x364B_3FB7),
         ] as [(String, UInt32)])
     func checksumsOfTexts(_ text: String, _ expected: UInt32) {
-        #expect(Array(text.utf8).withUnsafeBytes { CRC32C.of($0) } == expected)
+        #expect(Array(text.utf8).withUnsafeBytes { CRC32C.checksum(of: $0) } == expected)
     }
 
     /// RFC 3720, appendix B.4.
@@ -37,13 +37,13 @@ struct FormatTests {
             ([UInt8](repeating: 0, count: 32), 0x8A91_36AA), ([UInt8](repeating: 0xFF, count: 32), 0x62A8_AB43),
             (ascending, 0x46DD_794E), (ascending.reversed(), 0x113F_DB5C),
         ]
-        for (bytes, expected) in cases { #expect(bytes.withUnsafeBytes { CRC32C.of($0) } == expected) }
+        for (bytes, expected) in cases { #expect(bytes.withUnsafeBytes { CRC32C.checksum(of: $0) } == expected) }
     }
 
     /// However the bytes are cut into pieces, and wherever they begin in memory.
     @Test func checksumsDoNotDependOnThePieces() {
         let bytes = (0..<100).map { UInt8(truncatingIfNeeded: $0 &* 37) }
-        let whole = bytes.withUnsafeBytes { CRC32C.of($0) }
+        let whole = bytes.withUnsafeBytes { CRC32C.checksum(of: $0) }
         for first in 0...50 {
             for second in first...first + 20 {
                 var checksum = CRC32C()
@@ -73,7 +73,7 @@ struct FormatTests {
         for _ in 0..<3 { before.append() }
         before.scheduler.settle()
         for (name, file) in before.volume.files {
-            guard let number = SegmentName.number(name) else { continue }
+            guard let number = SegmentName.segmentNumber(of: name) else { continue }
             var header = SegmentHeader(owner: owner, number: number, createdAt: 1)
             header.format = Format.first
             file.content.replaceSubrange(0..<SegmentHeader.bytes, with: header.encoded())
@@ -127,7 +127,7 @@ struct FormatTests {
         var group = PendingGroup(.records, begunAt: .zero)
         group.append(Array("abc".utf8))
         group.append([])
-        group.seal(
+        group.finalize(
             durable: JournalPosition(segment: 6, offset: 4711), writtenAt: 1_700_000_000_000_001, store: owner.store,
             at: JournalPosition(segment: 7, offset: 128))
         #expect(hexadecimal(group.bytes) == Self.group)
@@ -135,13 +135,13 @@ struct FormatTests {
         // 128 bytes of anything before it: the place counts.
         let file = [UInt8](repeating: 0, count: 128) + group.bytes
         file.withUnsafeBytes { file in
-            let place = GroupCodec.Place(store: owner.store, segment: 7)
+            let place = GroupCodec.Location(store: owner.store, segment: 7)
             do throws(GroupCodec.Flaw) {
-                let header = try GroupCodec.group(file, at: 128, place: place)
+                let header = try GroupCodec.readHeader(file, at: 128, location: place)
                 #expect(header.kind == .records && header.count == 2 && header.bodyLength == 19)
                 #expect(header.durable == JournalPosition(segment: 6, offset: 4711))
                 #expect(header.writtenAt == 1_700_000_000_000_001)
-                var records = GroupCodec.Records(of: header, at: 128)
+                var records = GroupCodec.RecordReader(of: header, at: 128)
                 let first = try records.next(in: file)
                 let second = try records.next(in: file)
                 let none = try records.next(in: file)
@@ -154,7 +154,7 @@ struct FormatTests {
 
     @Test func aMark() {
         var group = PendingGroup(.snapshotEnd, begunAt: .zero, snapshot: 3)
-        group.seal(
+        group.finalize(
             durable: JournalPosition(segment: 7, offset: 200), writtenAt: 1_700_000_000_000_002, store: owner.store,
             at: JournalPosition(segment: 7, offset: 300))
         #expect(hexadecimal(group.bytes) == Self.mark)
@@ -163,18 +163,18 @@ struct FormatTests {
     /// Checksums that are right over contents that are not can only come from a fault of the program: never a torn
     /// tail.
     @Test func contentsThatContradictTheirChecksumsAreNoTornWrite() {
-        let place = GroupCodec.Place(store: owner.store, segment: 1)
+        let place = GroupCodec.Location(store: owner.store, segment: 1)
         func flaw(count: Int, durable: JournalPosition, spoil: Bool = false) -> GroupCodec.Flaw? {
             var bytes = [UInt8](repeating: 0, count: GroupCodec.headerBytes)
             GroupCodec.appendRecord([1, 2, 3], to: &bytes)
             if spoil { bytes[bytes.count - 1] ^= 1 }
-            GroupCodec.seal(
-                &bytes, kind: .records, count: count, durable: durable, writtenAt: 0, snapshot: 0, place: place,
+            GroupCodec.finalize(
+                &bytes, kind: .records, count: count, durable: durable, writtenAt: 0, snapshot: 0, location: place,
                 offset: 0)
             return bytes.withUnsafeBytes { file in
                 do throws(GroupCodec.Flaw) {
-                    let header = try GroupCodec.group(file, at: 0, place: place)
-                    var records = GroupCodec.Records(of: header, at: 0)
+                    let header = try GroupCodec.readHeader(file, at: 0, location: place)
+                    var records = GroupCodec.RecordReader(of: header, at: 0)
                     while try records.next(in: file) != nil {}
                     return nil
                 } catch {
@@ -189,22 +189,22 @@ struct FormatTests {
             flaw(count: 1, durable: begin, spoil: true),
             flaw(count: 1, durable: JournalPosition(segment: 1, offset: 1)),
         ] {
-            #expect(flaw?.isTearable == false)
+            #expect(flaw?.mayBeTornWrite == false)
         }
     }
 
     @Test func namesOfSegmentsSortAsTheirNumbers() {
         let numbers: [UInt64] = [1, 9, 10, 15, 16, 255, 4096, .max - 1]
-        let names = numbers.map(SegmentName.of)
+        let names = numbers.map(SegmentName.fileName)
         #expect(names == names.sorted())
-        #expect(names.map(SegmentName.number) == numbers)
+        #expect(names.map(SegmentName.segmentNumber) == numbers)
         #expect(names[4] == "journal-0000000000000010")
         for other in [
             "journal-", "journal-1", "journal-000000000000000A", "journal-+000000000000001",
             "journal-00000000000000001",
             "journal-0000000000000001.new", "lock", "",
         ] {
-            #expect(SegmentName.number(other) == nil, "\(other)")
+            #expect(SegmentName.segmentNumber(of: other) == nil, "\(other)")
         }
     }
 }

@@ -15,11 +15,11 @@ struct FullDiskTests {
         }
         #expect(bench.isFullEvents == [true])
         #expect(!bench.told.contains(false))
-        #expect(bench.journal.roomLeft > 8192 / 2 - 200)
+        #expect(bench.journal.reservedBytesLeft > 8192 / 2 - 200)
 
         // What has room reserved is written, and durable, although the disk is full.
         let before = bench.told.count
-        let outcomes = bench.journal.roomLeft / (100 + GroupCodec.headerBytes + GroupCodec.recordHeaderBytes)
+        let outcomes = bench.journal.reservedBytesLeft / (100 + GroupCodec.headerBytes + GroupCodec.recordHeaderBytes)
         #expect(outcomes > 20)
         for _ in 0..<outcomes {
             bench.append(bytes: 100)
@@ -40,7 +40,7 @@ struct FullDiskTests {
             #expect(records == bench.told.count)
         }
         #expect(bench.told.count < durable + 30)
-        #expect(bench.journal.status.shortages > 30)
+        #expect(bench.journal.status.outOfSpaceErrors > 30)
 
         bench.volume.capacity = 100_000
         bench.scheduler.advance(.seconds(1))
@@ -97,7 +97,7 @@ struct FullDiskTests {
         let bench = try Bench(segmentBytes: 2048)
         bench.append(bytes: 1000)
         bench.scheduler.settle()
-        #expect(bench.journal.status.segments == 1 && bench.journal.roomLeft > 2048)
+        #expect(bench.journal.status.segments == 1 && bench.journal.reservedBytesLeft > 2048)
         bench.volume.faults[bench.volume.log.count] = .error(ENOSPC, keeping: 30)
         bench.append(bytes: 10)
         let start = bench.volume.log.count
@@ -113,16 +113,16 @@ struct FullDiskTests {
         let bench = try Bench(segmentBytes: 8192)
         bench.append(bytes: 100)
         bench.scheduler.settle()
-        #expect(bench.journal.roomLeft > 7000)
+        #expect(bench.journal.reservedBytesLeft > 7000)
         bench.volume.faults[bench.volume.log.count] = .error(ENOSPC, keeping: 30)
         bench.volume.policy = { _, operation in if case .create = operation { ENOSPC } else { nil } }
         bench.append(bytes: 10)
         bench.scheduler.advance(.seconds(5))
         #expect(bench.told == [true, true])
-        #expect(bench.journal.roomLeft == 0 && bench.journal.isFull)
+        #expect(bench.journal.reservedBytesLeft == 0 && bench.journal.isFull)
         bench.volume.policy = { _, _ in nil }
         bench.scheduler.advance(.seconds(1))
-        #expect(bench.journal.roomLeft > 7000 && !bench.journal.isFull)
+        #expect(bench.journal.reservedBytesLeft > 7000 && !bench.journal.isFull)
         #expect(bench.isFullEvents == [true, false])
     }
 
@@ -134,8 +134,8 @@ struct FullDiskTests {
             bench.scheduler.settle()
         }
         #expect(bench.journal.status.segments == 3)
-        #expect(!bench.journal.wantsSnapshot(liveBytes: 4096))
-        #expect(bench.journal.wantsSnapshot(liveBytes: 500))
+        #expect(!bench.journal.needsSnapshot(liveBytes: 4096))
+        #expect(bench.journal.needsSnapshot(liveBytes: 500))
         let began = bench.journal.beginSnapshot()
         #expect(began)
         bench.append(bytes: 500)

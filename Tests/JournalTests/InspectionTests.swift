@@ -9,7 +9,7 @@ struct InspectionTests {
     @Test func anEmptyFolderIsSaidToBeEmpty() throws {
         let inspection = try JournalInspection(MemoryVolume(VirtualScheduler()))
         #expect(inspection.text() == "No journal found. The node will create an empty one when it starts.\n")
-        #expect(inspection.owner == nil && inspection.refusal == nil)
+        #expect(inspection.owner == nil && inspection.rejection == nil)
     }
 
     @Test func aJournalIsShownSegmentBySegment() throws {
@@ -44,15 +44,15 @@ struct InspectionTests {
             bench.append(bytes: 100)
             bench.scheduler.settle()
         }
-        let file = SegmentName.of(1)
+        let file = SegmentName.fileName(for: 1)
         let content = try #require(bench.volume.contents[file])
         let size = 100 + GroupCodec.headerBytes + GroupCodec.recordHeaderBytes
         let operations = bench.volume.log.count
 
         bench.volume.set(file, content.dropLast(10))
         let torn = try JournalInspection(bench.volume)
-        #expect(torn.tornTail == JournalCut(file: file, offset: 128 + 2 * size, bytes: size - 10))
-        #expect(torn.refusal == nil)
+        #expect(torn.tornTail == JournalTruncation(file: file, offset: 128 + 2 * size, bytes: size - 10))
+        #expect(torn.rejection == nil)
         #expect(
             torn.text().contains(
                 "The node will discard an incomplete write when it starts: "
@@ -62,8 +62,8 @@ struct InspectionTests {
         damaged[128 + size + 80] ^= 1
         bench.volume.set(file, damaged)
         let inspection = try JournalInspection(bench.volume)
-        guard case .damaged(file, let offset, _) = inspection.refusal else {
-            Issue.record("\(inspection.refusal as Any)")
+        guard case .damaged(file, let offset, _) = inspection.rejection else {
+            Issue.record("\(inspection.rejection as Any)")
             return
         }
         #expect(offset == 128 + size)
@@ -84,14 +84,15 @@ struct InspectionTests {
         var group = [UInt8](repeating: 0, count: GroupCodec.headerBytes)
         GroupCodec.appendRecord([1, 2, 3, 4], to: &group)
         group[group.count - 1] ^= 1
-        GroupCodec.seal(
+        GroupCodec.finalize(
             &group, kind: .records, count: 1, durable: JournalPosition(segment: 1, offset: 128),
-            writtenAt: 1_700_000_000_000_000, snapshot: 0, place: GroupCodec.Place(store: owner.store, segment: 1),
+            writtenAt: 1_700_000_000_000_000, snapshot: 0,
+            location: GroupCodec.Location(store: owner.store, segment: 1),
             offset: 128)
-        let file = SegmentName.of(1)
+        let file = SegmentName.fileName(for: 1)
         bench.volume.set(file, (bench.volume.contents[file] ?? []) + group)
-        #expect(try JournalInspection(bench.volume).refusal != nil)
-        #expect(throws: JournalRefusal.self) { try Journal.recover(bench.volume, identity: owner, item: { _ in }) }
+        #expect(try JournalInspection(bench.volume).rejection != nil)
+        #expect(throws: JournalRejection.self) { try Journal.recover(bench.volume, identity: owner, item: { _ in }) }
     }
 
     @Test func aDamagedJournalIsMovedAsideWhole() async throws {
@@ -107,11 +108,11 @@ struct InspectionTests {
                 let _: Bool = await loop.wait { journal.close($0) }
             }
             let volume = DiskVolume(folder)
-            try volume.replaceNow("disk", with: [1])
-            try volume.replaceNow("other", with: [2])
+            try volume.replaceBlocking("disk", with: [1])
+            try volume.replaceBlocking("other", with: [2])
             let before = try volume.list()
             let time = Timestamp(milliseconds: 1_700_000_000_123)
-            let moved = try volume.moveJournalAside(others: ["disk", "missing"], at: time)
+            let moved = try volume.quarantineJournal(others: ["disk", "missing"], at: time)
             #expect(moved.folder == "damaged-20231114T221320.123Z")
             #expect(moved.files.sorted() == before.filter { $0 != "other" }.sorted())
             #expect(moved.files.first == "disk")
@@ -123,7 +124,7 @@ struct InspectionTests {
             let other = StoreHolder(name: owner.name, store: StoreID(99))
             let recovered = try Journal.recover(volume, identity: other, item: { _ in })
             #expect(recovered.isNew)
-            let again = try volume.moveJournalAside(others: [], at: time)
+            let again = try volume.quarantineJournal(others: [], at: time)
             #expect(again.folder == "damaged-20231114T221320.123Z-2")
             #expect(again.files == [])
         }

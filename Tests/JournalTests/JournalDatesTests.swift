@@ -20,10 +20,10 @@ import Testing
         let begun = first.scheduler.microsecondsSince1970
         #expect(first.append())
         first.scheduler.advance(.seconds(10))
-        first.journal.lookAtClock()
+        first.journal.checkWallClock()
         first.scheduler.shift = shift
         first.scheduler.advance(.seconds(10))
-        first.journal.lookAtClock()
+        first.journal.checkWallClock()
         #expect(first.append())
         first.scheduler.advance(.seconds(1))
         // By the clock that is right both are as old as they are.
@@ -41,19 +41,19 @@ import Testing
 
     @Test func whatIsNoPartOfTheJournalAnyMoreIsForgotten() {
         func at(_ segment: UInt64) -> JournalPosition { JournalPosition(segment: segment, offset: 128) }
-        var dates = JournalDates()
+        var dates = ClockCorrections()
         dates.add(0, from: at(1))
         #expect(dates.isEmpty && dates.bytes.isEmpty)
         dates.add(5, from: at(2))
         dates.add(0, from: at(4))
         dates.add(-7, from: at(6))
-        #expect(JournalDates(dates.bytes) == dates)
-        #expect((1...6).map { dates.corrected(100, at: at($0)) } == [100, 105, 105, 100, 100, 93])
-        dates.forget(before: at(4))
-        #expect((4...6).map { dates.corrected(100, at: at($0)) } == [100, 100, 93])
+        #expect(ClockCorrections(dates.bytes) == dates)
+        #expect((1...6).map { dates.correctedTimestamp(100, at: at($0)) } == [100, 105, 105, 100, 100, 93])
+        dates.removeCorrections(before: at(4))
+        #expect((4...6).map { dates.correctedTimestamp(100, at: at($0)) } == [100, 100, 93])
         dates.add(0, from: at(6))
-        dates.forget(before: at(6))
+        dates.removeCorrections(before: at(6))
         #expect(dates.isEmpty)
-        #expect(JournalDates(Array("2 128 5\nnonsense\n".utf8)).isEmpty)
+        #expect(ClockCorrections(Array("2 128 5\nnonsense\n".utf8)).isEmpty)
     }
 }

@@ -53,7 +53,7 @@ final class Bench: @unchecked Sendable {
             case .sync: "S"
             case .rename: "N"
             case .remove: "R"
-            case .syncFolder: "F"
+            case .syncDirectory: "F"
             }
         }.joined()
     }
@@ -62,8 +62,8 @@ final class Bench: @unchecked Sendable {
         events.compactMap { event in
             switch event {
             case .full: true
-            case .hasRoom: false
-            case .failed, .datesUnwritten, .snapshotEnded: nil
+            case .spaceAvailable: false
+            case .failed, .clockCorrectionFailed, .snapshotEnded: nil
             }
         }
     }
@@ -78,7 +78,7 @@ struct JournalTests {
         #expect(tally.durable == tally.appended)
         let found = try Found(volume.survivor(.synced, scheduler))
         #expect(found.numbered == tally.appended)
-        #expect(found.journal.cut == nil && found.snapshots == 1 && !found.journal.isNew)
+        #expect(found.journal.truncation == nil && found.snapshots == 1 && !found.journal.isNew)
     }
 
     @Test func aNewJournalPreparesItsFirstSegmentAtOnce() throws {
@@ -176,13 +176,13 @@ struct JournalTests {
         let bench = try Bench()
         bench.append()
         bench.scheduler.settle()
-        let named = try JournalInspection(bench.volume).lastNamed
+        let named = try JournalInspection(bench.volume).highestWatermark
         #expect(named == JournalPosition(segment: 1, offset: SegmentHeader.bytes))
         let end = bench.journal.status.durable
         let start = bench.volume.log.count
         bench.scheduler.advance(.seconds(60))
         #expect(bench.operations(from: start) == "AS")
-        let later = try JournalInspection(bench.volume).lastNamed
+        let later = try JournalInspection(bench.volume).highestWatermark
         #expect(later == end)
     }
 
@@ -236,7 +236,7 @@ struct JournalTests {
         #expect(!bench.append())
         bench.journal.whenDurable { bench.told.append($0) }
         bench.journal.close { bench.told.append($0) }
-        #expect(!bench.journal.beginSnapshot() && !bench.journal.wantsSnapshot(liveBytes: 0))
+        #expect(!bench.journal.beginSnapshot() && !bench.journal.needsSnapshot(liveBytes: 0))
         bench.journal.endSnapshot()
         bench.scheduler.advance(.seconds(60))
         #expect(bench.told == [false, false, false, false])
@@ -260,7 +260,7 @@ struct JournalTests {
         let segment = try #require(inspection.segments.first)
         #expect(segment.records == 1)
         // Named is all that has records: what follows is one group without any.
-        #expect(inspection.lastNamed?.offset == segment.bytes - GroupCodec.headerBytes)
+        #expect(inspection.highestWatermark?.offset == segment.bytes - GroupCodec.headerBytes)
     }
 
     @Test func closingWithoutRoomGivesUp() throws {
@@ -297,10 +297,10 @@ struct JournalTests {
         for other in [
             StoreHolder(name: name("node-2"), store: owner.store), StoreHolder(name: owner.name, store: StoreID(1)),
         ] {
-            let refusal = #expect(throws: JournalRefusal.self) {
+            let refusal = #expect(throws: JournalRejection.self) {
                 try Journal.recover(bench.volume, identity: other, item: { _ in })
             }
-            #expect(refusal == .foreign(file: SegmentName.of(1), owner: owner, expected: other))
+            #expect(refusal == .foreign(file: SegmentName.fileName(for: 1), owner: owner, expected: other))
             #expect(refusal?.description.contains("belongs to node node-1 (store 0123456789abcdef)") == true)
         }
     }
@@ -309,15 +309,15 @@ struct JournalTests {
         let bench = try Bench()
         bench.append()
         bench.scheduler.settle()
-        let file = SegmentName.of(1)
+        let file = SegmentName.fileName(for: 1)
         var content = try #require(bench.volume.contents[file])
         content[9] = 3
-        content.overwrite(content.withUnsafeBytes { CRC32C.of($0.slice(0..<124)) }, at: 124)
+        content.overwrite(content.withUnsafeBytes { CRC32C.checksum(of: $0.slice(0..<124)) }, at: 124)
         bench.volume.set(file, content)
-        let refusal = #expect(throws: JournalRefusal.self) {
+        let refusal = #expect(throws: JournalRejection.self) {
             try Journal.recover(bench.volume, identity: owner, item: { _ in })
         }
-        #expect(refusal == .future(file: file, version: 3, known: 2))
+        #expect(refusal == .unsupportedVersion(file: file, version: 3, known: 2))
     }
 
     /// A closure that cannot read a record refuses the start, and nothing has changed.
@@ -326,7 +326,7 @@ struct JournalTests {
         bench.append()
         bench.scheduler.settle()
         let disk = bench.volume.survivor(.everything, bench.scheduler)
-        disk.set(SegmentName.of(1), (disk.contents[SegmentName.of(1)] ?? []) + [1, 2, 3])
+        disk.set(SegmentName.fileName(for: 1), (disk.contents[SegmentName.fileName(for: 1)] ?? []) + [1, 2, 3])
         #expect(throws: Violation.self) {
             try Journal.recover(disk, identity: owner) { _ in throw Violation(description: "unknown record") }
         }

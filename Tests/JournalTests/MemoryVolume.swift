@@ -51,7 +51,7 @@ final class MemoryVolume: Volume, @unchecked Sendable {
 
     func list() throws(SystemError) -> [String] { files.keys.sorted() }
 
-    func room(completion: @escaping @Sendable (Int?) -> Void) { completion(capacity - taken) }
+    func freeBytes(completion: @escaping @Sendable (Int?) -> Void) { completion(capacity - taken) }
 
     func read(_ name: String, upTo limit: Int) throws(SystemError) -> [UInt8]? {
         guard let content = files[name]?.content else { return nil }
@@ -59,7 +59,7 @@ final class MemoryVolume: Volume, @unchecked Sendable {
         return content
     }
 
-    func performNow(_ operations: [FileOperation]) throws(SystemError) {
+    func performBlocking(_ operations: [FileOperation]) throws(SystemError) {
         for operation in operations { try step(operation) }
     }
 
@@ -86,7 +86,7 @@ final class MemoryVolume: Volume, @unchecked Sendable {
         completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
     ) { preconditionFailure("The journal reads nothing while it runs.") }
 
-    func replaceNow(_ name: String, with bytes: [UInt8]) throws(SystemError) {
+    func replaceBlocking(_ name: String, with bytes: [UInt8]) throws(SystemError) {
         let file = File()
         file.content = bytes
         file.synced = bytes
@@ -98,7 +98,8 @@ final class MemoryVolume: Volume, @unchecked Sendable {
         _ name: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void
     ) {
         guard !isCrashed else { return }
-        scheduler.execute { [self] in completion(Result { () throws(SystemError) in try replaceNow(name, with: bytes) })
+        scheduler.execute { [self] in
+            completion(Result { () throws(SystemError) in try replaceBlocking(name, with: bytes) })
         }
     }
 
@@ -177,7 +178,7 @@ final class MemoryVolume: Volume, @unchecked Sendable {
         case .remove(let name):
             _ = try file(name)
             files[name] = nil
-        case .syncFolder: syncedFiles = files
+        case .syncDirectory: syncedFiles = files
         }
     }
 

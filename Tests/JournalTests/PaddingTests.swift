@@ -10,7 +10,9 @@ import Testing
 private func pads() async throws -> Bool {
     try await withFolder { folder in
         let volume = DiskVolume(folder)
-        try volume.performNow([.create("a", reserving: 0), .append("a", [1]), .pad("a", upTo: 8192), .append("a", [2])])
+        try volume.performBlocking([
+            .create("a", reserving: 0), .append("a", [1]), .pad("a", upTo: 8192), .append("a", [2]),
+        ])
         return try volume.read("a", upTo: 8192)?.count == 8192
     }
 }
@@ -36,7 +38,7 @@ private func pads() async throws -> Bool {
             try await withLoop { loop in
                 let volume = DiskVolume(folder, on: loop, calls: Self.calls(hasRing: hasRing))
                 var all: [UInt8] = [1]
-                try volume.performNow([.create("a", reserving: 0), .append("a", all), .pad("a", upTo: 1 << 20)])
+                try volume.performBlocking([.create("a", reserving: 0), .append("a", all), .pad("a", upTo: 1 << 20)])
                 let padding = Limits.paddingBytes
                 let sizes = [
                     4094, 1, 1, 4095, 4096, padding - 12288, 1, padding - 1, padding, padding + 1, 3 * padding, 5, 4097,
@@ -57,7 +59,7 @@ private func pads() async throws -> Bool {
 
     @Test func reservedRoomStaysWhenZerosAreCut() async throws {
         try await withFolder { folder in
-            try DiskVolume(folder).performNow([
+            try DiskVolume(folder).performBlocking([
                 .create("a", reserving: 1 << 20), .append("a", [1]), .pad("a", upTo: 1 << 20), .append("a", [2]),
                 .truncate("a", to: 2),
             ])
@@ -85,7 +87,7 @@ private func pads() async throws -> Bool {
                     if isClosed { #expect(await loop.wait { journal.close($0) }) }
                 }
                 let check = try Self.check(folder)
-                #expect(check.refusal == nil && check.tornTail == nil)
+                #expect(check.rejection == nil && check.tornTail == nil)
                 #expect(check.segments.filter(\.isPadded).map(\.number) == (isClosed ? [] : [check.last?.number]))
                 #expect(try Journal.records(folder) == records)
             }

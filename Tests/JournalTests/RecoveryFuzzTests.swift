@@ -21,7 +21,7 @@ import Testing
             let first: Found
             do {
                 first = try Found(disk)
-            } catch is JournalRefusal {
+            } catch is JournalRejection {
                 refused += 1
                 continue
             }
@@ -29,7 +29,7 @@ import Testing
             let again = disk.survivor(.everything, VirtualScheduler())
             let second = try Found(again)
             #expect(first.numbered <= written && second.numbered == first.numbered, "round \(round)")
-            #expect(second.journal.cut == nil && again.contents == disk.contents, "round \(round)")
+            #expect(second.journal.truncation == nil && again.contents == disk.contents, "round \(round)")
         }
         #expect(recovered > 10 && refused > 10)
     }

@@ -48,8 +48,8 @@ struct SmallDiskTests {
                 let journal = try Journal.open(folder, on: loop, JournalSettings(segmentBytes: 256 << 10)) { event in
                     switch event {
                     case .full: events.withLock { $0.append(true) }
-                    case .hasRoom: events.withLock { $0.append(false) }
-                    case .failed, .datesUnwritten, .snapshotEnded: break
+                    case .spaceAvailable: events.withLock { $0.append(false) }
+                    case .failed, .clockCorrectionFailed, .snapshotEnded: break
                     }
                 }
                 /// Appends 10 KiB and waits until it is durable, or the journal has no room for it.
@@ -58,20 +58,20 @@ struct SmallDiskTests {
                     return await loop.wait { done in
                         guard journal.append([UInt8](repeating: 1, count: 10_240)) else { return done(false) }
                         journal.whenDurable { isDurable in if isDurable { durable.withLock { $0 += 1 } } }
-                        let answered = Mutex(false)
+                        let responded = Mutex(false)
                         journal.whenDurable { isDurable in
-                            if answered.withLock({ answered in
-                                defer { answered = true }
-                                return !answered
+                            if responded.withLock({ responded in
+                                defer { responded = true }
+                                return !responded
                             }) {
                                 done(isDurable)
                             }
                         }
                         // Not durable soon: there is no room.
                         _ = loop.schedule(after: .milliseconds(300)) {
-                            if answered.withLock({ answered in
-                                defer { answered = true }
-                                return !answered
+                            if responded.withLock({ responded in
+                                defer { responded = true }
+                                return !responded
                             }) {
                                 done(false)
                             }
@@ -104,12 +104,12 @@ struct SmallDiskTests {
 
 extension Journal {
     /// Records wait, and nothing is under way that would write them.
-    var isWaitingForRoom: Bool { isFull && !queue.isEmpty && !isBusy && !isFlushDue }
+    var isWaitingForRoom: Bool { isFull && !queue.isEmpty && !isBusy && !isFlushScheduled }
 
     /// Counts the records of a folder in which a journal is at work, and changes nothing.
     static func recordsWithoutSettling(_ folder: String) throws -> Int {
         let inspection = try JournalInspection(DiskVolume(folder))
-        if let refusal = inspection.refusal { throw refusal }
+        if let refusal = inspection.rejection { throw refusal }
         return inspection.segments.reduce(0) { $0 + $1.records }
     }
 }

@@ -87,26 +87,26 @@ struct SnapshotTests {
 
     @Test func aSnapshotIsWantedWhenHistoryOutweighsWhatLives() throws {
         let bench = try Bench(segmentBytes: 2048)
-        #expect(!bench.journal.wantsSnapshot(liveBytes: 0))
+        #expect(!bench.journal.needsSnapshot(liveBytes: 0))
         while bench.journal.status.bytesOnDisk <= 4096 {
-            #expect(!bench.journal.wantsSnapshot(liveBytes: 0))
+            #expect(!bench.journal.needsSnapshot(liveBytes: 0))
             bench.append(bytes: 100)
             bench.scheduler.settle()
         }
-        #expect(bench.journal.wantsSnapshot(liveBytes: 0))
-        #expect(bench.journal.wantsSnapshot(liveBytes: bench.journal.status.bytesOnDisk / 2 - 1))
-        #expect(!bench.journal.wantsSnapshot(liveBytes: bench.journal.status.bytesOnDisk / 2 + 1))
-        #expect(!bench.journal.wantsSnapshot(liveBytes: .max))
+        #expect(bench.journal.needsSnapshot(liveBytes: 0))
+        #expect(bench.journal.needsSnapshot(liveBytes: bench.journal.status.bytesOnDisk / 2 - 1))
+        #expect(!bench.journal.needsSnapshot(liveBytes: bench.journal.status.bytesOnDisk / 2 + 1))
+        #expect(!bench.journal.needsSnapshot(liveBytes: .max))
         _ = bench.journal.beginSnapshot()
-        #expect(!bench.journal.wantsSnapshot(liveBytes: 0))
+        #expect(!bench.journal.needsSnapshot(liveBytes: 0))
         bench.append(bytes: 6000)
         bench.journal.endSnapshot()
         bench.scheduler.settle()
         // The snapshot alone exceeds two segments: it takes half as much again before the next one is worth it.
         #expect(bench.journal.status.bytesOnDisk > 4096)
-        #expect(!bench.journal.wantsSnapshot(liveBytes: 0))
+        #expect(!bench.journal.needsSnapshot(liveBytes: 0))
         var since = 0
-        while !bench.journal.wantsSnapshot(liveBytes: 0) {
+        while !bench.journal.needsSnapshot(liveBytes: 0) {
             bench.append(bytes: 100)
             bench.scheduler.settle()
             since += 164
@@ -115,7 +115,7 @@ struct SnapshotTests {
 
         // The next process knows as much.
         let second = try Bench(segmentBytes: 2048, on: bench.volume)
-        #expect(second.journal.wantsSnapshot(liveBytes: 0))
+        #expect(second.journal.needsSnapshot(liveBytes: 0))
     }
 
     /// The disk follows what lives: 2,000 records with at most 20 alive never take more than a few segments.
@@ -124,7 +124,7 @@ struct SnapshotTests {
         var most = 0
         for _ in 0..<2000 {
             bench.append(bytes: 100)
-            if bench.journal.wantsSnapshot(liveBytes: 20 * 120), bench.journal.beginSnapshot() {
+            if bench.journal.needsSnapshot(liveBytes: 20 * 120), bench.journal.beginSnapshot() {
                 for _ in 0..<20 { bench.append(bytes: 100) }
                 bench.journal.endSnapshot()
             }

@@ -106,7 +106,7 @@ final class Tally: @unchecked Sendable {
     /// So many numbered records are known to be durable.
     var durable: Int
     var refused = 0
-    var asked = 0
+    var polled = 0
     var told = 0
     var failures: [SystemError] = []
     var events: [JournalEvent] = []
@@ -173,8 +173,8 @@ struct Workload {
             return
         }
         tally.appended += 1
-        tally.asked += 1
-        let (number, count) = (tally.asked, tally.appended)
+        tally.polled += 1
+        let (number, count) = (tally.polled, tally.appended)
         journal.whenDurable { isDurable in
             tally.told += 1
             if tally.told != number { tally.events.append(.failed(SystemError(operation: "out of order", code: 0))) }
@@ -187,8 +187,8 @@ struct Workload {
             throw Violation(description: "completions were called in another order")
         }
         guard tally.failures.count <= 1 else { throw Violation(description: "a failure was told twice") }
-        guard volume.isCrashed || !closes || tally.told == tally.asked else {
-            throw Violation(description: "\(tally.asked - tally.told) completions were never called")
+        guard volume.isCrashed || !closes || tally.told == tally.polled else {
+            throw Violation(description: "\(tally.polled - tally.told) completions were never called")
         }
     }
 }

@@ -78,16 +78,16 @@ import Testing
         var rig = Rig(peers: ["b"])
         for generation in [11, .max] as [UInt64] {
             let rival = id("a", generation)
-            let asked = rig.receive(.gossip, from: "a", generation: generation)
-            #expect(!asked.contains(.nameTaken(rival)), "one datagram may come from anybody")
+            let polled = rig.receive(.gossip, from: "a", generation: generation)
+            #expect(!polled.contains(.nameTaken(rival)), "one datagram may come from anybody")
             let sequence = try #require(
-                asked.sent.compactMap { sent -> UInt32? in
+                polled.sent.compactMap { sent -> UInt32? in
                     if case .ping(let sequence, rival) = sent.message.body { sequence } else { nil }
                 }.first)
             let stray = rig.receive(.ack(sequence: sequence &+ 1, of: rival), from: "a", generation: generation)
             #expect(!stray.contains(.nameTaken(rival)))
-            let answered = rig.receive(.ack(sequence: sequence, of: rival), from: "a", generation: generation)
-            #expect(answered.contains(.nameTaken(rival)))
+            let responded = rig.receive(.ack(sequence: sequence, of: rival), from: "a", generation: generation)
+            #expect(responded.contains(.nameTaken(rival)))
             #expect(rig.receive(.gossip, from: "a", generation: generation) == [])
         }
         #expect(rig.machine.myself == id("a"))
@@ -96,9 +96,9 @@ import Testing
 
     @Test func aLaterGenerationThatOthersSpeakOfIsAnotherProcessIfItDoesNotEnd() {
         var rig = Rig(peers: ["b"])
-        let taken = Membership.Effect.nameTaken(id("a", 11))
+        let taken = GossipProtocol.Effect.nameTaken(id("a", 11))
         #expect(!rig.hear([alive("a", generation: 11)], from: "b").contains(taken))
-        rig.now = rig.now + rig.machine.settings.rivalPatience
+        rig.now = rig.now + rig.machine.settings.nameConflictTimeout
         #expect(rig.hear([alive("a", generation: 11)], from: "b").contains(taken))
         #expect(!rig.hear([alive("a", generation: 11)], from: "b").contains(taken))
     }
@@ -112,10 +112,10 @@ import Testing
         }
         var rig = alone()
         #expect(rig.hear([alive("a", generation: 11)], from: "b") == [], "an answer would be answered for ever")
-        rig.now = rig.now + rig.machine.settings.rivalPatience
+        rig.now = rig.now + rig.machine.settings.nameConflictTimeout
         #expect(rig.hear([alive("a", generation: 11)], from: "b") == [.nameTaken(id("a", 11))])
         rig = alone()
-        #expect(rig.hear([dead("a", generation: 11)], from: "b") == [.outlived(id("a", 11))])
+        #expect(rig.hear([dead("a", generation: 11)], from: "b") == [.laterGenerationEnded(id("a", 11))])
     }
 
     /// As after a new disk, with a clock that was set back.
@@ -123,8 +123,8 @@ import Testing
         for verdict in [dead("a", generation: 11), left("a", generation: 11)] {
             var rig = Rig(peers: ["b"])
             _ = rig.hear([alive("a", generation: 11)], from: "b")
-            #expect(rig.hear([verdict], from: "b").contains(.outlived(id("a", 11))))
-            #expect(!rig.hear([verdict], from: "b").contains(.outlived(id("a", 11))))
+            #expect(rig.hear([verdict], from: "b").contains(.laterGenerationEnded(id("a", 11))))
+            #expect(!rig.hear([verdict], from: "b").contains(.laterGenerationEnded(id("a", 11))))
             _ = rig.handle(.restart(id("a", 12)))
             #expect(rig.hear([verdict], from: "b") == [])
         }
@@ -132,8 +132,8 @@ import Testing
         // A node takes the next one, and may have to do so again.
         let generation = UInt64.max - 1
         let highest = dead("a", generation: generation)
-        #expect(!rig.hear([highest], from: "b").contains(.outlived(id("a", generation))))
-        rig.now = rig.now + rig.machine.settings.rivalPatience
+        #expect(!rig.hear([highest], from: "b").contains(.laterGenerationEnded(id("a", generation))))
+        rig.now = rig.now + rig.machine.settings.nameConflictTimeout
         #expect(rig.hear([highest], from: "b").contains(.nameTaken(id("a", generation))), "there is none above it")
     }
 

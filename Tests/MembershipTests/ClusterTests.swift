@@ -24,7 +24,7 @@ import Testing
         for index in 0..<count { cluster.start(index, seeds: index == 0 ? [] : [0]) }
         let taken = try #require(time(&cluster, within: .seconds(5)) { $0.isConverged(on: Array(0..<count)) })
         #expect(taken < .seconds(1))
-        #expect(cluster.greatestDatagram <= GossipMessage.budget)
+        #expect(cluster.greatestDatagram <= GossipMessage.maximumBytes)
     }
 
     @Test func seedsThatAreNotThereYetAreTriedAgain() {

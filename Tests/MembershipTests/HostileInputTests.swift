@@ -43,7 +43,7 @@ import Testing
             rumors: (0..<Int.random(in: 0..<6, using: &random)).map { _ in aRumor(&random) })
     }
 
-    static func anEvent(_ random: inout SeededGenerator) -> Membership.Event {
+    static func anEvent(_ random: inout SeededGenerator) -> GossipProtocol.Event {
         switch Int.random(in: 0..<40, using: &random) {
         case 0..<8: return .tick
         case 8: return .exitProof(anID(&random))
@@ -58,7 +58,7 @@ import Testing
                     state: MemberState.allCases[Int.random(in: 0..<4, using: &random)],
                     incarnation: Incarnation(UInt32(truncatingIfNeeded: number(&random))),
                     since: Instant(nanoseconds: Int64(bitPattern: number(&random))), viewNumber: number(&random),
-                    heardAt: Instant(nanoseconds: Int64(bitPattern: number(&random))),
+                    reportedAt: Instant(nanoseconds: Int64(bitPattern: number(&random))),
                     isExitProven: Bool.random(using: &random))
             }
             return .merge(records, from: anID(&random))
@@ -75,7 +75,7 @@ import Testing
             rig.now += .microseconds(Int64.random(in: 0..<20_000, using: &random))
             let effects = rig.handle(Self.anEvent(&random))
             for (message, _) in effects.sent {
-                #expect(message.encodedBytes <= GossipMessage.budget)
+                #expect(message.encodedBytes <= GossipMessage.maximumBytes)
                 #expect(message.sender == rig.machine.myself)
             }
             if effects.contains(where: { if case .declaredDead = $0 { true } else { false } }) { verdicts += 1 }
@@ -94,11 +94,11 @@ import Testing
         }
         #expect(verdicts <= 1)
         #expect(rig.machine.members.count <= Self.names.count)
-        #expect(rig.machine.seeds.count <= MembershipLimits.seeds)
-        #expect(rig.machine.probes.count <= MembershipLimits.probes)
-        #expect(rig.machine.relays.count <= MembershipLimits.relays)
-        #expect(rig.machine.queue.count <= MembershipLimits.rumors)
-        #expect(rig.machine.evidence.count <= MembershipLimits.evidence)
+        #expect(rig.machine.seeds.count <= GossipLimits.seeds)
+        #expect(rig.machine.probes.count <= GossipLimits.probes)
+        #expect(rig.machine.relays.count <= GossipLimits.relays)
+        #expect(rig.machine.queue.count <= GossipLimits.rumors)
+        #expect(rig.machine.evidence.count <= GossipLimits.evidence)
     }
 
     /// Every suspect has a suspicion, and every suspicion a suspect, whatever came before.
@@ -130,7 +130,7 @@ import Testing
             _ = rig.hear((0..<112).map { dead("n\(round * 112 + $0)") }, from: "b")
             _ = rig.hear((0..<112).map { alive("m\(round * 112 + $0)") }, from: "b")
         }
-        #expect(rig.machine.members.count <= Limits.members + MembershipLimits.tombstones)
-        #expect(rig.machine.queue.count <= MembershipLimits.rumors)
+        #expect(rig.machine.members.count <= Limits.members + GossipLimits.tombstones)
+        #expect(rig.machine.queue.count <= GossipLimits.rumors)
     }
 }

@@ -4,7 +4,7 @@ import Testing
 @testable import ApusMembership
 
 @Suite struct JoiningTests {
-    func joins(_ effects: [Membership.Effect]) -> [String] {
+    func joins(_ effects: [GossipProtocol.Effect]) -> [String] {
         effects.sent.filter { $0.message.body == .join }.map(\.host)
     }
 
@@ -18,7 +18,7 @@ import Testing
     /// Whoever looks for a cluster must not take a node that is in one for another that looks.
     @Test func alreadyTheFirstWordTellsOfTheViewThatWasBroughtAlong() {
         var rig = Rig()
-        rig.machine = Membership(myself: id("a"), profile: profile("a"), viewNumber: 12, seed: 7)
+        rig.machine = GossipProtocol(myself: id("a"), profile: profile("a"), viewNumber: 12, seed: 7)
         let effects = rig.handle(.join(seeds: [address("b")]))
         #expect(effects.sent.map(\.message.viewNumber) == [12])
     }
@@ -52,8 +52,8 @@ import Testing
         let message = try #require(effects.sent.first { $0.message.body == .welcome }?.message)
         #expect(message.rumors.first == alive("a"))
         #expect(message.rumors.count > 10)
-        #expect(message.encodedBytes <= GossipMessage.budget)
-        #expect(GossipMessage.budget - message.encodedBytes < alive("n10").encodedBytes)
+        #expect(message.encodedBytes <= GossipMessage.maximumBytes)
+        #expect(GossipMessage.maximumBytes - message.encodedBytes < alive("n10").encodedBytes)
         #expect(rig.state("z") == .alive)
     }
 
@@ -70,13 +70,13 @@ import Testing
         var answers = 0
         for number in 0..<500 { answers += rig.receive(.gossip, from: "x\(number)").sent.count }
         for number in 0..<500 { answers += rig.receive(.join, from: "y\(number)").sent.count }
-        #expect(answers == MembershipLimits.courtesies)
+        #expect(answers == GossipLimits.unsolicitedReplies)
     }
 
     @Test func membersAreBoundedAndTheSurplusIsCounted() {
         var rig = Rig(peers: (0..<300).map { "n\($0)" })
         #expect(rig.machine.livingOthers.count == Limits.members - 1)
-        #expect(rig.machine.refusedMembers == 45)
+        #expect(rig.machine.rejectedMembers == 45)
         // A newer generation takes the place of the older one.
         _ = rig.hear([alive("n7", generation: 11)], from: "n7", generation: 11)
         #expect(rig.machine.member(name("n7"))?.id == id("n7", 11))
@@ -88,7 +88,7 @@ import Testing
     @Test func seedsAreBounded() {
         var rig = Rig()
         for number in 0..<100 { _ = rig.handle(.join(seeds: [address("n\(number)")])) }
-        #expect(rig.machine.seeds.count == MembershipLimits.seeds)
+        #expect(rig.machine.seeds.count == GossipLimits.seeds)
         #expect(rig.machine.seeds.last == address("n99"))
     }
 
@@ -161,12 +161,12 @@ import Testing
         var told = record("c")
         told.load = load
         told.viewNumber = 2
-        told.heardAt = rig.now + .seconds(5)
+        told.reportedAt = rig.now + .seconds(5)
         #expect(
             rig.handle(.merge([told], from: id("b"))).contains(.loadChanged(id("c"), load, viewNumber: 2)) == false)
         rig.now += .milliseconds(50)
         #expect(rig.handle(.merge([told], from: id("b"))).contains(.loadChanged(id("c"), load, viewNumber: 2)))
-        #expect(rig.machine.member(name("c"))?.heardAt == rig.now)
+        #expect(rig.machine.member(name("c"))?.reportedAt == rig.now)
     }
 
     @Test func theStateOfTheDeadIsNotBelieved() {

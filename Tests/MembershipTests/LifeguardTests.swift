@@ -6,7 +6,7 @@ import Testing
 /// What the switch turns off, and what Lifeguard's parts do when it is on.
 @Suite struct LifeguardTests {
     static func rig(_ hasLifeguard: Bool, peers: [String] = ["b", "c", "d", "e"]) -> Rig {
-        var settings = Membership.Settings()
+        var settings = GossipProtocol.Settings()
         settings.hasLifeguard = hasLifeguard
         return Rig(peers: peers, settings: settings)
     }
@@ -91,7 +91,7 @@ import Testing
         var rig = Rig(peers: ["b", "c"] + others)
         _ = rig.hear([suspect("c", by: "n1")], from: "n1")
         _ = rig.hear([suspect("b", by: "n1"), suspect("b", by: "n2")], from: "n2")
-        var effects: [Membership.Effect] = []
+        var effects: [GossipProtocol.Effect] = []
         for _ in 0..<5 { effects += rig.run(for: .milliseconds(200), answering: Set(others + ["b", "c"])) }
         #expect(effects.pings(to: "b").count >= 5)
         #expect(effects.pings(to: "c").count <= 1)
@@ -112,10 +112,10 @@ import Testing
         var rig = Rig(peers: ["b", "c"])
         _ = rig.hear([suspect("b", by: "c")], from: "c")
         _ = rig.handle(.connectionLost(id("b")))
-        let asked = rig.run(for: .milliseconds(80)).sent.first { sent in
+        let polled = rig.run(for: .milliseconds(80)).sent.first { sent in
             if case .pingRequest = sent.message.body { sent.host == "c" } else { false }
         }
-        #expect(try #require(asked).message.rumors.contains(suspect("b", by: "c")))
+        #expect(try #require(polled).message.rumors.contains(suspect("b", by: "c")))
 
         var helper = Rig(peers: ["b", "c"])
         _ = helper.hear([alive("c", 4)], from: "c")

@@ -10,24 +10,24 @@ import Testing
 
     @Test func rowsAscendByNameAndTheLivingAreCounted() {
         var table = MemberTable()
-        for text in ["c", "a", "b"] { table.put(record(text, .alive)) }
-        table.put(record("b", .dead))
+        for text in ["c", "a", "b"] { table.insertOrReplace(record(text, .alive)) }
+        table.insertOrReplace(record("b", .dead))
         #expect(table.rows.map(\.id.name.rawValue) == ["a", "b", "c"])
         #expect(table.livingCount == 2)
         #expect(table[name("b")]?.state == .dead)
         #expect(table[id("b", 11)] == nil)
-        table.put(record("b", .alive))
+        table.insertOrReplace(record("b", .alive))
         #expect(table.livingCount == 3)
     }
 
     @Test func theOldestTombstoneIsForgottenFirst() {
         var table = MemberTable()
-        table.put(record("living", .alive, since: -1))
-        for number in 0...MembershipLimits.tombstones {
-            table.put(record("n\(number)", number % 2 == 0 ? .dead : .left, since: Int64(1000 - number)))
+        table.insertOrReplace(record("living", .alive, since: -1))
+        for number in 0...GossipLimits.tombstones {
+            table.insertOrReplace(record("n\(number)", number % 2 == 0 ? .dead : .left, since: Int64(1000 - number)))
         }
-        #expect(table.rows.count == MembershipLimits.tombstones + 1)
-        #expect(table[name("n\(MembershipLimits.tombstones)")] == nil)
+        #expect(table.rows.count == GossipLimits.tombstones + 1)
+        #expect(table[name("n\(GossipLimits.tombstones)")] == nil)
         #expect(table[name("n0")] != nil)
         #expect(table.livingCount == 1)
     }

@@ -4,9 +4,9 @@ import Testing
 @testable import ApusMembership
 
 @Suite struct PaceTests {
-    static func roundTrip(_ samples: [Int64]) -> RoundTrip {
-        var roundTrip = RoundTrip()
-        for sample in samples { _ = roundTrip.sample(.milliseconds(sample)) }
+    static func roundTrip(_ samples: [Int64]) -> RoundTripEstimator {
+        var roundTrip = RoundTripEstimator()
+        for sample in samples { _ = roundTrip.addSample(.milliseconds(sample)) }
         return roundTrip
     }
 
@@ -23,18 +23,18 @@ import Testing
     }
 
     @Test func aSampleSaysWhetherTheMedianHasChanged() {
-        var roundTrip = RoundTrip()
-        let news = [3, 3, 9, 1, 4].map { roundTrip.sample(.milliseconds($0)) }
+        var roundTrip = RoundTripEstimator()
+        let news = [3, 3, 9, 1, 4].map { roundTrip.addSample(.milliseconds($0)) }
         // 3; 3 3; 3 3 9; 1 3 3 9; 1 3 3 4 9.
         #expect(news == [true, false, false, false, false])
-        let rising = roundTrip.sample(.milliseconds(9))
+        let rising = roundTrip.addSample(.milliseconds(9))
         #expect(rising)
     }
 
     /// Round trip, probe, in milliseconds.
     @Test(arguments: [(0, 200), (40, 200), (41, 205), (200, 1000), (400, 2000), (3000, 2000)] as [(Int64, Int64)])
     func aProbeTakesAPeriodOrFiveRoundTripsUpToTenPeriods(_ roundTrip: Int64, _ probe: Int64) {
-        let pace = Pace(Membership.Settings(), roundTrip: .milliseconds(roundTrip))
+        let pace = ProbeTiming(GossipProtocol.Settings(), roundTrip: .milliseconds(roundTrip))
         #expect(pace.probe == .milliseconds(probe))
         #expect(pace.timeout == .milliseconds(probe) * 2 / 5)
         #expect(pace.timeout + pace.nackDelay < pace.probe)
@@ -50,7 +50,7 @@ import Testing
             let next = min(ack?.at ?? .distantFuture, rig.machine.nextDeadline)
             if next > end { break }
             rig.now = max(rig.now, next)
-            var effects: [Membership.Effect] = []
+            var effects: [GossipProtocol.Effect] = []
             if let ack, ack.at == next {
                 acks.removeAll { $0.sequence == ack.sequence }
                 effects = rig.receive(.ack(sequence: ack.sequence, of: id(ack.host)), from: ack.host)
@@ -67,19 +67,19 @@ import Testing
 
     @Test func theTimeoutsFollowASlowNetworkAndNobodyIsSuspectThen() {
         let rig = Self.rig(answeringAfter: ["b": .milliseconds(150), "c": .milliseconds(160), "d": .milliseconds(170)])
-        #expect(rig.machine.pace.probe >= .milliseconds(750))
+        #expect(rig.machine.timing.probe >= .milliseconds(750))
         #expect(rig.machine.localHealthScore == 0)
         #expect(["b", "c", "d"].map { rig.state($0) } == [.alive, .alive, .alive])
     }
 
     @Test func oneSlowMemberDoesNotMakeTheOthersWait() {
         let rig = Self.rig(answeringAfter: ["b": .milliseconds(150), "c": .milliseconds(1), "d": .milliseconds(1)])
-        #expect(rig.machine.pace.probe == .milliseconds(200))
+        #expect(rig.machine.timing.probe == .milliseconds(200))
     }
 
     @Test func suspicionsLastInProportion() {
         var rig = Self.rig(answeringAfter: ["b": .milliseconds(200), "c": .milliseconds(200)])
-        #expect(rig.machine.pace.probe == .seconds(1))
+        #expect(rig.machine.timing.probe == .seconds(1))
         _ = rig.hear([suspect("b", by: "c"), suspect("b", by: "a")], from: "c")
         let suspicion = rig.machine.suspicions.first
         #expect(suspicion?.shortest == .seconds(4))

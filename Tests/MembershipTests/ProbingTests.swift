@@ -295,11 +295,11 @@ import Testing
 
     @Test func relaysAreBounded() {
         var rig = Rig(peers: ["b", "x"])
-        for number in 0..<UInt32(MembershipLimits.relays + 50) {
+        for number in 0..<UInt32(GossipLimits.relays + 50) {
             _ = rig.receive(
                 .pingRequest(sequence: number, target: id("x"), address: address("x")), from: "b")
         }
-        #expect(rig.machine.relays.count == MembershipLimits.relays)
+        #expect(rig.machine.relays.count == GossipLimits.relays)
         let effects = rig.receive(.pingRequest(sequence: 9999, target: id("x"), address: address("x")), from: "b")
         #expect(effects.bodies(to: "b") == [.nack(sequence: 9999)])
         _ = rig.run(for: .seconds(3), answering: ["b"])
@@ -337,17 +337,17 @@ import Testing
     @Test func probesUnderWayAreBounded() {
         var rig = Rig(peers: (0..<100).map { "n\($0)" })
         for number in 0..<100 { _ = rig.handle(.connectionLost(id("n\(number)"))) }
-        #expect(rig.machine.probes.count == MembershipLimits.probes)
+        #expect(rig.machine.probes.count == GossipLimits.probes)
     }
 
     @Test func loadAndViewRideOnEveryMessageAndAreReported() {
         var rig = Rig(peers: ["b"])
-        let load = LoadDigest(ready: 7, open: 9, headPriority: 10, freeSlots: 3)
+        let load = LoadDigest(ready: 7, unfinished: 9, headPriority: 10, freeSlots: 3)
         #expect(
             rig.receive(.gossip, from: "b", load: load, view: 4) == [.loadChanged(id("b"), load, viewNumber: 4)])
         #expect(rig.receive(.gossip, from: "b", load: load, view: 4) == [])
         #expect(rig.machine.member(name("b"))?.load == load)
-        #expect(rig.machine.member(name("b"))?.heardAt == rig.now)
+        #expect(rig.machine.member(name("b"))?.reportedAt == rig.now)
         _ = rig.handle(.loadChanged(load))
         _ = rig.handle(.viewChanged(number: 8))
         let sent = rig.run(for: .milliseconds(400), answering: ["b"]).sent

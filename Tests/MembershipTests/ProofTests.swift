@@ -32,8 +32,8 @@ import Testing
         var testDescription: String { "\(steps) = \(state)\(isProven ? ", proven" : "")" }
     }
 
-    static func take(_ step: Step, _ rig: inout Rig) -> [Membership.Effect] {
-        func tell(_ rumor: Rumor) -> [Membership.Effect] {
+    static func take(_ step: Step, _ rig: inout Rig) -> [GossipProtocol.Effect] {
+        func tell(_ rumor: Rumor) -> [GossipProtocol.Effect] {
             let subject = rumor.subject.name.rawValue
             let teller = ["c", "d", "e", "b"].first { $0 != subject && rig.state($0)?.isLiving == true }
             return rig.hear([rumor], from: teller ?? subject)
@@ -292,7 +292,7 @@ import Testing
         let peers = (0..<200).map { "n\($0)" }
         var rig = Rig(peers: peers)
         for peer in peers { _ = rig.handle(.exitProof(id(peer))) }
-        #expect(rig.machine.evidence.count == MembershipLimits.evidence)
+        #expect(rig.machine.evidence.count == GossipLimits.evidence)
         #expect(rig.machine.evidence.last?.subject == id("n199"))
     }
 }

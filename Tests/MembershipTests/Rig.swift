@@ -41,17 +41,17 @@ func left(_ text: String, _ incarnation: UInt32 = 0, generation: UInt64 = 10) ->
 
 /// One machine, named `a`, and a clock that the test moves.
 struct Rig {
-    var machine: Membership
+    var machine: GossipProtocol
     var now = Instant(nanoseconds: 1_000_000_000)
 
     /// - Parameter peers: living members that it knows.
-    init(peers: [String] = [], settings: Membership.Settings = .init(), seed: UInt64 = 7) {
-        machine = Membership(myself: id("a"), profile: profile("a"), settings: settings, seed: seed)
+    init(peers: [String] = [], settings: GossipProtocol.Settings = .init(), seed: UInt64 = 7) {
+        machine = GossipProtocol(myself: id("a"), profile: profile("a"), settings: settings, seed: seed)
         for peer in peers { _ = hear([alive(peer)], from: peer) }
     }
 
-    mutating func handle(_ event: Membership.Event) -> [Membership.Effect] {
-        var effects: [Membership.Effect] = []
+    mutating func handle(_ event: GossipProtocol.Event) -> [GossipProtocol.Effect] {
+        var effects: [GossipProtocol.Effect] = []
         machine.handle(event, at: now, into: &effects)
         return effects
     }
@@ -59,7 +59,7 @@ struct Rig {
     mutating func receive(
         _ body: GossipMessage.Body, _ rumors: [Rumor] = [], from peer: String, generation: UInt64 = 10,
         load: LoadDigest = LoadDigest(), view: UInt64 = 0, cluster: UInt64 = 0
-    ) -> [Membership.Effect] {
+    ) -> [GossipProtocol.Effect] {
         let message = GossipMessage(
             sender: id(peer, generation), cluster: cluster, load: load, viewNumber: view, body: body, rumors: rumors)
         return handle(.received(message, from: address(peer)))
@@ -67,7 +67,7 @@ struct Rig {
 
     mutating func hear(
         _ rumors: [Rumor], from peer: String, generation: UInt64 = 10, view: UInt64 = 0
-    ) -> [Membership.Effect] {
+    ) -> [GossipProtocol.Effect] {
         receive(.gossip, rumors, from: peer, generation: generation, view: view)
     }
 
@@ -75,15 +75,15 @@ struct Rig {
     /// each request.
     mutating func run(
         for duration: Duration, answering: Set<String> = [], nacking: Set<String> = []
-    ) -> [Membership.Effect] {
+    ) -> [GossipProtocol.Effect] {
         let end = now + duration
-        var all: [Membership.Effect] = []
+        var all: [GossipProtocol.Effect] = []
         while machine.nextDeadline <= end {
             now = max(now, machine.nextDeadline)
             var pending = handle(.tick)
             while !pending.isEmpty {
                 all += pending
-                var caused: [Membership.Effect] = []
+                var caused: [GossipProtocol.Effect] = []
                 for case .send(let message, let target) in pending {
                     switch message.body {
                     case .ping(let sequence, let member) where answering.contains(target.host):
@@ -103,14 +103,14 @@ struct Rig {
     func state(_ text: String) -> MemberState? { machine.member(name(text))?.state }
 }
 
-extension Membership.Event {
+extension GossipProtocol.Event {
     /// Of a cluster without an id: nobody is a stranger.
-    static func viewChanged(number: UInt64) -> Membership.Event {
+    static func viewChanged(number: UInt64) -> GossipProtocol.Event {
         .viewChanged(number: number, of: ClusterID(high: 0, low: 0))
     }
 }
 
-extension [Membership.Effect] {
+extension [GossipProtocol.Effect] {
     var sent: [(message: GossipMessage, host: String)] {
         compactMap { effect in
             guard case .send(let message, let target) = effect else { return nil }

@@ -4,8 +4,8 @@ import Testing
 @testable import ApusMembership
 
 @Suite struct SettingsTests {
-    let settings = Membership.Settings()
-    let pace = Pace(Membership.Settings(), roundTrip: .milliseconds(40))
+    let settings = GossipProtocol.Settings()
+    let pace = ProbeTiming(GossipProtocol.Settings(), roundTrip: .milliseconds(40))
 
     @Test func retransmitLimitGrowsWithTheDigitsOfTheCluster() {
         #expect([1, 2, 9, 10, 99, 100, 256].map { settings.retransmitLimit(members: $0) } == [4, 4, 4, 8, 8, 12, 12])
@@ -24,7 +24,7 @@ import Testing
     @Test func timeoutsFitIntoAPeriod() {
         #expect(pace.probe == settings.period)
         #expect(pace.timeout == .milliseconds(80))
-        let slow = Pace(settings, roundTrip: .milliseconds(200))
+        let slow = ProbeTiming(settings, roundTrip: .milliseconds(200))
         #expect(slow.timeout == .milliseconds(400))
         for pace in [pace, slow] { #expect(pace.timeout + pace.nackDelay < pace.probe) }
     }

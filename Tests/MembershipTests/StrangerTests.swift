@@ -19,7 +19,7 @@ import Testing
                 body, [alive("x"), dead("b", by: "x"), dead("a", by: "x")], from: "x", cluster: 6)
             #expect(effects == [])
             #expect(rig.state("x") == nil && rig.state("b") == .alive)
-            #expect(rig.machine.strangers.recent.map(\.name) == [name("x")])
+            #expect(rig.machine.foreignNodes.recent.map(\.name) == [name("x")])
         }
     }
 
@@ -57,7 +57,7 @@ import Testing
     @Test func strangersAreBounded() {
         var rig = Self.member()
         for number in 0..<100 { _ = rig.receive(.gossip, from: "x\(number)", cluster: 6) }
-        #expect(rig.machine.strangers.recent.count == MembershipLimits.strangers)
-        #expect(rig.machine.strangers.count == 100)
+        #expect(rig.machine.foreignNodes.recent.count == GossipLimits.foreignNodes)
+        #expect(rig.machine.foreignNodes.count == 100)
     }
 }

@@ -7,7 +7,7 @@ import Testing
     func suspicion(needed: Int) -> Suspicion {
         Suspicion(
             of: id("b"), at: .zero, by: name("c"), shortest: .seconds(2), longest: .seconds(30),
-            grace: .milliseconds(500), needed: needed)
+            grace: .milliseconds(500), confirmationsNeeded: needed)
     }
 
     func seconds(_ suspicion: Suspicion) -> Double { (suspicion.deadline - .zero).secondsValue }
@@ -44,7 +44,7 @@ import Testing
 
     @Test func proofCountsAsAConfirmation() {
         var one = suspicion(needed: 1)
-        one.prove(at: .zero)
+        one.recordExitProof(at: .zero)
         #expect(seconds(one) == 2)
     }
 
@@ -57,7 +57,7 @@ import Testing
         #expect(isNews)
         #expect(self.seconds(confirmed) == deadline)
         var proven = suspicion(needed: 1)
-        proven.prove(at: now)
+        proven.recordExitProof(at: now)
         #expect(self.seconds(proven) == deadline)
     }
 

@@ -6,18 +6,18 @@ import ApusPrimitives
 /// be cut in either direction. The same seed gives the same run.
 struct VirtualCluster {
     struct Node {
-        var machine: Membership
+        var machine: GossipProtocol
         var isRunning = false
         /// Stopped, not dead: what arrives waits.
         var isPaused = false
-        var backlog: [Membership.Event] = []
-        var effects: [(at: Instant, effect: Membership.Effect)] = []
+        var backlog: [GossipProtocol.Event] = []
+        var effects: [(at: Instant, effect: GossipProtocol.Effect)] = []
         var generation: UInt64 = 1
     }
 
     private enum Arrival {
         case datagram(GossipMessage, from: Int)
-        case event(Membership.Event)
+        case event(GossipProtocol.Event)
     }
 
     var nodes: [Node]
@@ -48,7 +48,7 @@ struct VirtualCluster {
         for index in 0..<count {
             nodes.append(
                 Node(
-                    machine: Membership(
+                    machine: GossipProtocol(
                         myself: Self.node(index), profile: profile(Self.text(index)), seed: random.next())))
         }
         cut = Array(repeating: Array(repeating: false, count: count), count: count)
@@ -80,7 +80,7 @@ struct VirtualCluster {
     /// A new process of the same name.
     mutating func revive(_ index: Int, seeds: [Int]) {
         nodes[index].generation += 1
-        nodes[index].machine = Membership(
+        nodes[index].machine = GossipProtocol(
             myself: Self.node(index, nodes[index].generation), profile: profile(Self.text(index)),
             seed: random.next())
         start(index, seeds: seeds)
@@ -137,10 +137,10 @@ struct VirtualCluster {
     mutating func run(for duration: Duration, until condition: (VirtualCluster) -> Bool = { _ in false }) -> Bool {
         let end = now + duration
         if condition(self) { return true }
-        var asked = beliefs
+        var polled = beliefs
         while step(notAfter: end) {
-            if beliefs == asked { continue }
-            asked = beliefs
+            if beliefs == polled { continue }
+            polled = beliefs
             if condition(self) { return true }
         }
         now = end
@@ -188,13 +188,13 @@ struct VirtualCluster {
         arrivals.insert((at, nextOrder, index, what), at: low)
     }
 
-    mutating func tell(_ event: Membership.Event, to index: Int) {
+    mutating func tell(_ event: GossipProtocol.Event, to index: Int) {
         guard nodes[index].isRunning else { return }
         guard !nodes[index].isPaused else {
             nodes[index].backlog.append(event)
             return
         }
-        var effects: [Membership.Effect] = []
+        var effects: [GossipProtocol.Effect] = []
         nodes[index].machine.handle(event, at: now, into: &effects)
         for effect in effects {
             carryOut(effect, of: index)
@@ -202,7 +202,7 @@ struct VirtualCluster {
         }
     }
 
-    private mutating func carryOut(_ effect: Membership.Effect, of index: Int) {
+    private mutating func carryOut(_ effect: GossipProtocol.Effect, of index: Int) {
         switch effect {
         case .send(let message, let target):
             guard let receiver = Self.indices[target.host], receiver < nodes.count else { return }
@@ -229,12 +229,12 @@ struct VirtualCluster {
             nodes[index].generation += 1
             schedule(
                 .event(.restart(Self.node(index, nodes[index].generation))), to: index, after: .milliseconds(5))
-        case .outlived: preconditionFailure("generations only rise here")
+        case .laterGenerationEnded: preconditionFailure("generations only rise here")
         case .left: nodes[index].isRunning = false
         case .memberChanged(let record, _):
             beliefs += 1
             note([now.nanoseconds, Int64(index), Int64(record.state.rawValue), Int64(record.id.generation.rawValue)])
-        case .loadChanged, .answered, .nameTaken: break
+        case .loadChanged, .probeAcknowledged, .nameTaken: break
         }
     }
 

@@ -26,7 +26,7 @@ import Testing
         var first = writer()
         first.add(try #require(BackupSetting(.queue("mail", [.weight(2)]))))
         let page = first.finish(isLast: false)
-        var second = BackupWriter(try BackupCursor(try #require(page.next)), epoch: .zero)
+        var second = BackupWriter(try ExportPageCursor(try #require(page.next)), epoch: .zero)
         second.add(.task(record(due: Instant(nanoseconds: 500))), of: LedgerID(3))
         return page.lines + second.finish(isLast: true).lines
     }
@@ -46,17 +46,17 @@ import Testing
         current.add(task, of: LedgerID(1))
         #expect(current.cursor.counts.tasks == 0)
         var data = ByteWriter(now: .zero, reserving: 256)
-        data.uint16(Format.current)
-        data.clusterID(cluster)
-        data.ledgerID(LedgerID(1))
+        data.writeUInt16(Format.current)
+        data.writeClusterID(cluster)
+        data.writeLedgerID(LedgerID(1))
         data.backupEntry(task)
-        let line = #"{"kind":"task","data":"\#(Data(data.sealed).base64EncodedString())"}"#
+        let line = #"{"kind":"task","data":"\#(Data(data.checksummed).base64EncodedString())"}"#
         let lines = try BackupLines(Array(line.utf8), epoch: .zero)
         #expect(lines.items.isEmpty && lines.skippedTasks == 1)
     }
 
     @Test func noLineChangesWhoIsLetIn() {
-        #expect(BackupSetting(.requireTokens(false)) == nil && BackupSetting(.seal(false)) == nil)
+        #expect(BackupSetting(.requireTokens(false)) == nil && BackupSetting(.requireClusterKey(false)) == nil)
     }
 
     @Test(arguments: [0, 1]) func aResultIsLeftOutIfItsLineWouldNotFitARequest(above: Int) {
@@ -83,13 +83,13 @@ import Testing
     }
 
     @Test func aFuzzedCursorIsRefusedOrAsItWas() async throws {
-        var cursor = BackupCursor(cluster: cluster, newest: id)
+        var cursor = ExportPageCursor(cluster: cluster, newest: id)
         let longest = String(repeating: "k", count: Limits.keyBytes)
-        cursor.place = .key(KeyShard(rawValue: 9), KeyName(key: longest, orderingKey: longest))
-        #expect(try BackupCursor(cursor.text) == cursor)
+        cursor.position = .key(KeyShard(rawValue: 9), KeyName(key: longest, orderingKey: longest))
+        #expect(try ExportPageCursor(cursor.text) == cursor)
         var mutator = Mutator([Array(cursor.text.utf8)])
         _ = await mutator.run(300) { [cursor] bytes in
-            guard let read = try? BackupCursor(String(decoding: bytes, as: UTF8.self)) else { return false }
+            guard let read = try? ExportPageCursor(String(decoding: bytes, as: UTF8.self)) else { return false }
             #expect(read == cursor)
             return true
         }
@@ -99,8 +99,8 @@ import Testing
         var root = record(due: .zero)
         root.isBeingRestored = true
         var writer = ByteWriter()
-        writer.ledgerEvent(.restored(root))
+        writer.writeLedgerEvent(.restored(root))
         var reader = ByteReader(writer.bytes)
-        #expect(try reader.ledgerEvent() == .restored(root))
+        #expect(try reader.readLedgerEvent() == .restored(root))
     }
 }

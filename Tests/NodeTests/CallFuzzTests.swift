@@ -16,7 +16,7 @@ import Testing
         var bytes: [UInt8] = []
         for _ in 0..<1500 where found.count < 8 {
             do throws(WireError) {
-                _ = try codec.value(of: Frame(1, bytes), at: .zero)
+                _ = try codec.decode(Frame(1, bytes), at: .zero)
                 found.append(bytes)
                 bytes = []
             } catch {
@@ -29,7 +29,7 @@ import Testing
 
     private func accepted<Value>(by codec: Codec<Value>, _ tag: MessageTag) async -> Int {
         func rewritten(_ bytes: [UInt8]) -> [UInt8]? {
-            (try? codec.value(of: Frame(tag.rawValue, bytes), at: .zero)).map { codec.frame(tag, $0, at: .zero).body }
+            (try? codec.decode(Frame(tag.rawValue, bytes), at: .zero)).map { codec.encode(tag, $0, at: .zero).body }
         }
         var mutator = Mutator(samples(of: codec) + [[]])
         return await mutator.run(100) { bytes in
@@ -46,18 +46,26 @@ import Testing
             return call.tag
         }
         let tags: [MessageTag] = await [
-            fuzz(.append), fuzz(.copy), fuzz(.offer), fuzz(.positions), fuzz(.ship), fuzz(.lookup), fuzz(.list),
-            fuzz(.groups), fuzz(.errors), fuzz(.retried), fuzz(.inspect), fuzz(.cancel), fuzz(.recall), fuzz(.wish),
-            fuzz(.sweep), fuzz(.forward),
-            fuzz(.keyed), fuzz(.extend), fuzz(.workflow), fuzz(.parents), fuzz(.parentsEnded), fuzz(.grant),
-            fuzz(.standings), fuzz(.groupedSteps), fuzz(.pagedParents),
-            fuzz(.holds), fuzz(.claim), fuzz(.steal), fuzz(.began), fuzz(.report), fuzz(.settled), fuzz(.noted),
-            fuzz(.serves), fuzz(.stop), fuzz(.suspects), fuzz(.visit), fuzz(.finish), fuzz(.note), fuzz(.expect),
-            fuzz(.ready), fuzz(.types), fuzz(.keep), fuzz(.read), fuzz(.scrub), fuzz(.needed), fuzz(.doubt),
+            fuzz(.appendEntries), fuzz(.copyLedger), fuzz(.offerEntries), fuzz(.replicaPositions), fuzz(.transferKeys),
+            fuzz(.lookup), fuzz(.list),
+            fuzz(.deadLetterGroups), fuzz(.errors), fuzz(.retryCounts), fuzz(.inspect), fuzz(.cancel), fuzz(.cancelAll),
+            fuzz(.changeTask),
+            fuzz(.changeDeadLetters), fuzz(.forward),
+            fuzz(.submitKeyed), fuzz(.extendWorkflow), fuzz(.workflow), fuzz(.parentStates), fuzz(.parentsFinished),
+            fuzz(.grant),
+            fuzz(.workflowProgress), fuzz(.groupedSteps), fuzz(.pagedParents),
+            fuzz(.confirmGrants), fuzz(.requestCredits), fuzz(.steal), fuzz(.attemptsStarted), fuzz(.reportOutcomes),
+            fuzz(.outcomesCommitted), fuzz(.outcomesReceived),
+            fuzz(.capabilities), fuzz(.stopAttempts), fuzz(.suspects), fuzz(.acquireLeases), fuzz(.workerOutcomes),
+            fuzz(.reportProgress), fuzz(.workerDemand),
+            fuzz(.wakeWorkers), fuzz(.workerTypes), fuzz(.storeResult), fuzz(.readResult), fuzz(.scrubResult),
+            fuzz(.resultNeeds), fuzz(.reportBadReplica),
             fuzz(.export), fuzz(.recognize), fuzz(.restore),
-            fuzz(.sheets), fuzz(.sheetPart), fuzz(.sums), fuzz(.ended), fuzz(.hidden),
-            fuzz(.status), fuzz(.order), fuzz(.schedules), fuzz(.pushPull), fuzz(.permit), fuzz(.installed),
-            fuzz(.evidence), fuzz(.view), fuzz(.pulse), fuzz(.moments), fuzz(.detour), fuzz(.mending), fuzz(.tokenless),
+            fuzz(.historySegments), fuzz(.historySegmentPart), fuzz(.historySums), fuzz(.archivedTasks),
+            fuzz(.hiddenRuns),
+            fuzz(.status), fuzz(.adminRequest), fuzz(.schedules), fuzz(.pushPull), fuzz(.permit), fuzz(.awaitView),
+            fuzz(.evidence), fuzz(.view), fuzz(.liveStats), fuzz(.samples), fuzz(.relay), fuzz(.repairStatus),
+            fuzz(.unauthenticatedHosts),
             fuzz(.keys), fuzz(.stalledKeys),
         ]
         #expect(Set(tags) == Set(MessageTag.allCases), "a new message needs its `fuzz` above")

@@ -15,11 +15,11 @@ import Testing
 
     /// All else is for members.
     @Test func whoJoinsMaySayLittle() {
-        func tags(_ speaker: Speaker) -> Set<MessageTag> {
-            Set(CallTable.rows.filter { $0.speaker == speaker }.map(\.tag))
+        func tags(_ speaker: SenderPolicy) -> Set<MessageTag> {
+            Set(CallTable.rows.filter { $0.senderPolicy == speaker }.map(\.tag))
         }
-        #expect(tags(.anybody) == [.pushPull, .view, .permit, .serves])
-        #expect(tags(.acquaintances) == [.status, .types])
+        #expect(tags(.anyNode) == [.pushPull, .view, .permit, .serves])
+        #expect(tags(.knownPeers) == [.status, .types])
     }
 
     @Test func aFrameOfAnUnknownTagIsRefused() {
@@ -31,37 +31,37 @@ import Testing
     private let task = TaskID(high: 1, low: 2)
     private let taskBytes: [UInt8] = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2]
     private let attempt = AttemptID(
-        ledger: LedgerID(3), id: TaskID(high: 1, low: 2), token: Token(run: 4, term: Term(5), attempt: 6))
+        ledger: LedgerID(3), id: TaskID(high: 1, low: 2), token: FencingToken(run: 4, term: Term(5), attempt: 6))
     private var attemptBytes: [UInt8] { [3] + taskBytes + [4, 5, 6] }
 
     /// Written as these bytes, and read from them; refused when they are cut or go on.
     private func expect<Value: Equatable>(_ codec: Codec<Value>, _ value: Value, _ bytes: [UInt8]) throws {
-        let frame = codec.frame(.append, value, at: .zero)
+        let frame = codec.encode(.append, value, at: .zero)
         #expect(frame.body == bytes)
-        #expect(try codec.value(of: frame, at: .zero) == value)
+        #expect(try codec.decode(frame, at: .zero) == value)
         for length in bytes.indices {
-            #expect(throws: WireError.self) { try codec.value(of: Frame(1, Array(bytes[..<length])), at: .zero) }
+            #expect(throws: WireError.self) { try codec.decode(Frame(1, Array(bytes[..<length])), at: .zero) }
         }
-        #expect(throws: WireError.trailingBytes(1)) { try codec.value(of: Frame(1, bytes + [0]), at: .zero) }
+        #expect(throws: WireError.trailingBytes(1)) { try codec.decode(Frame(1, bytes + [0]), at: .zero) }
     }
 
     @Test func requestsAboutTasksHaveTheirGoldenBytes() throws {
         try expect(
             .lookupRequest, LookupRequest(id: task, wait: .nanoseconds(258)), taskBytes + [0, 0, 0, 0, 0, 0, 1, 2])
         try expect(.forwardRequest, ForwardRequest(ids: [], specs: []), [0, 0])
-        try expect(.keyedRequest, KeyedRequest(home: LedgerID(3), ids: [], isAgain: [], specs: []), [3, 0, 0, 0])
+        try expect(.keyedRequest, KeyedRequest(home: LedgerID(3), ids: [], isResend: [], specs: []), [3, 0, 0, 0])
         try expect(.extensionDecision, .done, [1])
         try expect(.workflow, nil, [0])
         try expect(.listReply, ListReply(tasks: []), [0])
         try expect(.parents, [task], [1] + taskBytes)
-        try expect(.parentAnswers, [.open, .unknown], [2, 2, 3])
+        try expect(.parentReplies, [.unfinished, .unknown], [2, 2, 3])
         try expect(.scheduleName, "a", [1, 1, 0x61])
     }
 
     @Test func whatIsSaidAboutAttemptsHasItsGoldenBytes() throws {
         try expect(.attempts, [attempt], [1] + attemptBytes)
         try expect(.heldAttempts, HeldAttempts(held: [], missing: [attempt]), [0, 1] + attemptBytes)
-        let load = LoadDigest(ready: 1, open: 2, headPriority: 3, isDraining: true, freeSlots: 4, oldestAge: 5)
+        let load = LoadDigest(ready: 1, unfinished: 2, headPriority: 3, isDraining: true, freeSlots: 4, oldestAge: 5)
         try expect(
             .grant, Grant(load: load, view: 300, assignments: []),
             [0, 0, 0, 1, 0, 0, 0, 2, 3, 1, 0, 4, 0, 0, 0, 5, 0xAC, 2, 0])
@@ -75,7 +75,7 @@ import Testing
             .replicaPosition, ReplicaPosition(ledger: LedgerID(3), replica: holder, term: Term(5), sequence: 6),
             [3] + holderBytes + [0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 6])
         try expect(
-            .needsRequest, NeedsRequest(holder: holder, ids: [ResultID(task: task, token: attempt.token)]),
+            .resultNeedsRequest, ResultNeedsRequest(holder: holder, ids: [ResultID(task: task, token: attempt.token)]),
             holderBytes + [1] + taskBytes + [4, 5, 6])
         try expect(.resultID, ResultID(task: task, token: attempt.token), taskBytes + [4, 5, 6])
         try expect(.resultPart, [8, 9], [1, 2, 8, 9])
@@ -84,7 +84,7 @@ import Testing
 
     @Test func forwardedTasksNeedAnIDEach() {
         #expect(throws: WireError.invalid("forwarded tasks")) {
-            try Codec<ForwardRequest>.forwardRequest.value(of: Frame(1, [1] + taskBytes + [0]), at: .zero)
+            try Codec<ForwardRequest>.forwardRequest.decode(Frame(1, [1] + taskBytes + [0]), at: .zero)
         }
     }
 }

@@ -8,7 +8,7 @@ import Testing
     private static func instant(_ seconds: Int64) -> Instant { Instant(nanoseconds: seconds * 1_000_000_000) }
 
     @Test func aWallClockThatWasSetAheadCountsOnceThatHasLasted() {
-        var clock = SettledClock()
+        var clock = StableWallClock()
         func tell(_ wall: Int64, at second: Int64) -> Timestamp {
             clock.timestamp(Self.timestamp(wall), boottime: Self.instant(second))
         }
@@ -26,13 +26,13 @@ import Testing
     }
 
     @Test func anAttemptBeginsOnceOrIsGivenBack() {
-        let begun = Beginning()
-        #expect(begun.at == nil)
-        #expect(begun.begin(at: Self.instant(5)))
-        #expect(begun.at == Self.instant(5))
-        #expect(!begun.giveBack() && !begun.begin(at: Self.instant(6)))
-        let other = Beginning()
-        #expect(other.giveBack() && !other.begin(at: Self.instant(5)))
-        #expect(other.at == nil)
+        let begun = AttemptStart()
+        #expect(begun.time == nil)
+        #expect(begun.markStarted(at: Self.instant(5)))
+        #expect(begun.time == Self.instant(5))
+        #expect(!begun.markReleased() && !begun.markStarted(at: Self.instant(6)))
+        let other = AttemptStart()
+        #expect(other.markReleased() && !other.markStarted(at: Self.instant(5)))
+        #expect(other.time == nil)
     }
 }

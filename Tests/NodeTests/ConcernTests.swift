@@ -11,6 +11,6 @@ import Testing
         let sections = try String(contentsOf: page, encoding: .utf8).split(separator: "\n#")
         let warnings = try #require(sections.first { $0.hasPrefix("## Warnings\n") })
         let kinds = warnings.matches(of: /(?m)^- `(\w+)`:/).map { String($0.output.1) }
-        #expect(kinds.sorted() == Concern.Kind.allCases.map(\.rawValue).sorted())
+        #expect(kinds.sorted() == HealthWarning.Kind.allCases.map(\.rawValue).sorted())
     }
 }

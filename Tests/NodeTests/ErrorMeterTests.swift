@@ -17,22 +17,22 @@ import Testing
 
     private static func fail(_ record: TaskRecord, minute: Int, in meter: inout ErrorMeter) {
         let failure = TaskFailure(type: "E", message: "no account \(minute)", isRetryable: true)
-        let token = Token(run: 1, term: .first, attempt: 1)
+        let token = FencingToken(run: 1, term: .first, attempt: 1)
         let event = LedgerEvent.rescheduled(
             record.id, token, failure, due: .zero, at: Timestamp(milliseconds: Int64(minute) * 60_000))
-        let entry = LedgerEntry(place: .start, event: event)
-        meter.note([.entries(LedgerID(1), .held, [entry], committed: 0)]) { _ in record }
+        let entry = LedgerEntry(position: .start, event: event)
+        meter.recordFailures(in: [.entries(LedgerID(1), .held, [entry], committed: 0)]) { _ in record }
     }
 
     @Test func anHourOfMinutesIsKeptAndTheFirstTime() throws {
         var meter = ErrorMeter()
         for minute in 1...61 { Self.fail(Self.record(minute), minute: minute, in: &meter) }
         Self.fail(Self.record(0, queue: "other"), minute: 61, in: &meter)
-        let groups = meter.recent(at: Timestamp(milliseconds: 61 * 60_000), queue: "default", taskType: nil)
+        let groups = meter.recentGroups(at: Timestamp(milliseconds: 61 * 60_000), queue: "default", taskType: nil)
         let group = try #require(groups.first)
         #expect(groups.count == 1 && group.attempts == 61 && group.first.milliseconds == 60_000)
         #expect(group.minutes.keys.sorted() == Array(2...61) && group.cause == "no account 61")
-        #expect(meter.recent(at: Timestamp(milliseconds: 121 * 60_000), queue: nil, taskType: nil).isEmpty)
+        #expect(meter.recentGroups(at: Timestamp(milliseconds: 121 * 60_000), queue: nil, taskType: nil).isEmpty)
     }
 
     @Test(arguments: [Limits.errorGroups, Limits.errorGroups + 1]) func whatIsKeptCanBeRead(count: Int) throws {
@@ -48,17 +48,17 @@ import Testing
             group.failed = 1
             groups.add(group)
         }
-        let kept = meter.recent(at: Timestamp(milliseconds: 0), queue: nil, taskType: nil)
+        let kept = meter.recentGroups(at: Timestamp(milliseconds: 0), queue: nil, taskType: nil)
         #expect(kept.count <= Limits.errorGroups && kept.contains { $0.taskType == "t\(count)" })
-        #expect(groups.groups.count == Limits.errorGroups && groups.unseen == UInt64(count - Limits.errorGroups))
+        #expect(groups.groups.count == Limits.errorGroups && groups.ungrouped == UInt64(count - Limits.errorGroups))
         let codec = Codec<ErrorsReply>.errorsReply
         let reply = ErrorsReply(groups: groups)
-        #expect(try codec.value(of: codec.frame(.errors, reply, at: .zero), at: .zero) == reply)
+        #expect(try codec.decode(codec.encode(.errors, reply, at: .zero), at: .zero) == reply)
     }
 
     @Test func theLastRetriesAreWatched() {
-        var watch = RetryWatch()
-        for number in 0...Limits.watchedRetries { watch.begun([Self.record(number).id], by: UInt64(number)) }
+        var watch = RetryTracker()
+        for number in 0...Limits.trackedRetries { watch.trackTasks([Self.record(number).id], inRetry: UInt64(number)) }
         #expect(watch.counts(of: 0) { _ in true }.total == 0)
         #expect(watch.counts(of: 1) { _ in true }.total == 1)
         #expect(watch.counts(of: 1) { _ in false }.total == 0)

@@ -9,21 +9,21 @@ import Testing
     @Test func eachIsCountedAndTheLogHasTheFirstOneAndThenALineAMinute() {
         let log = Log()
         let errors = IgnoredErrors(logger: Logger(label: "test") { _ in log })
-        func note(_ reason: String, _ seconds: Int64, _ place: IgnoredErrors.Place = .resultFile) {
-            errors.note(
-                reason, at: place, "it stays", isComplaint: place == .resultFile, now: .zero + .seconds(seconds))
+        func note(_ reason: String, _ seconds: Int64, _ place: IgnoredErrors.Source = .resultFile) {
+            errors.record(
+                reason, at: place, "it stays", raisesWarning: place == .resultFile, now: .zero + .seconds(seconds))
         }
         note("error 0", 0)
-        #expect(errors.complaints(at: .zero + .seconds(1)) == [], "it may be over")
+        #expect(errors.warnings(at: .zero + .seconds(1)) == [], "it may be over")
         for second in 1..<60 { note("error \(second)", Int64(second)) }
         note("another place", 1, .registry)
         #expect(log.lines.withLock { $0 } == ["error 0, 0 unlogged", "another place, 0 unlogged"])
         #expect(errors.counts.filter { $0.1 > 0 }.map(\.0) == ["registry", "result_file"])
         #expect(errors.counts.first { $0.0 == "result_file" }?.1 == 60)
-        #expect(errors.complaints(at: .zero + .seconds(60)) == ["error 59; it stays"])
+        #expect(errors.warnings(at: .zero + .seconds(60)) == ["error 59; it stays"])
         note("error 60", 60)
         #expect(log.lines.withLock { $0.last } == "error 60, 59 unlogged")
-        #expect(errors.complaints(at: .zero + .seconds(120)) == [])
+        #expect(errors.warnings(at: .zero + .seconds(120)) == [])
     }
 }
 

@@ -6,10 +6,10 @@ import Testing
 
 /// Large results take half of the room that their disk has for them and the journal.
 @Suite struct ResultRoomTests {
-    private static func room(_ bytes: Int, left: Int?) -> ResultRoom {
-        var room = ResultRoom()
+    private static func room(_ bytes: Int, left: Int?) -> ResultCapacity {
+        var room = ResultCapacity()
         room.bytes = bytes
-        room.measured(left)
+        room.recordFreeBytes(left)
         return room
     }
 
@@ -17,15 +17,15 @@ import Testing
         #expect(Self.room(0, left: 10 << 30).limit == 5 << 30)
         #expect(Self.room(5 << 30, left: 5 << 30).limit == 5 << 30, "they do not lower it themselves")
         #expect(Self.room(4 << 30, left: 0).limit == 2 << 30)
-        #expect(Self.room(0, left: nil).limit == Limits.keptResultBytes)
+        #expect(Self.room(0, left: nil).limit == Limits.storedResultBytes)
     }
 
     @Test func whatFitsIsTaken() {
         let room = Self.room(4 << 30, left: 6 << 30)
-        #expect(room.fits(1 << 30) && !room.fits(1 << 30 + 1) && !room.isTight)
-        #expect(Self.room(5 << 30, left: 5 << 30).isTight && !Self.room(5 << 30, left: 5 << 30).fits(1))
+        #expect(room.fits(1 << 30) && !room.fits(1 << 30 + 1) && !room.isNearlyFull)
+        #expect(Self.room(5 << 30, left: 5 << 30).isNearlyFull && !Self.room(5 << 30, left: 5 << 30).fits(1))
         var many = Self.room(0, left: 1 << 40)
-        many.count = Limits.keptResults
+        many.count = Limits.storedResults
         #expect(!many.fits(1))
     }
 
@@ -38,7 +38,7 @@ import Testing
 
     @Test func whatOthersTakeFromTheDiskCostsNoResultsThatNobodyElseHas() {
         var room = Self.room(0, left: 16 << 30)
-        room.measured(0)
+        room.recordFreeBytes(0)
         #expect(room.share(copies: 1, isArchived: true).bytes == 0)
         #expect(room.share(copies: 1, isArchived: false).bytes == 6 << 30)
     }
@@ -47,7 +47,7 @@ import Testing
     @Test func aStartOnAFullDiskCostsNoResults() {
         var room = Self.room(100 << 20, left: 0)
         #expect(room.share(copies: 2, isArchived: false).bytes >= 100 << 20)
-        room.measured(1500 << 20)
+        room.recordFreeBytes(1500 << 20)
         #expect(room.share(copies: 2, isArchived: false).bytes == 300 << 20)
     }
 }

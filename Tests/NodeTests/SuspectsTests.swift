@@ -17,65 +17,67 @@ import Testing
     }
 
     private static func digest(_ payload: String, _ type: String = "t") -> UInt64 {
-        WorkDigest.of(TaskSpec(type: type, payload: Array(payload.utf8)))
+        WorkDigest.compute(TaskSpec(type: type, payload: Array(payload.utf8)))
     }
 
     @Test func whatHadNotEndedIsSuspectInTheNextProcess() async throws {
         try await Self.inFolder { folder in
             let (done, left) = (Self.digest("done"), Self.digest("left"))
-            let before = Suspects(in: folder, logger: Logger(label: "test"))
-            let place = await before.begin(done)
+            let before = CrashSuspects(in: folder, logger: Logger(label: "test"))
+            let place = await before.recordTaskStart(done)
             #expect(place != nil)
-            before.end(place)
-            #expect(await before.begin(left) != nil)
+            before.recordTaskEnd(place)
+            #expect(await before.recordTaskStart(left) != nil)
             #expect(!before.contains(left))
-            let after = Suspects(in: folder, logger: Logger(label: "test"))
+            let after = CrashSuspects(in: folder, logger: Logger(label: "test"))
             #expect(after.contains(left) && !after.contains(done))
-            after.acquit(left)
+            after.remove(left)
             #expect(!after.contains(left))
-            #expect(!Suspects(in: folder, logger: Logger(label: "test")).contains(left), "it did not run there")
+            #expect(!CrashSuspects(in: folder, logger: Logger(label: "test")).contains(left), "it did not run there")
         }
     }
 
     @Test func allIsSuspectUntilAllHaveToldWhatRanAtANodeThatEnded() throws {
         let ids = try ["a", "b", "c", "d"].map { NodeID(name: try #require(NodeName($0)), generation: Generation(1)) }
         let (ended, me, early, late) = (ids[0], ids[1], ids[2], ids[3])
-        let suspects = Suspects(in: nil, logger: Logger(label: "test"))
-        func isSuspect(after event: (inout Inquests) -> Void) -> Bool {
-            suspects.changeInquests(event)
+        let suspects = CrashSuspects(in: nil, logger: Logger(label: "test"))
+        func isSuspect(after event: (inout CrashInvestigations) -> Void) -> Bool {
+            suspects.updateInvestigations(event)
             return suspects.contains(Self.digest("any"))
         }
-        #expect(!isSuspect { $0.heard(of: ended, from: early) }, "a link between two others may be all that is lost")
-        #expect(isSuspect { $0.lost(ended, awaiting: [me, early, late]) })
-        #expect(isSuspect { $0.heard(of: ended, from: me) })
-        #expect(!isSuspect { $0.heard(of: ended, from: late) })
-        #expect(!isSuspect { $0.lost(ended, awaiting: [me, early, late]) }, "that was its other link")
+        #expect(
+            !isSuspect { $0.recordReport(about: ended, from: early) },
+            "a link between two others may be all that is lost")
+        #expect(isSuspect { $0.recordLostLink(ended, awaiting: [me, early, late]) })
+        #expect(isSuspect { $0.recordReport(about: ended, from: me) })
+        #expect(!isSuspect { $0.recordReport(about: ended, from: late) })
+        #expect(!isSuspect { $0.recordLostLink(ended, awaiting: [me, early, late]) }, "that was its other link")
 
-        suspects.changeInquests { $0.forget(ended) }
-        #expect(isSuspect { $0.lost(ended, awaiting: [late]) })
-        #expect(!isSuspect { $0.lost(late, awaiting: []) }, "who has ended, too, tells nothing")
-        #expect(isSuspect { $0.lost(early, awaiting: [me]) })
-        #expect(!isSuspect { $0.forget(early) })
+        suspects.updateInvestigations { $0.remove(ended) }
+        #expect(isSuspect { $0.recordLostLink(ended, awaiting: [late]) })
+        #expect(!isSuspect { $0.recordLostLink(late, awaiting: []) }, "who has ended, too, tells nothing")
+        #expect(isSuspect { $0.recordLostLink(early, awaiting: [me]) })
+        #expect(!isSuspect { $0.remove(early) })
     }
 
     @Test func severalThreadsBeginAtATime() async throws {
         try await Self.inFolder { folder in
-            let page = try BegunPage(in: folder)
+            let page = try InFlightFile(in: folder)
             await withTaskGroup { group in
                 for _ in 0..<8 {
                     group.addTask {
                         for _ in 0..<100 {
                             var places: [Int?] = []
-                            for _ in 0..<16 { places.append(await page.begin(7)) }
+                            for _ in 0..<16 { places.append(await page.recordTaskStart(7)) }
                             #expect(Set(places).count == 16 && !places.contains(nil))
-                            for case let place? in places { page.end(place) }
+                            for case let place? in places { page.recordTaskEnd(place) }
                         }
                     }
                 }
             }
             // Writes happen in order, so this waits for those of `end`.
-            _ = await page.begin(8)
-            #expect(try BegunPage(in: folder).left == [8])
+            _ = await page.recordTaskStart(8)
+            #expect(try InFlightFile(in: folder).interruptedTasks == [8])
         }
     }
 
@@ -98,8 +100,8 @@ import Testing
         try FileManager.default.createDirectory(atPath: folder, withIntermediateDirectories: false)
         defer { try? FileManager.default.removeItem(atPath: folder) }
         await #expect(processExitsWith: .failure) { [folder = folder as String, how = how as String] in
-            let suspects = Suspects(in: folder, logger: Logger(label: "test"))
-            _ = try suspects.take(5) { () throws(WireError) in
+            let suspects = CrashSuspects(in: folder, logger: Logger(label: "test"))
+            _ = try suspects.handleMessageIfSafe(5) { () throws(WireError) in
                 switch how {
                 case "fault": fatalError("planted")
                 case "kill": kill(getpid(), SIGKILL)
@@ -110,9 +112,9 @@ import Testing
             }
         }
         for _ in 0..<2 {
-            let suspects = Suspects(in: folder, logger: Logger(label: "test"))
-            #expect(try suspects.take(6) { () throws(WireError) in })
-            #expect(try suspects.take(5) { () throws(WireError) in } == (how != "fault"))
+            let suspects = CrashSuspects(in: folder, logger: Logger(label: "test"))
+            #expect(try suspects.handleMessageIfSafe(6) { () throws(WireError) in })
+            #expect(try suspects.handleMessageIfSafe(5) { () throws(WireError) in } == (how != "fault"))
         }
     }
 }

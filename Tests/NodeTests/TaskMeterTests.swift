@@ -7,7 +7,7 @@ import Testing
 @Suite struct TaskMeterTests {
     private static let now = Instant(nanoseconds: 100_000_000_000)
     private static let id = TaskID(high: 1, low: 1 << 63)
-    private static let token = Token(run: 1, term: Term(1), attempt: 1)
+    private static let token = FencingToken(run: 1, term: Term(1), attempt: 1)
 
     private static func acceptance(_ queue: String, _ id: TaskID = id) -> Acceptance {
         Acceptance(
@@ -16,7 +16,7 @@ import Testing
 
     private static func records(_ events: [LedgerEvent]) -> [JournalRecord] {
         let entries = events.enumerated().map { index, event in
-            LedgerEntry(place: Place(term: Term(1), sequence: UInt64(index + 1)), event: event)
+            LedgerEntry(position: LogPosition(term: Term(1), sequence: UInt64(index + 1)), event: event)
         }
         return [.entries(LedgerID(1), .held, entries, committed: 0)]
     }
@@ -24,7 +24,7 @@ import Testing
     /// What is counted of these events, if the task is `record` after them.
     private func counted(_ events: [LedgerEvent], _ record: TaskRecord) throws -> TaskMeter.Queue {
         var meter = TaskMeter(limit: 50)
-        meter.note(Self.records(events), at: Self.now) { $0 == record.id ? record : nil }
+        meter.countEntries(Self.records(events), at: Self.now) { $0 == record.id ? record : nil }
         return try #require(meter.queues.first { $0.name == record.spec.queue })
     }
 
@@ -37,7 +37,7 @@ import Testing
                 LedgerEvent.accepted(
                     Self.acceptance("queue-\(number)", TaskID(high: UInt64(round), low: UInt64(number))))
             }
-            meter.note(Self.records(events), at: Self.now) { _ in nil }
+            meter.countEntries(Self.records(events), at: Self.now) { _ in nil }
         }
         #expect(meter.queues.map(\.name) == ["other", "default"] + (0..<49).map { "queue-\($0)" })
         #expect(meter.queues[0].accepted == 2 * 951)
@@ -47,7 +47,8 @@ import Testing
     @Test func aQueueWithoutTasksForADayMakesRoomForAnother() {
         var meter = TaskMeter(limit: 3)
         func accept(_ queue: String, _ hours: Int64) {
-            meter.note(Self.records([.accepted(Self.acceptance(queue))]), at: Self.now + .seconds(3600 * hours)) { _ in
+            meter.countEntries(Self.records([.accepted(Self.acceptance(queue))]), at: Self.now + .seconds(3600 * hours))
+            { _ in
                 nil
             }
         }
@@ -61,13 +62,13 @@ import Testing
         #expect(meter.queues.map(\.accepted) == [1, 1, 2, 1])
         // Settings alone take nothing from a queue that had tasks once.
         meter.advance(to: Self.now + .seconds(3600 * 100))
-        #expect(meter.place(of: "b", isUsed: false) == 0)
-        #expect(meter.place(of: "b") == 2)
+        #expect(meter.queueIndex(of: "b", isUsed: false) == 0)
+        #expect(meter.queueIndex(of: "b") == 2)
     }
 
     @Test func aQueueThatIsCalledOtherIsAmongTheOthers() {
         var meter = TaskMeter(limit: 0)
-        meter.note(Self.records([.accepted(Self.acceptance("other"))]), at: Self.now) { _ in nil }
+        meter.countEntries(Self.records([.accepted(Self.acceptance("other"))]), at: Self.now) { _ in nil }
         #expect(meter.queues.map(\.name) == ["other"])
         #expect(meter.queues[0].accepted == 1)
     }

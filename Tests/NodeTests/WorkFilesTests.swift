@@ -29,7 +29,7 @@ import Testing
     /// Looks until the clock is believed.
     private func look(_ work: WorkFiles, _ now: Date) {
         for hours in [1, 0] as [Int64] {
-            work.look(at: now - Double(hours) * 3600, .zero + .seconds(Int64(now.timeIntervalSince1970) - hours * 3600))
+            work.scan(at: now - Double(hours) * 3600, .zero + .seconds(Int64(now.timeIntervalSince1970) - hours * 3600))
         }
     }
 
@@ -85,7 +85,7 @@ import Testing
             look(work, now)
             let instant = Instant.zero + .seconds(Int64(now.timeIntervalSince1970))
             for (minutes, isThere) in [(10, true), (60, true), (70, false)] {
-                work.look(at: now + 60 * Double(minutes) + 100 * Self.day, instant + .seconds(Int64(60 * minutes)))
+                work.scan(at: now + 60 * Double(minutes) + 100 * Self.day, instant + .seconds(Int64(60 * minutes)))
                 let names = try names(folder)
                 #expect((names.count == 2) == isThere, "after \(minutes) minutes")
             }
@@ -96,11 +96,11 @@ import Testing
 /// What outcomes will take in the registry.
 @Suite struct RegistryNeedTests {
     @Test func itFollowsFromTheLastMinute() {
-        var need = RegistryNeed()
+        var need = RegistryMemoryEstimate()
         #expect(need.bytes(at: .zero) == 0)
         // Ten a second of 500 bytes and as much around them, for an hour each.
         for tenth in 0..<1200 as Range<Int64> {
-            need.note(500, for: .seconds(3600), at: .zero + .milliseconds(100 * tenth))
+            need.record(500, for: .seconds(3600), at: .zero + .milliseconds(100 * tenth))
         }
         let bytes = need.bytes(at: .zero + .seconds(120))
         #expect(abs(bytes / 36_000_000 - 1) < 0.05)

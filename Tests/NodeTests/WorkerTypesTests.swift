@@ -13,11 +13,11 @@ import Testing
     @Test func whatIsServedIsKnownUntilItIsForgotten() {
         var types = WorkerTypes()
         func serve(_ names: [String], at seconds: Int64) -> [String] {
-            types.serve(names, at: Self.time(seconds), renewingAfter: Self.age).news.map(\.name)
+            types.markServed(names, at: Self.time(seconds), renewingAfter: Self.age).news.map(\.name)
         }
         #expect(serve(["b", "a", "a"], at: 1) == ["a", "b"])
         #expect(serve(["a"], at: 2).isEmpty)
-        #expect(types.forget("a", at: Self.time(0)) != nil && types.forget("a", at: Self.time(3)) == nil)
+        #expect(types.delete("a", at: Self.time(0)) != nil && types.delete("a", at: Self.time(3)) == nil)
         #expect(types.served == ["b"])
         // Whatever the clock of the node says at which a worker serves it again.
         #expect(serve(["a"], at: 0) == ["a"])
@@ -29,10 +29,10 @@ import Testing
     /// Two nodes that tell each other all they know agree, in whatever order they hear it.
     @Test func theLaterWordCounts() {
         var (one, other) = (WorkerTypes(), WorkerTypes())
-        _ = one.serve(["a", "b"], at: Self.time(1), renewingAfter: Self.age)
+        _ = one.markServed(["a", "b"], at: Self.time(1), renewingAfter: Self.age)
         _ = other.merge(one.all)
-        _ = other.forget("a", at: Self.time(2))
-        _ = one.serve(["c"], at: Self.time(3), renewingAfter: Self.age)
+        _ = other.delete("a", at: Self.time(2))
+        _ = one.markServed(["c"], at: Self.time(3), renewingAfter: Self.age)
         let (mine, theirs) = (one.all, other.all)
         #expect(one.merge(theirs).map(\.name) == ["a"] && other.merge(mine).map(\.name) == ["c"])
         #expect(one == other && one.served == ["b", "c"])
@@ -41,16 +41,16 @@ import Testing
 
     @Test func whatIsDeclaredIsTakenUntilAWorkerServesIt() throws {
         var types = WorkerTypes()
-        _ = types.serve(["a"], at: Self.time(1), renewingAfter: Self.age)
+        _ = types.markServed(["a"], at: Self.time(1), renewingAfter: Self.age)
         #expect(types.declare(["a", "b"], at: Self.time(2)).news.map(\.name) == ["b"])
         #expect(types.served == ["a", "b"] && types.declaredAt("b") == Self.time(2) && types.declaredAt("a") == nil)
         #expect(types.declare(["b"], at: Self.time(9)).news.isEmpty, "it was declared at first")
         #expect(WorkerTypes(types.fileBytes) == types)
         // Nodes tell each other.
         let codec = Codec<[WorkerTypes.Entry]>.servedTypes
-        let frame = codec.frame(.types, types.all, at: .zero)
-        #expect(try codec.value(of: frame, at: .zero) == types.all)
-        #expect(types.serve(["b"], at: Self.time(2), renewingAfter: Self.age).news.map(\.name) == ["b"])
+        let frame = codec.encode(.types, types.all, at: .zero)
+        #expect(try codec.decode(frame, at: .zero) == types.all)
+        #expect(types.markServed(["b"], at: Self.time(2), renewingAfter: Self.age).news.map(\.name) == ["b"])
         #expect(types.declaredAt("b") == nil && types.served == ["a", "b"])
     }
 
@@ -58,34 +58,34 @@ import Testing
     @Test func thereAreNoMoreThanMayBeAndThoseAreServed() {
         var types = WorkerTypes()
         func serve(_ names: [String], at seconds: Int64) -> [String] {
-            types.serve(names, at: Self.time(seconds), renewingAfter: Self.age).refused
+            types.markServed(names, at: Self.time(seconds), renewingAfter: Self.age).refused
         }
         #expect(serve((1..<Limits.workerTypes).map { "t\($0)" }, at: 1).isEmpty)
         #expect(serve(["x", "t1", "y"], at: 2) == ["y"] && types.served.contains("x"))
-        #expect(serve(["t1"], at: 2).isEmpty && types.refused == 1)
-        _ = types.forget("t5", at: Self.time(3))
+        #expect(serve(["t1"], at: 2).isEmpty && types.rejectedCount == 1)
+        _ = types.delete("t5", at: Self.time(3))
         #expect(serve(["y"], at: 4).isEmpty)
     }
 
     @Test func whoDoesNotRenewStillMakesATypeKnown() {
         var types = WorkerTypes(Array("served 1000 a\ndeclared 1000 b\n".utf8))
-        let news = types.serve(["a", "b", "c"], at: Self.time(9000), renewingAfter: nil).news
+        let news = types.markServed(["a", "b", "c"], at: Self.time(9000), renewingAfter: nil).news
         #expect(news.map(\.name).sorted() == ["b", "c"] && types.entries["a"]?.at == Self.time(1))
     }
 
     @Test func whatNobodyServesIsIdle() {
         var types = WorkerTypes()
-        _ = types.serve(["a", "b", "c"], at: Self.time(0), renewingAfter: Self.age)
-        _ = types.serve(["a"], at: Self.time(5000), renewingAfter: Self.age)
-        _ = types.forget("c", at: Self.time(1))
-        #expect(types.idle(for: .seconds(6000), at: Self.time(6000)).isEmpty)
-        #expect(types.idle(for: .seconds(6000), at: Self.time(6001)) == ["b"])
+        _ = types.markServed(["a", "b", "c"], at: Self.time(0), renewingAfter: Self.age)
+        _ = types.markServed(["a"], at: Self.time(5000), renewingAfter: Self.age)
+        _ = types.delete("c", at: Self.time(1))
+        #expect(types.idleTypes(for: .seconds(6000), at: Self.time(6000)).isEmpty)
+        #expect(types.idleTypes(for: .seconds(6000), at: Self.time(6001)) == ["b"])
     }
 
     @Test func aFileIsReadAsItWasWrittenAndDamageCostsOnlyWhatItHits() {
         var types = WorkerTypes()
-        _ = types.serve(["a b", "é", "x"], at: Self.time(1), renewingAfter: Self.age)
-        _ = types.forget("x", at: Self.time(2))
+        _ = types.markServed(["a b", "é", "x"], at: Self.time(1), renewingAfter: Self.age)
+        _ = types.delete("x", at: Self.time(2))
         #expect(WorkerTypes(types.fileBytes) == types)
         let damaged = Array("served x a\n\nserved 5\nno 5 b\nserved 1000 ok\n".utf8) + [0x73, 0xFF, 0x0A]
         #expect(WorkerTypes(damaged).served == ["ok"])
@@ -96,10 +96,10 @@ import Testing
         var types = WorkerTypes(Array("served \(time) t\nserved 5 u\n".utf8))
         #expect(types.served == ["u"])
         #expect(
-            types.serve(["t"], at: Self.time(1), renewingAfter: Self.age).news.count == 1
-                && types.forget("t", at: Self.time(1)) != nil)
+            types.markServed(["t"], at: Self.time(1), renewingAfter: Self.age).news.count == 1
+                && types.delete("t", at: Self.time(1)) != nil)
         var writer = ByteWriter()
-        let entry = WorkerTypes.Entry(name: "t", at: Timestamp(milliseconds: time), isForgotten: false)
+        let entry = WorkerTypes.Entry(name: "t", at: Timestamp(milliseconds: time), isDeleted: false)
         Codec<[WorkerTypes.Entry]>.servedTypes.write(&writer, [entry])
         var reader = ByteReader(writer.bytes)
         #expect(throws: WireError.self) { try Codec<[WorkerTypes.Entry]>.servedTypes.read(&reader) }

@@ -15,22 +15,22 @@ import Testing
             ([("a", 0), ("z", 600)], nil), ([("a", 1), ("z", 1)], nil),
         ] as [([(String, Int64)], String?)])
     func who_is_wrong_says_so(others: [(String, Int64)], sentence: String?) throws {
-        var clocks = WrongClocks()
+        var clocks = ClockSkew()
         let mine = Timestamp(milliseconds: 1_800_000_000_000)
         let voters = try others.map { try Self.name($0.0) }
         for (name, seconds) in others {
             let theirs = Timestamp(milliseconds: mine.milliseconds + seconds * 1000)
-            clocks.heard(theirs, from: try Self.name(name), mine: mine, after: .zero, voters: voters)
+            clocks.record(theirs, from: try Self.name(name), mine: mine, after: .zero, voters: voters)
         }
-        let complaint = clocks.complaint(of: try Self.name("m"))
+        let complaint = clocks.warning(for: try Self.name("m"))
         #expect(complaint?.prefix { $0 != "," } == sentence.map { $0[...] })
     }
 
     @Test func the_way_here_is_no_difference() throws {
-        var clocks = WrongClocks()
+        var clocks = ClockSkew()
         let late = Timestamp(milliseconds: 1_000_000 - 3000)
         let name = try Self.name("z")
-        clocks.heard(late, from: name, mine: Timestamp(milliseconds: 1_000_000), after: .seconds(6), voters: [name])
-        #expect(clocks.ownError == nil)
+        clocks.record(late, from: name, mine: Timestamp(milliseconds: 1_000_000), after: .seconds(6), voters: [name])
+        #expect(clocks.ownSkew == nil)
     }
 }

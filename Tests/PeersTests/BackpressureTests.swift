@@ -58,7 +58,7 @@ import Testing
         await a.link(to: target)
         guard case .failure(.refused(let objection)) = await a.request(Frame(1, []), to: target.id, within: .seconds(5))
         else { return #expect(Bool(false)) }
-        #expect(objection.isCarriedOut && objection.reason.contains("8388608 bytes"))
+        #expect(objection.wasExecuted && objection.reason.contains("8388608 bytes"))
         #expect(try await a.request(Frame(2, []), to: target.id, within: .seconds(5)).get().body == [0])
         await a.end()
         await target.end()
@@ -78,7 +78,7 @@ import Testing
         } catch is SocketFailure {
             // Closed before the last one was asked.
         }
-        #expect(await recorder.sees(.event(.acceptedEnded(peer, .violation(.answersNotTaken)))))
+        #expect(await recorder.sees(.event(.acceptedEnded(peer, .violation(.responsesNotRead)))))
         socket.close()
         await target.end()
     }

@@ -48,7 +48,7 @@ import Testing
                 while let envelope = try parser.next() { found.append(envelope) }
             }
             #expect(found == frames)
-            #expect(parser.heldBytes == 0)
+            #expect(parser.bufferedBytes == 0)
         }
     }
 
@@ -66,10 +66,10 @@ import Testing
     }
 
     @Test func theLongestFramePasses() throws {
-        let frame = Frame(1, [UInt8](repeating: 1, count: Envelope.longestBody))
+        let frame = Frame(1, [UInt8](repeating: 1, count: Envelope.maxBodyBytes))
         var parser = Self.open()
         parser.append(Self.bytes(.message, number: 0, frame))
-        #expect(try parser.next()?.frame.body.count == Envelope.longestBody)
+        #expect(try parser.next()?.frame.body.count == Envelope.maxBodyBytes)
     }
 
     @Test(arguments: [0, 6, 255] as [UInt8]) func unknownKindsAreRefusedBeforeTheirBody(kind: UInt8) {
@@ -91,7 +91,7 @@ import Testing
                 }
                 parser.append(bytes)
                 while try parser.next() != nil {}
-                #expect(parser.heldBytes <= 4096 + Envelope.lengthBytes)
+                #expect(parser.bufferedBytes <= 4096 + Envelope.lengthBytes)
             }
         } catch {
             #expect(throws: error) { try parser.next() }

@@ -4,9 +4,9 @@ import Testing
 
 @Suite struct HandshakeTests {
     /// What comes of dialling `b` as `peer`: a link, or the reason why not.
-    static func outcome(_ a: TestNode, _ b: TestNode, as peer: NodeID) async -> Result<UInt16, Refusal>? {
+    static func outcome(_ a: TestNode, _ b: TestNode, as peer: NodeID) async -> Result<UInt16, HandshakeRejection>? {
         await a.setPeers([Peer(id: peer, address: b.address)])
-        @Sendable func find(_ told: [Told]) -> Result<UInt16, Refusal>? {
+        @Sendable func find(_ told: [Told]) -> Result<UInt16, HandshakeRejection>? {
             for told in told {
                 switch told {
                 case .linkUp(peer, let version): return .success(version)
@@ -40,7 +40,7 @@ import Testing
                 }
             }
             #expect(isSaid)
-            let isCounted = await eventually { await b.transport.counters().refused > 0 }
+            let isCounted = await eventually { await b.transport.counters().rejected > 0 }
             #expect(isCounted)
             let answer = await a.request(Frame(1, []), at: b.address)
             #expect(answer == .failure(.unreachable(.refused(.versions(theirs: new)))))

@@ -62,12 +62,12 @@ import Testing
             let common = Set(range.0...range.1).intersection(other.0...other.1).max()
             let mine = try Self.hello("a", versions: range)
             let theirs = try Self.hello("b", versions: other)
-            switch mine.judge(theirs) {
+            switch mine.negotiate(with: theirs) {
             case .success(let version): #expect(version == common)
             case .failure(let refusal):
                 #expect(common == nil && refusal == .versions(theirs: theirs.versions), "\(range) \(other)")
             }
-            let isSymmetric = mine.judge(theirs).version == theirs.judge(mine).version
+            let isSymmetric = mine.negotiate(with: theirs).version == theirs.negotiate(with: mine).version
             #expect(isSymmetric)
         }
     }
@@ -76,7 +76,7 @@ import Testing
         let one = ClusterID(high: 0, low: 1)
         let two = ClusterID(high: 0, low: 2)
         let a = try Self.hello("a")
-        let judged: [(Hello, Hello, Refusal?)] = [
+        let judged: [(Hello, Hello, HandshakeRejection?)] = [
             (a, try Self.hello("b"), nil),
             (a, try Self.hello("b", clusterName: "other"), .clusterName("other")),
             (a, try Self.hello("b", cluster: two), nil),
@@ -94,14 +94,14 @@ import Testing
             ),
         ]
         for (mine, theirs, expected) in judged {
-            var refusal: Refusal?
-            if case .failure(let failure) = mine.judge(theirs) { refusal = failure }
+            var refusal: HandshakeRejection?
+            if case .failure(let failure) = mine.negotiate(with: theirs) { refusal = failure }
             #expect(refusal == expected, "\(mine) judging \(theirs)")
         }
     }
 }
 
-extension Result<UInt16, Refusal> {
+extension Result<UInt16, HandshakeRejection> {
     /// The version, or nil if refused.
     fileprivate var version: UInt16? {
         if case .success(let version) = self { version } else { nil }

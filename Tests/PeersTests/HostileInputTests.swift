@@ -89,7 +89,7 @@ import Testing
         let envelope = try await link.readEnvelope()
         try await link.write(.response, number: envelope.number, Frame(3, [3]))
         #expect(await answer == .success(Frame(3, [3])))
-        #expect(await a.transport.counters().lateAnswers == 1)
+        #expect(await a.transport.counters().lateResponses == 1)
         listener.close()
         await a.end()
     }

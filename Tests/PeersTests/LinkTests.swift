@@ -96,7 +96,7 @@ import Testing
             for index in 0..<10 as Range<UInt8> {
                 #expect(await a.request(Frame(0, [index]), to: b.id) == .success(Frame(1, [index])))
             }
-            #expect(await a.transport.counters().lateAnswers == 0)
+            #expect(await a.transport.counters().lateResponses == 0)
         }
     }
 
@@ -143,7 +143,7 @@ import Testing
                 await a.request(Frame(1, []), to: b.id, within: .milliseconds(20)) == .failure(.timedOut(sent: true)))
             b.loop.execute { held.withLock { $0 }?(Frame(1, [1])) }
             #expect(await a.request(Frame(2, []), to: b.id) == .success(Frame(2, [])))
-            #expect(await eventually { await a.transport.counters().lateAnswers == 1 })
+            #expect(await eventually { await a.transport.counters().lateResponses == 1 })
         }
     }
 
@@ -195,7 +195,7 @@ import Testing
         let cluster = ClusterID(high: 1, low: 2)
         try await withTwoNodes(.start("a"), .start("b") { $0.cluster = cluster }) { a, b in
             let answer = await a.request(Frame(3, [4]), at: b.address)
-            #expect(answer == .success(Introduction(peer: b.id, cluster: cluster, frame: Frame(3, [4]))))
+            #expect(answer == .success(IdentifiedResponse(peer: b.id, cluster: cluster, frame: Frame(3, [4]))))
             #expect(await b.recorder.sees(.event(.acceptedEnded(a.id, .goodbye))))
             #expect(await a.request(Frame(3, [4]), at: a.address) == .failure(.unreachable(.refused(.itself))))
             let nowhere = Address(host: "nowhere", port: 1)

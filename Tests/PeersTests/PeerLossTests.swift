@@ -38,7 +38,7 @@ import Testing
 
     /// The links of a dying process may end before its listener does.
     @Test func aListenerThatDiesLastIsSeenThrough() async throws {
-        let a = try await TestNode.start("a") { $0.tuning.proof = .seconds(60) }
+        let a = try await TestNode.start("a") { $0.tuning.exitProofWindow = .seconds(60) }
         let (listener, link, peer) = try await Self.linked(a)
         link.reset()
         let second = try await listener.accept()
@@ -84,7 +84,7 @@ import Testing
     }
 
     @Test func aRefusedDialLongAfterwardsProvesNothing() async throws {
-        let a = try await TestNode.start("a") { $0.tuning.proof = .milliseconds(50) }
+        let a = try await TestNode.start("a") { $0.tuning.exitProofWindow = .milliseconds(50) }
         let (listener, link, peer) = try await Self.linked(a)
         link.reset()
         let second = try await listener.accept()
@@ -97,7 +97,7 @@ import Testing
     }
 
     @Test func aSilentLinkIsDialledAgain() async throws {
-        let a = try await TestNode.start("a") { $0.tuning.silence = .milliseconds(100) }
+        let a = try await TestNode.start("a") { $0.tuning.silenceTimeout = .milliseconds(100) }
         let (listener, link, peer) = try await Self.linked(a)
         let answer = await a.request(Frame(1, []), to: peer.id, within: .milliseconds(20))
         #expect(answer == .failure(.timedOut(sent: true)))

@@ -5,7 +5,7 @@ import Testing
 
 @Suite struct RequestTableTests {
     static func at(_ milliseconds: Int64) -> Instant { Instant(nanoseconds: milliseconds * 1_000_000) }
-    static let nobody = Asker.peer { _ in }
+    static let nobody = RequestCaller.peer { _ in }
 
     @Test func requestLeavesOnce() throws {
         var table = RequestTable()
@@ -52,8 +52,8 @@ import Testing
 
 @Suite struct RedialTests {
     @Test func delaysGrowFromNothingToASecond() {
-        var redial = Redial(seed: 1)
-        let delays = (0..<12).map { _ in redial.next() }
+        var redial = RedialBackoff(seed: 1)
+        let delays = (0..<12).map { _ in redial.nextDelay() }
         #expect(delays.prefix(3) == [.zero, .milliseconds(1), .milliseconds(4)])
         for (index, delay) in delays.dropFirst(3).enumerated() {
             let full = min(Duration.milliseconds(20 << index), .seconds(1))
@@ -62,11 +62,11 @@ import Testing
     }
 
     @Test func onlyALinkThatHeldStartsAnew() {
-        var redial = Redial(seed: 1)
-        for _ in 0..<6 { _ = redial.next() }
-        redial.linkEnded(after: .milliseconds(99))
+        var redial = RedialBackoff(seed: 1)
+        for _ in 0..<6 { _ = redial.nextDelay() }
+        redial.recordLinkEnd(after: .milliseconds(99))
         #expect(redial.attempts == 6)
-        redial.linkEnded(after: .milliseconds(100))
+        redial.recordLinkEnd(after: .milliseconds(100))
         #expect(redial.attempts == 0)
     }
 }

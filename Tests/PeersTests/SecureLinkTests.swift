@@ -78,7 +78,7 @@ import Testing
     /// A loop that ends closes its sockets without a word, as the kernel does for a killed process.
     @Test func aKilledProcessIsKnownToBeGone() async throws {
         try await TestNetwork.$current.withValue(.secure(.random())) {
-            let a = try await TestNode.start("a") { $0.tuning.proof = .seconds(60) }
+            let a = try await TestNode.start("a") { $0.tuning.exitProofWindow = .seconds(60) }
             let b = try await TestNode.start("b")
             await a.link(to: b)
             await b.loop.shutdown()

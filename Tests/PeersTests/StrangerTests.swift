@@ -12,7 +12,7 @@ import Testing
     }
 
     @Test func theyHavePlacesOfTheirOwn() async throws {
-        let target = try await TestNode.start("target") { $0.tuning.strangerLinks = 2 }
+        let target = try await TestNode.start("target") { $0.tuning.foreignLinks = 2 }
         await target.setPeers([Peer(id: try nodeID("friend"), address: Address(host: "127.0.0.1", port: 1))])
         let first = try await Self.introduced("raw1", to: target)
         let second = try await Self.introduced("raw2", to: target)
@@ -49,8 +49,8 @@ import Testing
 
     @Test func theirFramesAreShortUntilTheyArePeers() async throws {
         let target = try await TestNode.start("target")
-        let length = UInt32(Limits.strangerFrameBytes + 1)
-        let frame = Frame(1, [UInt8](repeating: 1, count: Int(length) - Envelope.headBytes))
+        let length = UInt32(Limits.unknownPeerFrameBytes + 1)
+        let frame = Frame(1, [UInt8](repeating: 1, count: Int(length) - Envelope.headerBytes))
         let stranger = try await Self.introduced("raw", to: target)
         let later = try await Self.introduced("later", to: target)
         let longest = Frame(1, Array(frame.body.dropLast()))
@@ -69,7 +69,7 @@ import Testing
     }
 
     @Test func halvesAreKeptToTheirLastByte() async throws {
-        let target = try await TestNode.start("target") { $0.tuning.unfinishedBytes = 1000 }
+        let target = try await TestNode.start("target") { $0.tuning.incompleteFrameBytes = 1000 }
         let frame = Frame(1, [UInt8](repeating: 1, count: 1001 - Envelope.overheadBytes))
         let bytes = FrameParserTests.bytes(.request, number: 1, frame)
         let (socket, mark) = (
@@ -89,7 +89,7 @@ import Testing
     }
 
     @Test func ofTooManyHalvesTheOldestIsGivenUp() async throws {
-        let target = try await TestNode.start("target") { $0.tuning.unfinishedBytes = 100_000 }
+        let target = try await TestNode.start("target") { $0.tuning.incompleteFrameBytes = 100_000 }
         let half = FrameParserTests.bigEndian(60_000) + [3] + [UInt8](repeating: 0, count: 40_000)
         var sockets: [RawSocket] = []
         for index in 0..<3 {
@@ -108,7 +108,7 @@ import Testing
         // The others are heard to the end.
         for socket in sockets.dropFirst() {
             try await socket.write([UInt8](repeating: 0, count: 60_000 - 40_001))
-            #expect(try await socket.readEnvelope().frame.body.count == 60_000 - Envelope.headBytes)
+            #expect(try await socket.readEnvelope().frame.body.count == 60_000 - Envelope.headerBytes)
             socket.close()
         }
         await target.end()

@@ -23,7 +23,7 @@ import Testing
             words: [":", "[", "]", "/", "//", "?", "#", "@", "\\", "%2F", "..", "http", "https", "443"])
         let base = try WebAddress("https://example.com/a/b?c")
         let accepted = await mutator.runTexts(4000) { text in
-            for case let address? in [try? WebAddress(text), try? base.following(text)] {
+            for case let address? in [try? WebAddress(text), try? base.resolvingRedirect(text)] {
                 #expect((try? WebAddress(address.description)) == address, "\(text.debugDescription)")
             }
             return (try? WebAddress(text)) != nil

@@ -19,8 +19,8 @@ import Testing
     }
 
     @Test func whatBelongsTogetherIsCountedTogether() {
-        var room = Bound(count: 10, bytes: 100).room
-        let taken = [room.take(10, count: 8), room.take(10, count: 3), room.take(10, count: 2)]
+        var room = Bound(count: 10, bytes: 100).budget
+        let taken = [room.reserve(10, count: 8), room.reserve(10, count: 3), room.reserve(10, count: 2)]
         #expect(taken == [true, false, true])
         #expect(room.isFull)
     }

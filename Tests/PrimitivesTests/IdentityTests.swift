@@ -83,8 +83,8 @@ import Testing
 
     @Test func laterTokensAreGreater() {
         let tokens = [
-            Token(run: 1, term: Term(1), attempt: 9), Token(run: 1, term: Term(2), attempt: 1),
-            Token(run: 1, term: Term(2), attempt: 2), Token(run: 2, term: Term(1), attempt: 1),
+            FencingToken(run: 1, term: Term(1), attempt: 9), FencingToken(run: 1, term: Term(2), attempt: 1),
+            FencingToken(run: 1, term: Term(2), attempt: 2), FencingToken(run: 2, term: Term(1), attempt: 1),
         ]
         #expect(tokens.sorted() == tokens)
         #expect(tokens[1].description == "1.2.1")

@@ -21,16 +21,16 @@ import Testing
         #expect(late - .milliseconds(-1) == late && early + .milliseconds(-1) == early)
         #expect(late - early == Duration.milliseconds(Int64.max) && early - late == Duration.milliseconds(Int64.min))
         #expect(Timestamp(milliseconds: 5) - Timestamp(milliseconds: 7) == Duration.milliseconds(-2))
-        #expect(Timestamp(outside: -1) == nil && Timestamp(outside: 0) != nil)
-        #expect(Timestamp(outside: Timestamp.last.milliseconds) == .last)
-        #expect(Timestamp(outside: Timestamp.last.milliseconds + 1) == nil)
+        #expect(Timestamp(validating: -1) == nil && Timestamp(validating: 0) != nil)
+        #expect(Timestamp(validating: Timestamp.last.milliseconds) == .last)
+        #expect(Timestamp(validating: Timestamp.last.milliseconds + 1) == nil)
     }
 
     /// What another node tells is added, and may be anything.
     @Test func figuresOfOthersAddUpWhateverTheyAre() {
-        var figures = TypeFigures(name: "t")
-        (figures.running, figures.completed, figures.failed) = (.max, .max, .max)
-        let sum = figures.adding(figures)
+        var stats = TypeStats(name: "t")
+        (stats.running, stats.completed, stats.failed) = (.max, .max, .max)
+        let sum = stats.adding(stats)
         #expect(Set([sum.running, sum.completed, sum.failed]) == [UInt64.max - 1])
     }
 

@@ -63,7 +63,7 @@ private func accepts(_ bytes: [UInt8]) -> Bool { failure(of: bytes) == nil }
 
     @Test func stringsAreUnescaped() throws {
         var parser = JSONPullParser(Array(#""a\u00e9\uD83D\ude00\n\"\/é""#.utf8))
-        #expect(try parser.string() == "aé😀\n\"/é")
+        #expect(try parser.readString() == "aé😀\n\"/é")
     }
 
     @Test func aSkippedValueIsItsBytes() throws {

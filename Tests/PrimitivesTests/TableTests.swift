@@ -14,30 +14,30 @@ import Testing
         for (place, name) in ["a", "b", "c", "a", "d"].enumerated() {
             #expect(table.set(name, to: place, at: Self.time(Int64(place))) == true)
         }
-        #expect(table.all(at: Self.time(5)).map(\.key) == ["c", "a", "d"])
+        #expect(table.unexpiredEntries(at: Self.time(5)).map(\.key) == ["c", "a", "d"])
         #expect(table.value(of: "a", at: Self.time(5)) == 3 && table.value(of: "b", at: Self.time(5)) == nil)
-        #expect(table.figure(at: Self.time(5)) == TableFigure("numbers", entries: 3, limit: 3, dropped: 1))
+        #expect(table.stats(at: Self.time(5)) == TableStats("numbers", entries: 3, limit: 3, dropped: 1))
     }
 
     @Test func aFullTableThatRefusesTakesWhatItHasAndNothingNewUntilSomethingIsTooOld() {
-        var table = Self.table(.refuse)
+        var table = Self.table(.reject)
         for name in ["a", "b", "c"] { table.set(name, to: 1, at: Self.time(0)) }
         #expect(table.set("d", to: 1, at: Self.time(10)) == false)
         #expect(table.set("b", to: 2, at: Self.time(10)) == true)
         #expect(table.dropped == 1 && table.count == 3)
         #expect(table.value(of: "a", at: Self.time(10)) == 1 && table.value(of: "a", at: Self.time(11)) == nil)
         #expect(table.set("d", to: 1, at: Self.time(11)) == true)
-        #expect(table.all(at: Self.time(11)).map(\.key) == ["b", "d"])
+        #expect(table.unexpiredEntries(at: Self.time(11)).map(\.key) == ["b", "d"])
     }
 
     @Test func whatIsRenewedStaysAndWhatIsChangedKeepsItsPlace() {
         var table = Self.table(.dropOldest)
         for name in ["a", "b"] { table.set(name, to: 1, at: Self.time(0)) }
         table.renew("a", at: Self.time(8))
-        table.change("b") { $0 = 5 }
-        #expect(table.all(at: Self.time(9)).map(\.value) == [5, 1])
-        table.expire(at: Self.time(12))
-        #expect(table.all(at: Self.time(12)).map(\.key) == ["a"])
+        table.update("b") { $0 = 5 }
+        #expect(table.unexpiredEntries(at: Self.time(9)).map(\.value) == [5, 1])
+        table.removeExpired(at: Self.time(12))
+        #expect(table.unexpiredEntries(at: Self.time(12)).map(\.key) == ["a"])
         #expect(table.remove("a") == 1)
         table.set("c", to: 1, at: Self.time(12))
         #expect(table.count == 1 && table.value(of: "c", at: Self.time(12)) == 1)
@@ -57,19 +57,19 @@ import Testing
                 table.set(key, to: UInt64(second), at: Self.time(second))
                 list = list.suffix(19) + [(key, UInt64(second), second)]
             }
-            let all = table.all(at: Self.time(second))
+            let all = table.unexpiredEntries(at: Self.time(second))
             #expect(all.map(\.key) == list.map(\.key) && all.map(\.value) == list.map(\.value))
         }
     }
 
     @Test func peopleAreWarnedFromFourFifthsOnOfTablesThatRefuse() {
-        var figure = TableFigure("task_types", entries: 39, limit: 50, cure: "remove one")
-        #expect(figure.complaint(of: "node-1") == nil)
+        var figure = TableStats("task_types", entries: 39, limit: 50, remedy: "remove one")
+        #expect(figure.capacityWarning(for: "node-1") == nil)
         figure.entries = 40
         #expect(
-            figure.complaint(of: "node-1")
+            figure.capacityWarning(for: "node-1")
                 == "node-1 has 40 task types and rejects new ones at the limit of 50; remove one")
-        figure.cure = nil
-        #expect(figure.complaint(of: "node-1") == nil)
+        figure.remedy = nil
+        #expect(figure.capacityWarning(for: "node-1") == nil)
     }
 }

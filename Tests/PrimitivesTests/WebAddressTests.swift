@@ -36,12 +36,12 @@ struct WebAddressTests {
         ("//i/x", "https://i/x"), ("http://i", "http://i/"), ("", "https://h:1/a/b?c"), ("#f", "https://h:1/a/b?c"),
     ])
     func following(location: String, next: String) throws {
-        #expect(try WebAddress("https://h:1/a/b?c").following(location).description == next)
+        #expect(try WebAddress("https://h:1/a/b?c").resolvingRedirect(location).description == next)
     }
 
     @Test(arguments: ["http://u@i/", "ftp://i/", "//u@i", "/a b", "mailto:x"])
     func followedNowhere(location: String) throws {
         let address = try WebAddress("https://h:1/a/b?c")
-        #expect(throws: WebAddress.Invalid.self) { try address.following(location) }
+        #expect(throws: WebAddress.Invalid.self) { try address.resolvingRedirect(location) }
     }
 }

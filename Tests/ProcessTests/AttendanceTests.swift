@@ -59,7 +59,7 @@ extension ProcessTests {
             try await cluster.await("it is silent") {
                 try await workers(nodes[2]).first { $0.name == "web-3-7f3a" }?.state == "silent"
             }
-            measured("a killed worker is told of as silent after \(shown(.now - killed, digits: 1))")
+            measured("a killed worker is told of as silent after \(formatDuration(.now - killed, digits: 1))")
             #expect(ContinuousClock.now - killed < .seconds(10))
 
             // The other one is given a task, and all know which.

@@ -37,7 +37,7 @@ extension ProcessTests {
                 let node = cluster.nodes[0]
                 for mistake in Self.cases {
                     let answer = try await node.send(mistake.method, mistake.path, body: mistake.body)
-                    let what = "\(mistake.method) \(mistake.path) \(clipped(mistake.body ?? "", 60))"
+                    let what = "\(mistake.method) \(mistake.path) \(truncateText(mistake.body ?? "", to: 60))"
                     #expect(answer.status == mistake.status, "\(what)")
                     let problem = try answer.decoded(as: ProblemDocument.self)
                     #expect(problem.status == Int(mistake.status), "\(what)")

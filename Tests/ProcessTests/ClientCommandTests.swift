@@ -46,7 +46,7 @@ extension ProcessTests {
             }
 
             func awaitOutput(of line: String, containing text: String) async throws {
-                let appeared = try await eventually(within: .seconds(30), every: .milliseconds(100)) {
+                let appeared = try await pollUntil(within: .seconds(30), every: .milliseconds(100)) {
                     try await run(line).standard.contains(text)
                 }
                 guard appeared else { throw HarnessError("apus \(line) never printed \(text)") }

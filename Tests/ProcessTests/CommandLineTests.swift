@@ -20,7 +20,7 @@ extension ProcessTests {
         private func apus(_ arguments: String..., code: Int32 = 0) async throws -> String {
             let (actual, output) = try await Binary.run(arguments, home: home)
             // What `up` has started ends with the test, too.
-            if let state = try ClusterFolder(environment: ["APUS_HOME": home]).load() {
+            if let state = try LocalClusterDirectory(environment: ["APUS_HOME": home]).loadState() {
                 for process in state.nodes.compactMap(\.process) + [state.redis?.process].compactMap(\.self) {
                     try supervisor.adopt(process)
                 }
@@ -81,7 +81,7 @@ extension ProcessTests {
             #expect(try await apus("drain", "1").contains("draining"))
             #expect(try await apus("logs", "1", "-n", "5").isEmpty == false)
 
-            let state = try ClusterFolder(environment: ["APUS_HOME": home]).require()
+            let state = try LocalClusterDirectory(environment: ["APUS_HOME": home]).requireState()
             let down = try await apus("down", "--wipe")
             #expect(down.contains("Stopped node-1, node-2, node-3") && down.contains("Stopped Redis"), "\(down)")
             #expect(!down.lowercased().contains("killed"), "all left by themselves: \(down)")
@@ -118,7 +118,7 @@ extension ProcessTests {
             let terminal = try launchDetached(
                 script, ["--quiet", "--flush", "--return", "--command", "exec '\(Binary.path())' top", "/dev/null"],
                 environment: Binary.environment.merging(["APUS_HOME": home, "TERM": "xterm"]) { $1 }, log: log)
-            let isDrawn = try await eventually(within: .seconds(20), every: .milliseconds(20)) {
+            let isDrawn = try await pollUntil(within: .seconds(20), every: .milliseconds(20)) {
                 screen().contains("SLOT TIME")
             }
             #expect(isDrawn && screen().hasPrefix("\u{1B}[?1049h"), "\(screen())")
@@ -141,7 +141,7 @@ extension ProcessTests {
 
         private func awaitStatus(_ code: Int32) async throws {
             var last = ""
-            let reached = try await eventually(within: .seconds(20), every: .milliseconds(100)) {
+            let reached = try await pollUntil(within: .seconds(20), every: .milliseconds(100)) {
                 let (actual, output) = try await Binary.run(["status"], home: home)
                 last = output
                 return actual == code

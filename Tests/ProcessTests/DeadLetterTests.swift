@@ -64,7 +64,7 @@ extension ProcessTests {
                 let (owner, other, third) = (cluster.nodes[0], cluster.nodes[1], cluster.nodes[2])
                 let id = try await owner.submit([#"{"task_type": "echo", "payload": {}, "delay": 600, "priority": 2}"#]
                 )[0]
-                let why = try await third.get("/api/tasks/\(id)/why", as: WhyDocument.self)
+                let why = try await third.get("/api/tasks/\(id)/why", as: TaskExplanationDocument.self)
                 #expect(why.reason == "not_due", "\(why)")
                 #expect(why.until != nil)
                 let refused = try await other.send(.patch, "/api/tasks/\(id)", body: #"{"priority": 11}"#)
@@ -79,7 +79,7 @@ extension ProcessTests {
                 _ = try await third.send(.patch, "/api/tasks/\(id)", body: #"{"run_at": null}"#)
                 let done = try await other.get("/api/tasks/\(id)?wait=20", as: TaskDocument.self)
                 #expect(done.status == "completed")
-                let events = try await third.get("/api/tasks/\(id)/events", as: EventsDocument.self)
+                let events = try await third.get("/api/tasks/\(id)/events", as: TaskEventsDocument.self)
                 let names = events.events.map(\.event)
                 #expect(names.first == "accepted")
                 #expect(names.last == "completed")

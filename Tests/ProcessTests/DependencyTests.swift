@@ -22,7 +22,7 @@ extension ProcessTests {
                 let large = try await second.submit("echo", #""\#(String(repeating: "x", count: 100_000))""#).id
                 let child = try await third.accept(body("gather", "null", after: [slow, large]))
                 #expect(child.status == "blocked")
-                let why = try await first.get("/api/tasks/\(child.id)/why", as: WhyDocument.self)
+                let why = try await first.get("/api/tasks/\(child.id)/why", as: TaskExplanationDocument.self)
                 #expect(why.reason == "dependencies")
                 #expect(why.waitsFor.contains(slow))
                 let task = try await second.get("/api/tasks/\(child.id)?wait=20", as: TaskDocument.self)
@@ -35,7 +35,7 @@ extension ProcessTests {
                 #expect((task.result?.bytes.count ?? 0) > 100_000)
                 let parent = try await first.task(slow)
                 #expect(try #require(task.startedAt) >= (try #require(parent.finishedAt)))
-                let events = try await first.get("/api/tasks/\(child.id)/events", as: EventsDocument.self)
+                let events = try await first.get("/api/tasks/\(child.id)/events", as: TaskEventsDocument.self)
                 #expect(events.events.map(\.event).contains("released"))
             }
         }

@@ -31,12 +31,12 @@ extension ProcessTests {
         }
 
         @Test func theFiguresOfTheReadmeWereMeasured() throws {
-            func figures(in text: some StringProtocol) -> Set<String> {
+            func stats(in text: some StringProtocol) -> Set<String> {
                 Set(String(text).matches(of: /\d+[.,]\d+/).map { String($0.output) })
             }
             let paragraphs = try Manual.text(of: "README.md").split(separator: "\n\n")
-            let shown = figures(in: try #require(paragraphs.first { $0.hasPrefix("| Measurement | Result |") }))
-            let measured = figures(in: try Manual.text(of: "Sources/Apus/Documentation.docc/Benchmarks.md"))
+            let shown = stats(in: try #require(paragraphs.first { $0.hasPrefix("| Measurement | Result |") }))
+            let measured = stats(in: try Manual.text(of: "Sources/Apus/Documentation.docc/Benchmarks.md"))
             #expect(!shown.isEmpty)
             #expect(shown.subtracting(measured).isEmpty)
         }

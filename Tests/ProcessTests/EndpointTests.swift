@@ -49,7 +49,7 @@ extension ProcessTests {
             }
         }
 
-        private func asked(_ supervisor: Supervisor) throws -> [Asked] {
+        private func polled(_ supervisor: Supervisor) throws -> [Asked] {
             let text = try String(contentsOfFile: supervisor.folder + "/asked", encoding: .utf8)
             // The last line may still be written.
             return text.split(separator: "\n").compactMap { try? JSONDecoder().decode(Asked.self, from: Data($0.utf8)) }
@@ -133,9 +133,9 @@ extension ProcessTests {
                 // It says later how this one has ended.
                 let later = try await cluster.nodes[0].accept(task(202)).id
                 try await cluster.await("the application has it") {
-                    try asked(supervisor).contains { $0.payload.status == 202 }
+                    try polled(supervisor).contains { $0.payload.status == 202 }
                 }
-                let lease = try #require(try asked(supervisor).first { $0.payload.status == 202 })
+                let lease = try #require(try polled(supervisor).first { $0.payload.status == 202 })
                 #expect(lease.type == "invoice" && lease.signature.hasPrefix("v1,"))
                 let answer = try await cluster.nodes[1].send(
                     .post, "/api/leases/\(lease.lease)/complete", body: #"{"result": "later"}"#)
@@ -155,7 +155,7 @@ extension ProcessTests {
                 // It refuses some of so many connections at once.
                 _ = try await cluster.nodes[0].submit((0..<count).map { _ in task(202, retries: 50) })
                 try await cluster.await("the application has them all", within: .seconds(120)) {
-                    try asked(supervisor).count { $0.payload.status == 202 } == count
+                    try polled(supervisor).count { $0.payload.status == 202 } == count
                 }
                 let last = try await cluster.nodes[2].accept(task(200)).id
                 #expect(try await cluster.outcomes(of: [last]).first?.status == "completed")

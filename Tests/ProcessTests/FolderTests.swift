@@ -76,8 +76,8 @@ extension ProcessTests {
 
                 let inspection = try await Binary.run(["journal", "inspect", node.data], home: node.data + "-home")
                 #expect(inspection.code == 1 && inspection.output.contains("\(name) offset"), "\(inspection)")
-                let asked = try await Binary.run(["journal", "repair", node.data], home: node.data + "-home")
-                #expect(asked.code == 1 && asked.output.contains("--yes"), "\(asked)")
+                let polled = try await Binary.run(["journal", "repair", node.data], home: node.data + "-home")
+                #expect(polled.code == 1 && polled.output.contains("--yes"), "\(polled)")
                 #expect(try contents(segment) == bytes, "nothing is changed without --yes")
                 let repaired = try await Binary.run(
                     ["journal", "repair", node.data, "--yes"], home: node.data + "-home")

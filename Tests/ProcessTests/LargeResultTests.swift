@@ -63,7 +63,9 @@ extension ProcessTests {
                         // For a moment nobody may be able to tell anything of the task.
                         (try? await living(others, keep: id)) ?? false
                     }
-                    measured("after a holder's death two nodes keep it again: \(shown(ContinuousClock.now - begin))")
+                    measured(
+                        "after a holder's death two nodes keep it again: \(formatDuration(ContinuousClock.now - begin))"
+                    )
                     _ = try await expectWhole(id, from: others)
                     try victim.start()
                     try await cluster.awaitHealthy()
@@ -115,7 +117,7 @@ extension ProcessTests {
                         .map { FileManager.default.contents(atPath: $0.data + "/" + name) }
                     return copies == [whole, whole]
                 }
-                measured("a damaged copy was replaced \(shown(ContinuousClock.now - begin)) after it was read")
+                measured("a damaged copy was replaced \(formatDuration(ContinuousClock.now - begin)) after it was read")
                 _ = try await expectWhole(id, from: cluster.nodes)
             }
         }

@@ -37,7 +37,7 @@ extension ProcessTests {
 
                 let removal = try await apus("nodes", "remove", "node-2", at: cluster)
                 #expect(removal.output == "Node node-2 is leaving the cluster.\n")
-                let hasLeft = try await eventually(within: .seconds(30), every: .milliseconds(100)) {
+                let hasLeft = try await pollUntil(within: .seconds(30), every: .milliseconds(100)) {
                     try await cluster.nodes[0].cluster().members.contains { $0.name == "node-2" && $0.state == "left" }
                 }
                 #expect(hasLeft)

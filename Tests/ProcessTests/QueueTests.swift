@@ -61,7 +61,7 @@ extension ProcessTests {
                 let other = try await second.submit([task("other")])
                 _ = try await third.get("/api/tasks/\(other[0])?wait=20", as: TaskDocument.self)
                 #expect(try await depth(third, "mail")["pending"] == 20)
-                let why = try await first.get("/api/tasks/\(far[0])/why", as: WhyDocument.self)
+                let why = try await first.get("/api/tasks/\(far[0])/why", as: TaskExplanationDocument.self)
                 #expect(why.reason == "queue_paused")
                 #expect(try await first.get("/api/tasks/\(near[0])", as: TaskDocument.self).timeout == 7)
 
@@ -114,7 +114,7 @@ extension ProcessTests {
                     runs.append(Double(ended.milliseconds - began.milliseconds) / 1000)
                 }
                 let recent = try await cluster.nodes[1].get("/api/queues/mail", as: QueueDocument.self).recent
-                func expect(_ told: QueueDocument.Recent.Times, _ values: [Double], _ name: String) {
+                func expect(_ told: QueueDocument.Recent.DurationStats, _ values: [Double], _ name: String) {
                     let sorted = values.sorted()
                     for (part, told) in [(0.5, told.p50), (0.95, told.p95), (0.99, told.p99)] {
                         let real = sorted[Int((part * Double(sorted.count)).rounded(.up)) - 1]

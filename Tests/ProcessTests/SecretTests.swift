@@ -21,16 +21,16 @@ extension ProcessTests {
         }
 
         /// Repeats `Authorization`: with 401 at `/refuse`, and at `/hold` only to the second who asks.
-        private static func answer(_ request: Request, _ asked: Asked, _ folder: String) async -> Response {
+        private static func answer(_ request: Request, _ polled: Asked, _ folder: String) async -> Response {
             let key = request.headers[.authorization] ?? ""
             let processes = (try? FileManager.default.contentsOfDirectory(atPath: "/proc")) ?? []
             let isFromOutside = processes.filter { Int($0) != nil }.contains { process in
-                let words = ((try? SettingFile.bytes(at: "/proc/\(process)/cmdline")) ?? []).split(separator: 0)
+                let words = ((try? SettingFile.read(at: "/proc/\(process)/cmdline")) ?? []).split(separator: 0)
                 return [folder, "--attempt"].allSatisfy { words.contains(Array($0.utf8)[...]) }
             }
-            asked.all.withLock { $0.append((key, isFromOutside)) }
-            if request.head.path == "/hold", asked.count == 1 {
-                await withCheckedContinuation { continuation in request.client.onLeaving { continuation.resume() } }
+            polled.all.withLock { $0.append((key, isFromOutside)) }
+            if request.head.path == "/hold", polled.count == 1 {
+                await withCheckedContinuation { continuation in request.client.onDisconnect { continuation.resume() } }
             }
             return Response(
                 status: request.head.path == "/refuse" ? .unauthorized : .ok,
@@ -48,12 +48,12 @@ extension ProcessTests {
             nodes: Int, _ body: (LocalCluster, _ url: String, Asked) async throws -> Void
         ) async throws {
             let supervisor = try Supervisor()
-            let (folder, asked, loop) = (supervisor.folder + "/secrets", Asked(), try EventLoop(name: "test-server"))
+            let (folder, polled, loop) = (supervisor.folder + "/secrets", Asked(), try EventLoop(name: "test-server"))
             loop.start()
             let server = HTTPServer(
                 on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: ServerSettings(),
-                isQuick: { _ in false }, describe: { _ in Response(status: .badRequest) },
-                handler: { await Self.answer($0, asked, folder) })
+                runsInline: { _ in false }, faultResponse: { _ in Response(status: .badRequest) },
+                handler: { await Self.answer($0, polled, folder) })
             await #expect(throws: Never.self) {
                 let url = "http://\(try await server.start(at: Address(host: "127.0.0.1", port: 0)) { _ in })"
                 try FileManager.default.createDirectory(atPath: folder, withIntermediateDirectories: true)
@@ -67,7 +67,7 @@ extension ProcessTests {
                 var options = LocalCluster.Options(nodes: nodes)
                 options.ofAll = ["--secrets", folder, "--programs", supervisor.folder, "--log-level", "trace"]
                 options.environment = ["TEST_APUS_TRAP": "1", "SWIFT_BACKTRACE": "enable=no"]
-                try await LocalCluster.run(options) { try await body($0, url, asked) }
+                try await LocalCluster.run(options) { try await body($0, url, polled) }
             }
             await server.shutdown()
             await loop.shutdown()
@@ -113,7 +113,7 @@ extension ProcessTests {
         }
 
         @Test func noJournalLogKeyAnswerOrEventContainsThem() async throws {
-            try await withCluster(nodes: 2) { cluster, url, asked in
+            try await withCluster(nodes: 2) { cluster, url, polled in
                 let (node, events) = (cluster.nodes[0], cluster.work + "/events")
                 let exec = """
                     {"task_type": "exec", "retry": {"backoff": "none"},
@@ -136,7 +136,7 @@ extension ProcessTests {
                 let (fine, refused, program) = (
                     tasks.first { $0.id == ids[0] }, tasks.first { $0.id == ids[1] }, tasks.first { $0.id == ids[2] }
                 )
-                #expect(asked.all.withLock { $0.map(\.key) } == Array(repeating: "Bearer " + Self.secret, count: 2))
+                #expect(polled.all.withLock { $0.map(\.key) } == Array(repeating: "Bearer " + Self.secret, count: 2))
                 #expect(fine?.result?.text.contains(#""seen":"Bearer ***""#) == true)
                 #expect(refused?.error?.message.hasSuffix(#"401: {"seen":"Bearer ***"}"#) == true)
                 #expect(program?.result?.text.filter { $0 != " " } == #"["***",20,"checkpoint***"]"#)
@@ -147,10 +147,10 @@ extension ProcessTests {
 
         /// A task that ran when its node ended by a fault runs in a process of its own afterwards.
         @Test func aTaskInAProcessOfItsOwnHasThemAsWell() async throws {
-            try await withCluster(nodes: 1) { cluster, url, asked in
+            try await withCluster(nodes: 1) { cluster, url, polled in
                 let node = cluster.nodes[0]
                 let id = try await node.submit("http", request(url + "/hold")).id
-                try await cluster.await("the server is asked") { asked.count == 1 }
+                try await cluster.await("the server is asked") { polled.count == 1 }
                 // It may end before it answers.
                 _ = try? await node.accept(#"{"task_type": "trap", "max_retries": 0}"#)
                 try await cluster.await("the node has ended") { !node.isAlive }
@@ -158,7 +158,7 @@ extension ProcessTests {
                 try await cluster.awaitHealthy()
                 let task = try await cluster.outcomes(of: [id]).first
                 #expect(task?.result?.text.contains(#""seen":"Bearer ***""#) == true)
-                let all = asked.all.withLock { $0 }
+                let all = polled.all.withLock { $0 }
                 #expect(all.map(\.isFromOutside) == [false, true] && all.last?.key == "Bearer " + Self.secret)
                 try await expectNoSecret(in: cluster, of: [id])
             }

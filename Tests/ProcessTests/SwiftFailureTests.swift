@@ -15,24 +15,24 @@ extension ProcessTests {
         }
 
         /// Keeps what it is asked.
-        private final class Recorder: Cluster {
+        private final class Recorder: ClusterTransport {
             let bodies = Mutex<[Data]>([])
             let answer: String
 
             init(answer: String = #"{"id": "1"}"#) { self.answer = answer }
 
-            func once(
+            func sendOnce(
                 _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration
             ) async throws -> Data {
                 bodies.withLock { $0.append(body ?? Data()) }
                 return Data(answer.utf8)
             }
 
-            func ask(
+            func sendWithRetry(
                 _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration,
                 wait: Duration
             ) async throws -> Data {
-                try await once(method, path, body, headers: headers, within: limit)
+                try await sendOnce(method, path, body, headers: headers, within: limit)
             }
         }
 

@@ -12,22 +12,22 @@ extension ProcessTests {
         @Test(arguments: ["", "/", "/apus", "/apus/"]) func thePathOfAProxyGoesWithEachRequest(path: String)
             async throws
         {
-            let asked = Asked()
+            let polled = Asked()
             try await withNode { request in
-                asked.targets.withLock { $0.append(request.head.target) }
+                polled.targets.withLock { $0.append(request.head.target) }
                 return Response(status: .ok, body: Array("{}".utf8))
             } _: { url in
                 _ = try await Client(url + path).call("GET", "/api/queues")
             }
             let prefix = path.contains("apus") ? "/apus" : ""
-            #expect(asked.targets.withLock { $0 } == [prefix + "/api/queues"])
+            #expect(polled.targets.withLock { $0 } == [prefix + "/api/queues"])
         }
 
         /// The node behind it restarts.
         @Test func aPageOfAProxyIsNoAnswer() async throws {
-            let asked = Asked()
+            let polled = Asked()
             try await withNode { request in
-                let isFirst = asked.targets.withLock { targets in
+                let isFirst = polled.targets.withLock { targets in
                     targets.append(request.head.target)
                     return targets.count == 1
                 }
@@ -38,7 +38,7 @@ extension ProcessTests {
                 let answer = try await Client(url).call("GET", "/api/queues")
                 #expect(answer == Data("{}".utf8))
             }
-            #expect(asked.targets.withLock { $0.count } == 2)
+            #expect(polled.targets.withLock { $0.count } == 2)
         }
     }
 }

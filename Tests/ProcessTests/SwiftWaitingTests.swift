@@ -119,13 +119,14 @@ extension ProcessTests {
         }
 
         private func answers(_ client: Client) async throws {
-            let (asked, denied) = (
+            let (polled, denied) = (
                 try await client.submit(Approval<Int>("How many?")), try await client.submit(Approval<Int>())
             )
-            let sum = try await client.submit(AddUp(), options: TaskOptions(dependsOn: [asked.id], signals: ["a/b é?"]))
+            let sum = try await client.submit(
+                AddUp(), options: TaskOptions(dependsOn: [polled.id], signals: ["a/b é?"]))
             await #expect(throws: Refused.self) { try await client.complete(sum.id, with: 1) }
-            #expect(try await client.complete(asked.id, with: 30))
-            #expect(try await !client.complete(asked.id, with: 40))
+            #expect(try await client.complete(polled.id, with: 30))
+            #expect(try await !client.complete(polled.id, with: 40))
             #expect(try await client.signal("a/b é?", 12))
             #expect(try await !client.signal("a/b é?", 13))
             #expect(try await sum.result() == 42)
@@ -184,22 +185,22 @@ extension ProcessTests {
             let cluster = TestCluster(Self.handlers)
             let client = cluster.client
             let order = try await client.submit(Order(signal: "paid", patience: 60))
-            let asked = try await client.submit(
+            let polled = try await client.submit(
                 Approval<Int>(), options: TaskOptions(expiresIn: 10, dependsOn: [order.id]))
             let file = try await client.upload(Data([1]), ttl: .seconds(60))
             let period = TaskOptions(unique: .keep("k", until: .seconds(60)))
             let kept = try await client.submit(Count(number: 1), options: period)
             await cluster.advance(by: .seconds(59))
             await #expect(throws: StillOpen.self) { try await order.result() }
-            await #expect(throws: Refused.self) { try await client.complete(asked.id, with: 1) }
+            await #expect(throws: Refused.self) { try await client.complete(polled.id, with: 1) }
             #expect(try await client.submit(Count(number: 2), options: period).id == kept.id)
             await cluster.advance(by: .seconds(10))
             #expect(try await order.result() == [5, nil])
-            await #expect(throws: StillOpen.self) { try await asked.result() }
+            await #expect(throws: StillOpen.self) { try await polled.result() }
             #expect(try await client.submit(Count(number: 2), options: period).id != kept.id)
             await #expect(throws: Refused.self) { try await client.download(file) }
             await cluster.advance(by: .seconds(1))
-            let end = await #expect(throws: TaskFailed.self) { try await asked.result() }
+            let end = await #expect(throws: TaskFailed.self) { try await polled.result() }
             #expect(end?.status == "expired")
             #expect(await cluster.failures.isEmpty)
         }

@@ -16,14 +16,14 @@ extension ProcessTests {
         }
 
         @Test func aWorkerSaysWhoItIsAndThatItEnds() async throws {
-            let asked = Mutex<[(card: String, wish: Wish)]>([])
+            let polled = Mutex<[(card: String, wish: Wish)]>([])
             var handlers = Handlers()
             handlers.add(Rest.self) { _, _ in }
             try await withNode { request in
                 let field = HTTPField.Name("Apus-Worker").flatMap { request.headers[$0] }
                 // Dropped: the test sees that it is not there.
                 if let wish = try? JSONDecoder().decode(Wish.self, from: Data(request.body)) {
-                    asked.withLock { $0.append((field ?? "", wish)) }
+                    polled.withLock { $0.append((field ?? "", wish)) }
                 }
                 return Response(status: .ok, body: Array(#"{"leases": [], "stop": []}"#.utf8))
             } _: { url in
@@ -31,11 +31,11 @@ extension ProcessTests {
                 worker.name = "images"
                 worker.app = #"größe "41""#
                 let running = Task { [worker] in try await worker.run() }
-                while asked.withLock({ $0.isEmpty }) { await Task.yield() }
+                while polled.withLock({ $0.isEmpty }) { await Task.yield() }
                 running.cancel()
                 try await running.value
             }
-            let (first, last) = try asked.withLock { (try #require($0.first), try #require($0.last)) }
+            let (first, last) = try polled.withLock { (try #require($0.first), try #require($0.last)) }
             #expect(first.wish.max == 8 && first.wish.worker.wholeMatch(of: /images-[0-9a-f]{1,8}/) != nil)
             #expect(last.wish == Wish(worker: first.wish.worker, max: 0, holding: []))
             let process = ProcessInfo.processInfo.processIdentifier

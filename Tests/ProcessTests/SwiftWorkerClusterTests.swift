@@ -65,7 +65,7 @@ extension ProcessTests {
                         environment: Binary.environment, log: supervisor.folder + "/log")
                     try supervisor.adopt(python)
                     let code = try await exitCode(of: python, within: .seconds(30))
-                    #expect(code == 0, "\(lastLines(of: supervisor.folder + "/log", 5))")
+                    #expect(code == 0, "\(logExcerpt(of: supervisor.folder + "/log", 5))")
                     try await supervisor.end()
                     // And from Swift.
                     let date = Date(timeIntervalSinceReferenceDate: 819_707_297.5)

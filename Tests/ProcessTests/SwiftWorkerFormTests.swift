@@ -22,21 +22,21 @@ extension ProcessTests {
         }
 
         /// Keeps what it is asked.
-        private final class Recorder: Cluster {
-            let asked = Mutex<[(body: String, headers: [String: String])]>([])
+        private final class Recorder: ClusterTransport {
+            let polled = Mutex<[(body: String, headers: [String: String])]>([])
 
-            func once(
+            func sendOnce(
                 _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration
             ) async throws -> Data {
-                asked.withLock { $0.append((String(decoding: body ?? Data(), as: UTF8.self), headers)) }
+                polled.withLock { $0.append((String(decoding: body ?? Data(), as: UTF8.self), headers)) }
                 return Data(#"{"id": "1"}"#.utf8)
             }
 
-            func ask(
+            func sendWithRetry(
                 _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration,
                 wait: Duration
             ) async throws -> Data {
-                try await once(method, path, body, headers: headers, within: limit)
+                try await sendOnce(method, path, body, headers: headers, within: limit)
             }
         }
 
@@ -64,11 +64,11 @@ extension ProcessTests {
             let client = Client(cluster: recorder)
             try await client.submit(Photo(takenAt: Self.moment))
             try await client.submit(TextPhoto(takenAt: Self.moment))
-            let asked = recorder.asked.withLock { $0 }
-            #expect(asked[0].body.contains(#""payload":{"name":"a\/b","takenAt":819707297.123456}"#))
-            #expect(asked[1].body.contains(#""payload":{"takenAt":"2026-12-23T08:28:17.123456Z"}"#))
-            #expect(asked[0].headers["Apus-Declared"] == #""photo""#)
-            #expect(asked[1].headers["Apus-Declared"] == #"%"gr%c3%b6%c3%9fe %223%22""#)
+            let polled = recorder.polled.withLock { $0 }
+            #expect(polled[0].body.contains(#""payload":{"name":"a\/b","takenAt":819707297.123456}"#))
+            #expect(polled[1].body.contains(#""payload":{"takenAt":"2026-12-23T08:28:17.123456Z"}"#))
+            #expect(polled[0].headers["Apus-Declared"] == #""photo""#)
+            #expect(polled[1].headers["Apus-Declared"] == #"%"gr%c3%b6%c3%9fe %223%22""#)
         }
 
         /// Who sends a date as text reads one; who sends a number may be a program of an earlier version.
@@ -80,7 +80,7 @@ extension ProcessTests {
             var handlers = Handlers()
             handlers.add(Photo.self) { task, _ in Photo.Output(seenAt: task.takenAt) }
             handlers.add(TextPhoto.self) { task, _ in task.takenAt }
-            let ends = try await handlers.run(
+            let ends = try await handlers.runLeasedTasks(
                 lease(type, #"{"name":"","takenAt":\#(date)}"#), at: Recorder(), .init(label: "test"))
             #expect(ends.map { String(decoding: $0, as: UTF8.self) }.first?.contains(#""result":\#(result)"#) == true)
         }
@@ -92,7 +92,8 @@ extension ProcessTests {
                 (#"{"name":"","takenAt":"today"}"#, #"payload.takenAt: must be a date and time"#),
                 (#"{"name":""}"#, "payload.takenAt: is missing"),
             ] {
-                let ends = try await handlers.run(lease("photo", payload), at: Recorder(), .init(label: "test"))
+                let ends = try await handlers.runLeasedTasks(
+                    lease("photo", payload), at: Recorder(), .init(label: "test"))
                 let text = String(decoding: try #require(ends.first), as: UTF8.self)
                 #expect(
                     text.contains(problem) && text.contains(#""retryable":true"#) && text.contains("invalid_payload"))
@@ -118,7 +119,7 @@ extension ProcessTests {
             let options = TaskOptions(
                 retry: .linear(base: 1, max: 9, jitter: 0), metadata: ["b": "1", "a": "2", "c": "3"])
             try await Client(cluster: recorder).submit(Wide(), options: options)
-            let body = try #require(recorder.asked.withLock { $0.first?.body })
+            let body = try #require(recorder.polled.withLock { $0.first?.body })
             #expect(body.contains("{" + (10..<60).map { "\"key-\($0)\":\($0)" }.joined(separator: ",") + "}"))
             #expect(body.contains(#"{"a":"2","b":"1","c":"3"}"#))
             #expect(body.contains(#"{"backoff":"linear","base":1,"jitter":0,"max":9}"#))

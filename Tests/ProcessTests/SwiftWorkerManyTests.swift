@@ -23,11 +23,11 @@ extension ProcessTests {
         private func withMemory(
             _ cluster: TestCluster, lost: Int, _ body: (Client) async throws -> Void
         ) async throws -> Int {
-            let asked = Asked()
+            let polled = Asked()
             try await withNode { request in
-                let isLost = asked.count.add(1, ordering: .relaxed).newValue <= lost
+                let isLost = polled.count.add(1, ordering: .relaxed).newValue <= lost
                 do {
-                    let answer = try await cluster.once(
+                    let answer = try await cluster.sendOnce(
                         request.method.rawValue, request.head.target, Data(request.body), headers: [:],
                         within: .seconds(10))
                     return isLost ? Response(status: .gatewayTimeout) : Response(status: .ok, body: Array(answer))
@@ -37,7 +37,7 @@ extension ProcessTests {
             } _: { url in
                 try await body(Client(url))
             }
-            return asked.count.load(ordering: .relaxed)
+            return polled.count.load(ordering: .relaxed)
         }
 
         private var cluster: TestCluster {
@@ -88,22 +88,22 @@ extension ProcessTests {
         }
 
         /// Gives one answer after the other.
-        private final class Scripted: Cluster {
+        private final class Scripted: ClusterTransport {
             private let answers: Mutex<[String]>
 
             init(answers: [String]) { self.answers = Mutex(answers) }
 
-            func once(
+            func sendOnce(
                 _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration
             ) async throws -> Data {
                 answers.withLock { Data($0.removeFirst().utf8) }
             }
 
-            func ask(
+            func sendWithRetry(
                 _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration,
                 wait: Duration
             ) async throws -> Data {
-                try await once(method, path, body, headers: headers, within: limit)
+                try await sendOnce(method, path, body, headers: headers, within: limit)
             }
         }
     }

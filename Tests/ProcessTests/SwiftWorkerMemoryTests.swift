@@ -96,7 +96,7 @@ extension ProcessTests {
             let runs = [[1, 2], [3]].map { ids in
                 Task { [handlers] in
                     let answer = "{\"leases\": [\(ids.map(lease).joined(separator: ","))], \"stop\": []}"
-                    return try await handlers.run(Data(answer.utf8), at: cluster, .init(label: "test"))
+                    return try await handlers.runLeasedTasks(Data(answer.utf8), at: cluster, .init(label: "test"))
                 }
             }
             while steps.withLock({ $0.isEmpty }) { await Task.yield() }

@@ -10,7 +10,7 @@ func withNode(
     loop.start()
     let server = HTTPServer(
         on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: ServerSettings(),
-        isQuick: { _ in true }, describe: { _ in Response(status: .badRequest) }, handler: answer)
+        runsInline: { _ in true }, faultResponse: { _ in Response(status: .badRequest) }, handler: answer)
     let address = try await server.start(at: Address(host: "127.0.0.1", port: 0), onFailure: { _ in })
     let result: Result<Void, any Error>
     do { result = .success(try await body("http://\(address)")) } catch { result = .failure(error) }

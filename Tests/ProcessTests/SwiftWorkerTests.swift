@@ -231,7 +231,7 @@ extension ProcessTests {
                     process.signal(SIGTERM)
                     #expect(try await exitCode(of: process, within: .seconds(20)) == 0)
                 } catch {
-                    print("-- what the package said\n" + lastLines(of: folder + "/user.log", 30))
+                    print("-- what the package said\n" + logExcerpt(of: folder + "/user.log", 30))
                     try await supervisor.end()
                     throw error
                 }

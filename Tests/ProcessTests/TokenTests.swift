@@ -58,13 +58,13 @@ extension ProcessTests {
         @Test func aRevocationEndsPollsStreamsAndLeasesAtOtherNodes() async throws {
             try await LocalCluster.run { cluster in
                 let (first, second, third) = (cluster.nodes[0], cluster.nodes[1], cluster.nodes[2])
-                let heir = try await verb("add heir --scopes submit,work --types double", at: first)
+                let successor = try await verb("add heir --scopes submit,work --types double", at: first)
                 let token = try await verb("add shop --scopes read,work", at: first)
                 let late = try await first.accept(#"{"task_type": "echo", "delay": 600}"#)
                 let asking = #"{"worker": "old", "task_types": ["double"], "lease_seconds": 5, "wait": 50"#
                 #expect(
                     try await Asking(second, "/api/leases", as: token, body: asking + #", "max": 0}"#).status() == 200)
-                let client = Client(third.url, token: heir)
+                let client = Client(third.url, token: successor)
                 let handle = try await client.submit(Twice(number: 21))
                 let leased = try Asking(second, "/api/leases", as: token, body: asking + "}")
                 #expect(try await leased.status() == 200)
@@ -90,7 +90,7 @@ extension ProcessTests {
                 // The task that the revoked worker had goes to another one.
                 var handlers = Handlers()
                 handlers.add(Twice.self) { task, _ in 2 * task.number }
-                let worker = Worker(third.url, token: heir, handlers: handlers)
+                let worker = Worker(third.url, token: successor, handlers: handlers)
                 let running = Task { try await worker.run() }
                 let id = try #require(TaskID(handle.id))
                 let task = try await cluster.outcomes(of: [id])[0]

@@ -15,7 +15,7 @@ extension ProcessTests {
         private static let record: [UInt8] = [1, 1, 0, 1, 1, 200, 1, 0xFF]
 
         private static func append(_ record: [UInt8], to folder: String) async throws {
-            let target = try JournalFolder(folder)
+            let target = try LockedDataDirectory(folder)
             defer { target.lock.release() }
             let loop = try EventLoop(name: "journal")
             loop.start()
@@ -45,7 +45,7 @@ extension ProcessTests {
                 for node in ended { try node.start() }
                 try await cluster.awaitHealthy()
                 var warnings: [String] = []
-                let isWell = try await eventually(within: .seconds(20), every: .milliseconds(50)) {
+                let isWell = try await pollUntil(within: .seconds(20), every: .milliseconds(50)) {
                     warnings = try await node.cluster().warnings
                     return warnings.isEmpty
                 }
@@ -78,8 +78,8 @@ extension ProcessTests {
                 #expect(
                     inspection.code == 1 && inspection.output.contains("cannot load some of its tasks (ledger L1)"),
                     "\(inspection)")
-                let asked = try await Binary.run(["journal", "repair", node.data], home: home)
-                #expect(asked.code == 1 && asked.output.contains("--yes"), "\(asked)")
+                let polled = try await Binary.run(["journal", "repair", node.data], home: home)
+                #expect(polled.code == 1 && polled.output.contains("--yes"), "\(polled)")
                 let repaired = try await Binary.run(["journal", "repair", node.data, "--yes"], home: home)
                 #expect(repaired.code == 0, "\(repaired)")
 

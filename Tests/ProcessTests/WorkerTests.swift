@@ -97,7 +97,7 @@ extension ProcessTests {
                 do {
                     try await body(shop)
                 } catch {
-                    print("-- log of the workers\n" + lastLines(of: shop.supervisor.folder + "/worker.log", 30))
+                    print("-- log of the workers\n" + logExcerpt(of: shop.supervisor.folder + "/worker.log", 30))
                     try await shop.supervisor.end()
                     throw error
                 }
@@ -129,7 +129,8 @@ extension ProcessTests {
                 #expect(!cut.isEmpty && Set(again.map(\.task)) == cut)
                 let latest = try #require(again.map(\.at).max()) - killedAt
                 measured(
-                    "what a killed worker had begins elsewhere after \(shown(.seconds(latest), digits: 2)) at most")
+                    "what a killed worker had begins elsewhere after \(formatDuration(.seconds(latest), digits: 2)) at most"
+                )
                 // 5 s after its connection was closed, as a rule. If the killed node was the one that it asked, nobody noticed:
                 // then it is when its lease of 30 s is over, and there are others to run first.
                 #expect(latest < 35)
@@ -215,12 +216,14 @@ extension ProcessTests {
                 try await shop.awaitWorkers()
                 let id = try await shop.cluster.nodes[2].accept(Shop.task(60)).id
                 try await shop.cluster.await("it runs") { try shop.steps.contains { $0.task == id.description } }
-                let asked = ContinuousClock.now
+                let polled = ContinuousClock.now
                 _ = try await shop.cluster.nodes[1].send(.delete, "/api/tasks/\(id)")
                 let task = try await shop.cluster.outcomes(of: [id]).first
                 #expect(task?.status == "cancelled")
-                measured("a worker's task ends \(shown(ContinuousClock.now - asked, digits: 3)) after it was cancelled")
-                #expect(ContinuousClock.now - asked < .seconds(5))
+                measured(
+                    "a worker's task ends \(formatDuration(ContinuousClock.now - polled, digits: 3)) after it was cancelled"
+                )
+                #expect(ContinuousClock.now - polled < .seconds(5))
             }
         }
 

@@ -67,8 +67,8 @@ struct ConnectionTests {
             try await fixture.events.wait { $0.contains(where: \.isDisconnection) }
             try await server.start()
             #expect(try await fixture.connected(2))
-            let before = load.answered.load(ordering: .relaxed)
-            try await load.outcomes.wait { _ in load.answered.load(ordering: .relaxed) > before + 1000 }
+            let before = load.responded.load(ordering: .relaxed)
+            try await load.outcomes.wait { _ in load.responded.load(ordering: .relaxed) > before + 1000 }
             try await load.end()
             #expect(load.failed.load(ordering: .relaxed) > 0)
         }
@@ -90,8 +90,8 @@ struct ConnectionTests {
             }
             server.signal(SIGCONT)
             #expect(try await fixture.connected(events.filter(\.isConnection).count + 1) == false)
-            let before = load.answered.load(ordering: .relaxed)
-            try await load.outcomes.wait { _ in load.answered.load(ordering: .relaxed) > before + 100 }
+            let before = load.responded.load(ordering: .relaxed)
+            try await load.outcomes.wait { _ in load.responded.load(ordering: .relaxed) > before + 100 }
             try await load.end()
             #expect(load.failed.load(ordering: .relaxed) > 0)
         }
@@ -145,7 +145,7 @@ struct ConnectionTests {
         try await server.start()
         try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
             try await fixture.connected()
-            let caution = await fixture.run { $0.caution }
+            let caution = await fixture.run { $0.warning }
             #expect(caution?.contains("allkeys-lru") == true)
         }
     }
@@ -157,7 +157,7 @@ struct ConnectionTests {
         try await server.start()
         try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
             try await fixture.connected()
-            #expect(await fixture.run { $0.caution } == nil)
+            #expect(await fixture.run { $0.warning } == nil)
             try server.cli("set", "filler", String(repeating: "x", count: 100_000))
             let used = try server.cli("info", "memory").split(whereSeparator: \.isNewline).first {
                 $0.hasPrefix("used_memory:")
@@ -165,8 +165,8 @@ struct ConnectionTests {
             let bytes = try #require(used.flatMap { Int($0.dropFirst("used_memory:".count)) })
             try server.cli("config", "set", "maxmemory", "\(bytes * 10 / 9)")
             let deadline = ContinuousClock.now + .seconds(30)
-            while await fixture.run({ $0.caution }) == nil, .now < deadline { await Task.yield() }
-            #expect(await fixture.run { $0.caution }?.contains("result_ttl") == true)
+            while await fixture.run({ $0.warning }) == nil, .now < deadline { await Task.yield() }
+            #expect(await fixture.run { $0.warning }?.contains("result_ttl") == true)
         }
     }
 
@@ -178,7 +178,7 @@ struct ConnectionTests {
         try server.cli("acl", "setuser", "u", "on", ">p", "~*", "+@all", "-@dangerous")
         try await withRegistry(url: "redis://u:p@127.0.0.1:\(server.port)") { fixture in
             try await fixture.connected()
-            #expect(await fixture.run { $0.caution } == nil)
+            #expect(await fixture.run { $0.warning } == nil)
             _ = try await fixture.call { $0.clusterID($1) }
         }
     }
@@ -290,7 +290,7 @@ struct ConnectionTests {
     /// `@unchecked`: `isEnding` and `waiting` are only touched on the loop.
     private final class Load: @unchecked Sendable {
         let outcomes = Record<Int>()
-        let answered = Atomic<Int>(0)
+        let responded = Atomic<Int>(0)
         let failed = Atomic<Int>(0)
         private let fixture: Fixture
         private let ended = Record<Int>()
@@ -311,7 +311,7 @@ struct ConnectionTests {
                 waiting -= 1
                 switch result {
                 case .success:
-                    answered.add(1, ordering: .relaxed)
+                    responded.add(1, ordering: .relaxed)
                     outcomes.append(1)
                     if !isEnding { call(number) }
                 case .failure:

@@ -198,14 +198,14 @@ struct RedisRegistryTests {
     @Test func theHighestTokenStays() async throws {
         try await withRedis { server, fixture in
             let id = TaskID(high: 5, low: 6)
-            func write(_ token: Token, _ text: String) async throws -> WriteOutcome {
+            func write(_ token: FencingToken, _ text: String) async throws -> WriteOutcome {
                 let result = StoredResult(id: id, token: token, document: Array(text.utf8), ttl: .seconds(60))
                 return try await fixture.call { $0.writeResult(result, $1) }
             }
             let none = try await fixture.call { $0.readResult(id, $1) }
             #expect(none == nil)
             // Beyond 53 bits, and where the digits of one part are more than the other's.
-            let steps: [(Token, String, WriteOutcome, String)] = [
+            let steps: [(FencingToken, String, WriteOutcome, String)] = [
                 (token(1, 9, 9), "a", .written, "a"),
                 (token(1, 9, 9), "b", .present, "a"),
                 (token(1, 10, 1), "c", .written, "c"),

@@ -46,13 +46,13 @@ extension RegistryEvent {
 }
 
 let quick = RedisRegistry.Settings(
-    timeout: .seconds(10), probeEvery: .milliseconds(100), firstRest: .milliseconds(10),
-    longestRest: .milliseconds(100))
+    timeout: .seconds(10), probeInterval: .milliseconds(100), initialBackoff: .milliseconds(10),
+    maxBackoff: .milliseconds(100))
 
 /// For tests in which Redis stands still.
 let impatient = RedisRegistry.Settings(
-    timeout: .milliseconds(800), probeEvery: .milliseconds(100), firstRest: .milliseconds(10),
-    longestRest: .milliseconds(100))
+    timeout: .milliseconds(800), probeInterval: .milliseconds(100), initialBackoff: .milliseconds(10),
+    maxBackoff: .milliseconds(100))
 
 /// Runs a test with a registry; loop and connection end with it.
 func withRegistry(
@@ -98,8 +98,8 @@ func member(_ name: String, cluster: ClusterID? = nil, generation: UInt64 = 1) t
         http: Address(host: "127.0.0.1", port: 3))
 }
 
-func token(_ run: UInt32, _ term: UInt64, _ attempt: UInt32) -> Token {
-    Token(run: run, term: Term(term), attempt: attempt)
+func token(_ run: UInt32, _ term: UInt64, _ attempt: UInt32) -> FencingToken {
+    FencingToken(run: run, term: Term(term), attempt: attempt)
 }
 
 /// Fails a test with what it got instead of what it expected.

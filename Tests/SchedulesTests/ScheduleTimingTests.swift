@@ -22,8 +22,8 @@ import Testing
     func whatWasMissedIsMadeUpForAsThePolicySays(policy: CatchUpPolicy, expected: [Int64]) {
         let due = DueFirings(Self.minutely, after: Self.at(30), at: Self.at(1000), catchUp: policy)
         #expect(due.times == expected.map(Self.at))
-        #expect(due.considered == Self.at(1000))
-        let next = DueFirings(Self.minutely, after: due.considered, at: Self.at(1050), catchUp: policy)
+        #expect(due.evaluatedUpTo == Self.at(1000))
+        let next = DueFirings(Self.minutely, after: due.evaluatedUpTo, at: Self.at(1050), catchUp: policy)
         #expect(next.times == [Self.at(1050)])
     }
 
@@ -40,10 +40,10 @@ import Testing
             let step = Int64.random(in: -5...Int64.random(in: 1...40_000, using: &random), using: &random)
             now = Timestamp(milliseconds: max(0, now.milliseconds + step * 100))
             let due = DueFirings(timing, after: considered, at: now, catchUp: policy)
-            #expect(due.considered >= considered)
+            #expect(due.evaluatedUpTo >= considered)
             #expect(due.times.count <= Limits.firingsAtOnce)
             fired += due.times
-            considered = due.considered
+            considered = due.evaluatedUpTo
         }
         #expect(zip(fired, fired.dropFirst()).allSatisfy { $0 < $1 })
         var expected: [Timestamp] = []
@@ -61,7 +61,7 @@ import Testing
         var count = 0
         for _ in 0..<10 {
             let due = DueFirings(secondly, after: considered, at: Self.at(950), catchUp: .all)
-            considered = due.considered
+            considered = due.evaluatedUpTo
             count += due.times.count
         }
         #expect(count == 950)
@@ -71,9 +71,11 @@ import Testing
     }
 
     @Test func overlapsAreDecidedByThePolicy() {
-        for policy in OverlapPolicy.allCases { #expect(policy.decide(isPreviousOpen: false) == .fire) }
+        for policy in OverlapPolicy.allCases { #expect(policy.decision(isPreviousUnfinished: false) == .fire) }
         #expect(
-            OverlapPolicy.allCases.map { $0.decide(isPreviousOpen: true) } == [.leaveOut, .fireBehind, .cancelAndFire])
+            OverlapPolicy.allCases.map { $0.decision(isPreviousUnfinished: true) } == [
+                .skip, .fireAfterPrevious, .cancelAndFire,
+            ])
     }
 
     @Test func jitterIsTheSameEverywhereAndSpread() {

@@ -31,9 +31,9 @@ import Testing
     /// Decides all that is due.
     private static func decideAll(_ table: inout Timetable, at now: Timestamp) -> [String] {
         var decided: [String] = []
-        while let due = table.next(at: now) {
+        while let due = table.nextDue(at: now) {
             decided.append("\(due.name)\(due.version)@\(due.time.milliseconds / 1000)")
-            table.decided(due)
+            table.markDecided(due)
         }
         return decided
     }
@@ -41,10 +41,10 @@ import Testing
     @Test func eachTimeIsDueOnceAndTheNextLookIsAtTheNextTime() {
         var table = Self.table(Self.plan())
         #expect(Self.decideAll(&table, at: Self.at(1)) == [])
-        #expect(table.nextLook == Self.at(10))
+        #expect(table.nextEvaluation == Self.at(10))
         #expect(Self.decideAll(&table, at: Self.at(25)) == ["s1@10", "s1@20"])
         #expect(Self.decideAll(&table, at: Self.at(25)) == [])
-        #expect(table.nextLook == Self.at(30))
+        #expect(table.nextEvaluation == Self.at(30))
     }
 
     @Test(arguments: [
@@ -70,7 +70,7 @@ import Testing
 
     @Test func nothingBeforeItsBeginningIsDue() {
         var table = Self.table(Self.plan(since: 95, catchUp: .all))
-        #expect(table.nextLook == Self.at(95))
+        #expect(table.nextEvaluation == Self.at(95))
         #expect(Self.decideAll(&table, at: Self.at(90)) == [])
         #expect(Self.decideAll(&table, at: Self.at(116)) == ["s1@105", "s1@115"])
     }
@@ -78,41 +78,41 @@ import Testing
     @Test func whatCannotBeDecidedHoldsUpItsScheduleOnlyAndIsTriedAgain() throws {
         var table = Self.table(Self.plan("a", catchUp: .all), Self.plan("b", catchUp: .all))
         let now = Self.at(20)
-        let found = table.next(at: now)
+        let found = table.nextDue(at: now)
         let first = try #require(found)
         #expect(first.name == "a" && first.time == Self.at(10))
-        table.failed(first, "full", at: now)
+        table.scheduleRetry(first, "full", at: now)
         #expect(Self.decideAll(&table, at: now) == ["b1@10", "b1@20"])
         #expect(table.states(of: "a").first?.problem == "full")
-        #expect(table.nextLook == Timestamp(milliseconds: now.milliseconds + Limits.firingRetry))
+        #expect(table.nextEvaluation == Timestamp(milliseconds: now.milliseconds + Limits.firingRetryDelay))
         #expect(Self.decideAll(&table, at: Self.at(21)) == ["a1@10", "a1@20"])
         #expect(table.states(of: "a").first?.problem == nil)
     }
 
     @Test func whatIsTooLateBeforeItCouldBeDecidedIsLeftOut() throws {
         var table = Self.table(Self.plan())
-        let found = table.next(at: Self.at(10))
+        let found = table.nextDue(at: Self.at(10))
         let due = try #require(found)
-        table.failed(due, "full", at: Self.at(10))
+        table.scheduleRetry(due, "full", at: Self.at(10))
         #expect(Self.decideAll(&table, at: Self.at(75)) == ["s1@20", "s1@30", "s1@40", "s1@50", "s1@60", "s1@70"])
     }
 
     /// A job that did not run at night has to be seen in the morning.
     @Test func whatWasMissedIsRememberedWithItsReasonAndToldOnce() throws {
         var table = Self.table(Self.plan(), seconds: 100)
-        let found = table.next(at: Self.at(100))
-        table.failed(try #require(found), "the disk is full", at: Self.at(100))
+        let found = table.nextDue(at: Self.at(100))
+        table.scheduleRetry(try #require(found), "the disk is full", at: Self.at(100))
         #expect(table.takeMissed() == [])
-        #expect(table.next(at: Self.at(161)) == nil)
+        #expect(table.nextDue(at: Self.at(161)) == nil)
         let missed = Timetable.Missed(name: "s", times: [Self.at(100)], reason: "the disk is full")
         #expect(table.takeMissed() == [missed] && table.takeMissed() == [])
         #expect(table.late == [missed])
-        #expect(table.states(of: "s").first?.recent == [PastFiring(time: Self.at(100), outcome: .missed)])
+        #expect(table.states(of: "s").first?.recent == [FiringRecord(time: Self.at(100), outcome: .missed)])
         #expect(table.states(of: "s").first?.problem == nil)
-        let next = table.next(at: Self.at(200))
+        let next = table.nextDue(at: Self.at(200))
         let due = try #require(next)
-        table.decided(due)
-        table.happened(PastFiring(time: due.time, outcome: .fired(TaskID(high: 1, low: 1))), to: due)
+        table.markDecided(due)
+        table.recordFiring(FiringRecord(time: due.time, outcome: .fired(TaskID(high: 1, low: 1))), for: due)
         #expect(table.late == [])
         #expect(table.states(of: "s").first?.recent.map(\.isMissed) == [true, false])
     }
@@ -122,22 +122,22 @@ import Testing
         var table = Self.table(Self.plan(catchUp: policy))
         // Of 1,000 the last 100 are made up for, if all are to be.
         let now = policy == .all ? 10_005 : 1005
-        let first = table.next(at: Self.at(Int64(now)))
+        let first = table.nextDue(at: Self.at(Int64(now)))
         let missed = table.takeMissed()
         #expect(missed.flatMap(\.times).count == count && missed.allSatisfy { $0.reason == nil })
         #expect(missed.last?.times.last == last.map(Self.at))
         // What cannot be decided now is no reason to tell of them again.
-        table.failed(try #require(first), "full", at: Self.at(Int64(now)))
-        _ = table.next(at: Timestamp(milliseconds: Int64(now) * 1000 + Limits.firingRetry))
+        table.scheduleRetry(try #require(first), "full", at: Self.at(Int64(now)))
+        _ = table.nextDue(at: Timestamp(milliseconds: Int64(now) * 1000 + Limits.firingRetryDelay))
         #expect(table.takeMissed() == [])
     }
 
     @Test func aViewThatChangesNothingOfItChangesNothing() {
         var table = Self.table(Self.plan())
         _ = Self.decideAll(&table, at: Self.at(25))
-        table.happened(
-            PastFiring(time: Self.at(20), outcome: .fired(TaskID(high: 1, low: 1))),
-            to: Timetable.Due(name: "s", version: 1, time: Self.at(20)))
+        table.recordFiring(
+            FiringRecord(time: Self.at(20), outcome: .fired(TaskID(high: 1, low: 1))),
+            for: Timetable.Due(name: "s", version: 1, time: Self.at(20)))
         Self.install([Self.plan("a"), Self.plan()], in: &table)
         #expect(table.states(of: "s").first?.recent.count == 1)
         #expect(Self.decideAll(&table, at: Self.at(25)) == ["a1@10", "a1@20"])
@@ -148,12 +148,12 @@ import Testing
             #expect(Self.decideAll(&table, at: Self.at(43)) == ["s2@32", "s2@42"])
         }
         Self.install([], in: &table)
-        #expect(table.nextLook == nil && table.next(at: Self.at(1000)) == nil)
+        #expect(table.nextEvaluation == nil && table.nextDue(at: Self.at(1000)) == nil)
     }
 
     @Test func whatIsPausedOrUnknownHereIsNotLookedAt() {
         var table = Self.table(Self.plan("a", isPaused: true), Self.plan("odd"))
-        #expect(table.nextLook == nil && table.next(at: Self.at(1000)) == nil)
+        #expect(table.nextEvaluation == nil && table.nextDue(at: Self.at(1000)) == nil)
         #expect(table.states(of: nil).map(\.problem) == [nil, "no such time zone"])
     }
 
@@ -170,7 +170,7 @@ import Testing
         #expect(Self.decideAll(&table, at: Self.at(10)) == ["s1@10"])
         #expect(!Self.decideAll(&table, at: Self.at(86_400)).isEmpty)
         #expect(Self.decideAll(&table, at: Self.at(25)) == [])
-        #expect(table.nextLook == Self.at(30))
+        #expect(table.nextEvaluation == Self.at(30))
         #expect(Self.decideAll(&table, at: Self.at(30)) == ["s1@30"])
     }
 
@@ -190,9 +190,9 @@ import Testing
     @Test func onlyTheLastFiringsAreTold() {
         var table = Self.table(Self.plan())
         for number in 0..<Int64(Limits.recentFirings + 3) {
-            table.happened(
-                PastFiring(time: Self.at(number), outcome: .leftOut(TaskID(high: 1, low: 1))),
-                to: Timetable.Due(name: "s", version: 1, time: Self.at(number)))
+            table.recordFiring(
+                FiringRecord(time: Self.at(number), outcome: .skipped(TaskID(high: 1, low: 1))),
+                for: Timetable.Due(name: "s", version: 1, time: Self.at(number)))
         }
         #expect(table.states(of: "s").first?.recent.map(\.time) == (3...12).map { Self.at($0) })
     }
@@ -219,7 +219,7 @@ import Testing
         for second in looks {
             let now = Self.at(second)
             let times = [cron, every].map { timing in
-                let start = timing.beginning(after: Self.at(0), at: now, catchUp: .all)
+                let start = timing.catchUpStart(after: Self.at(0), at: now, catchUp: .all)
                 return DueFirings(timing, after: start, at: now, catchUp: .all).times
             }
             #expect(times[0] == times[1], "at \(second)")

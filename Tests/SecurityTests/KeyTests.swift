@@ -16,7 +16,7 @@ private func key(_ number: UInt8) -> ClusterKey { ClusterKey(secret: Array(repea
     @Test func expansionIsThatOfHKDF() {
         let key = bytes("077709362c2e32df0ddc3f0dc47bba6390b6c73bb50f9c3122ec844ad7c2b3e5")
         #expect(
-            ClusterKey.expand(key, info: bytes("f0f1f2f3f4f5f6f7f8f9"), count: 42)
+            ClusterKey.hkdfExpand(key, info: bytes("f0f1f2f3f4f5f6f7f8f9"), count: 42)
                 == bytes("3cb25f25faacd57a90434f64d0362f2a2d2d0a90cf1a5a4c5db02d56ecc4c5bf34007208d5b887185865"))
     }
 
@@ -50,14 +50,14 @@ private func key(_ number: UInt8) -> ClusterKey { ClusterKey(secret: Array(repea
 
     @Test func whatIsNoKeyIsRefusedWithItsLine() throws {
         #expect(throws: KeyRing.Invalid.empty) { try KeyRing(text: "# none\n") }
-        #expect(throws: KeyRing.Invalid.line(2, .noKey)) { try KeyRing(text: key(1).line + "\nhunter2") }
+        #expect(throws: KeyRing.Invalid.line(2, .missingPrefix)) { try KeyRing(text: key(1).line + "\nhunter2") }
         #expect(throws: KeyRing.Invalid.line(1, .damaged)) { try KeyRing(text: String(key(1).line.dropLast())) }
         #expect(throws: KeyRing.Invalid.unreadable("Is a directory")) { try KeyRing.read(setting: "/") }
         #expect(throws: KeyRing.Invalid.tooLong) { try KeyRing.read(setting: "/dev/zero") }
         let lines = (1...9).map { key($0).line }
         #expect(try KeyRing.read(setting: lines.prefix(8).joined(separator: "\n")).keys.count == 8)
         #expect(throws: KeyRing.Invalid.tooMany(9)) { try KeyRing(text: lines.joined(separator: "\n")) }
-        let full = Array(lines[0].utf8) + Array(repeating: 10, count: KeyRing.bytes - lines[0].count)
+        let full = Array(lines[0].utf8) + Array(repeating: 10, count: KeyRing.maxFileBytes - lines[0].count)
         #expect(try KeyRing(content: full).first == key(1))
         #expect(throws: KeyRing.Invalid.tooLong) { try KeyRing(content: full + [10]) }
     }
@@ -92,25 +92,25 @@ private func key(_ number: UInt8) -> ClusterKey { ClusterKey(secret: Array(repea
         let header = bytes("10111213 14151617 18191a1b 1c1d1e1f 20212223 24252627")
         let message = bytes("11223344 55667788 99aabbcc ddee")
         let sealed = bytes("85632d07 c6e8f37f 950acd32 0a2ecc93 40c02b96 90c4dc04 daef7f6a fe5c")
-        #expect(cipher.seal(message, beside: header, key: key) == sealed)
-        #expect(cipher.open(sealed[...], beside: header, key: key) == message)
+        #expect(cipher.encrypt(message, associatedData: header, key: key) == sealed)
+        #expect(cipher.decrypt(sealed[...], associatedData: header, key: key) == message)
     }
 
     @Test(arguments: [1, 16, 100, 1350]) func onlyWhatWasSealedOpens(_ count: Int) throws {
         var random = SeededGenerator(seed: UInt64(count))
-        let (seal, own) = (try #require(DatagramSeal()), key(1))
+        let (seal, own) = (try #require(DatagramCipher()), key(1))
         let datagram = (0..<count).map { _ in UInt8.random(in: 0...255, using: &random) }
-        let sealed = try #require(seal.seal(datagram, with: own))
-        #expect(sealed.count == count + DatagramSeal.bytes && DatagramSeal.key(of: sealed[...]) == own.id)
-        #expect(seal.open(sealed[...], with: key(2)) == nil)
-        #expect(seal.open((sealed + [0])[...], with: own) == nil)
+        let sealed = try #require(seal.encrypt(datagram, with: own))
+        #expect(sealed.count == count + DatagramCipher.overheadBytes && DatagramCipher.keyID(of: sealed[...]) == own.id)
+        #expect(seal.decrypt(sealed[...], with: key(2)) == nil)
+        #expect(seal.decrypt((sealed + [0])[...], with: own) == nil)
         for place in sealed.indices {
             var changed = sealed
             changed[place] ^= 1 << UInt8.random(in: 0..<8, using: &random)
-            #expect(seal.open(changed[...], with: own) == nil)
-            #expect(seal.open(sealed[..<place], with: own) == nil)
+            #expect(seal.decrypt(changed[...], with: own) == nil)
+            #expect(seal.decrypt(sealed[..<place], with: own) == nil)
         }
         // A refusal leaves nothing behind in the cipher.
-        #expect(seal.open(sealed[...], with: own) == datagram)
+        #expect(seal.decrypt(sealed[...], with: own) == datagram)
     }
 }

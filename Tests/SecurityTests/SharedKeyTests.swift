@@ -62,13 +62,15 @@ import Testing
                 await bench.run { dialler.dialled = next }
                 let (end, _) = try await bench.connect(address, on: near)
                 await bench.run { end.write([0]) }
-                let own = await bench.run { end.stream.flatMap { SecureNetwork.connection(of: $0) } }
-                #expect(own == .init(key: next?.id, remote: address, isDialled: true))
+                let own = await bench.run { end.stream.flatMap { SecureNetwork.connectionInfo(of: $0) } }
+                #expect(own == .init(key: next?.id, remote: address, isOutbound: true))
             }
             #expect(
                 await bench.sees {
-                    let theirs = bench.accepted.compactMap { $0.stream.flatMap { SecureNetwork.connection(of: $0) } }
-                    return theirs.map(\.key) == [key.id, nil, other.id] && !theirs.contains(where: \.isDialled)
+                    let theirs = bench.accepted.compactMap {
+                        $0.stream.flatMap { SecureNetwork.connectionInfo(of: $0) }
+                    }
+                    return theirs.map(\.key) == [key.id, nil, other.id] && !theirs.contains(where: \.isOutbound)
                 })
         }
     }
@@ -77,13 +79,13 @@ import Testing
 
     /// Two sessions whose handshake is done. The first takes a new key after each record.
     private func sessions() throws -> (TLSSession, TLSSession) {
-        let role = SharedKeys(TestPolicy(key), recordsForKey: 1)
+        let role = TLSSharedKeyRole(TestPolicy(key), recordsPerKey: 1)
         let (a, b) = (try #require(try role.dial(Address(host: "127.0.0.1", port: 1))), try role.accept())
         var (bytes, isComplete) = ([UInt8](), false)
         for session in [a, b, a, b] {
             isComplete = try bytes.withUnsafeBytes {
                 var rest = $0
-                return try session.greet(&rest)
+                return try session.continueHandshake(&rest)
             }
             bytes = session.takeOutput()
         }

@@ -9,7 +9,7 @@ final class TestPolicy: LinkKeyPolicy, @unchecked Sendable {
     var dialled: ClusterKey?
     var accepted: [KeyID: ClusterKey]
     var acceptsPlain: Bool
-    var refusals: [LinkRefusal] = []
+    var refusals: [LinkRejection] = []
 
     init(_ keys: ClusterKey..., acceptsPlain: Bool = false) {
         dialled = keys.first
@@ -19,7 +19,7 @@ final class TestPolicy: LinkKeyPolicy, @unchecked Sendable {
 
     func key(toDial address: Address) -> ClusterKey? { dialled }
     func key(accepting id: KeyID) -> ClusterKey? { accepted[id] }
-    func refused(_ peer: Address?, _ reason: LinkRefusal) { refusals.append(reason) }
+    func handleRejection(_ peer: Address?, _ reason: LinkRejection) { refusals.append(reason) }
 }
 
 /// One end of a connection, and all that it was told. `@unchecked`: only touched on the loop.
@@ -43,38 +43,38 @@ final class End: ByteStreamDelegate, @unchecked Sendable {
 
     func read(_ isWanted: Bool) {
         self.isWanted = isWanted
-        call { $0.read(isWanted) }
+        call { $0.setReading(isWanted) }
     }
 
     func write(_ bytes: [UInt8]) { call { $0.write(bytes) } }
 
     private func told() { #expect(!isCalling && failure == nil, "told from within a call, or after the end") }
 
-    func connected() {
+    func didConnect() {
         told()
         isConnected = true
     }
 
-    func received(_ part: UnsafeRawBufferPointer) {
+    func didReceive(_ part: UnsafeRawBufferPointer) {
         told()
         #expect(isWanted && !hasEnded)
         bytes += part
         if pauses { read(false) }
     }
 
-    func remoteFinished() {
+    func remoteDidFinish() {
         told()
         #expect(isWanted)
         hasEnded = true
     }
 
-    func drained() {
+    func didDrain() {
         told()
         #expect(stream?.queuedBytes == 0)
         drains += 1
     }
 
-    func failed(_ error: SystemError) {
+    func didFail(_ error: SystemError) {
         told()
         failure = error
     }

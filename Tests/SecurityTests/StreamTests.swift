@@ -19,7 +19,7 @@ import Testing
             case .sealed: bench.network(TestPolicy(.random()))
             case .updating:
                 SecureNetwork(
-                    SharedKeys(TestPolicy(.random()), recordsForKey: 3), over: bench.tcp, scheduler: bench.loop)
+                    TLSSharedKeyRole(TestPolicy(.random()), recordsPerKey: 3), over: bench.tcp, scheduler: bench.loop)
             }
         }
 
@@ -54,7 +54,7 @@ import Testing
             await bench.run {
                 b.pauses = true
                 a.write(bytes)
-                a.call { $0.finish() }
+                a.call { $0.finishWriting() }
             }
             let hasEnded = await bench.sees {
                 if !b.hasEnded { b.read(true) }
@@ -74,7 +74,7 @@ import Testing
             await bench.run {
                 // The dialler of a plain link speaks first.
                 a.write([0])
-                first.call { $0.finish() }
+                first.call { $0.finishWriting() }
                 first.write([9])
                 first.read(true)
                 second.read(true)
@@ -83,7 +83,7 @@ import Testing
             let answer = sample(600_000)
             await bench.run {
                 second.write(answer)
-                second.call { $0.finish() }
+                second.call { $0.finishWriting() }
             }
             #expect(await bench.sees { first.hasEnded })
             let isSame = await bench.run {
@@ -101,7 +101,7 @@ import Testing
                 let end = End()
                 end.stream = network.connect(to: address, delegate: end)
                 end.write([0, 1, 2])
-                end.call { $0.finish() }
+                end.call { $0.finishWriting() }
             }
             try #require(await bench.sees { !bench.accepted.isEmpty })
             await bench.run { bench.accepted[0].read(true) }
@@ -138,7 +138,7 @@ import Testing
             try #require(isBound)
             let address = Address(host: "127.0.0.1", port: UInt16(bigEndian: name.sin_port))
             let end = await bench.dial(address, on: kind.network(bench))
-            #expect(await bench.sees { end.failure?.isRefused == true && !end.isConnected })
+            #expect(await bench.sees { end.failure?.isConnectionRefused == true && !end.isConnected })
         }
     }
 }

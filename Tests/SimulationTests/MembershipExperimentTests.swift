@@ -62,10 +62,10 @@ import Testing
         parameters.loss = bound.loss
         let report = MembershipExperiment.run(parameters, seed: 2)
         #expect(report.undetected == 0)
-        #expect(report.allKnown.count + report.unwitnessed == 12)
-        #expect(try #require(report.allKnown.max()) < bound.limit)
-        if bound.crash == .killed { #expect(try #require(report.allProven.max()) < bound.limit) }
-        #expect(report.allProven.isEmpty == (bound.crash == .unplugged))
+        #expect(report.fullDetectionTimes.count + report.unwitnessed == 12)
+        #expect(try #require(report.fullDetectionTimes.max()) < bound.limit)
+        if bound.crash == .killed { #expect(try #require(report.exitProofTimes.max()) < bound.limit) }
+        #expect(report.exitProofTimes.isEmpty == (bound.crash == .unplugged))
     }
 
     @Test func oneSeedGivesOneRun() {

@@ -14,7 +14,7 @@ import Testing
             }
             return Awaited(id: TaskID(high: 1, low: number), signal: name.joined())
         }
-        let text = try #require(AwaitedHeader.text(of: all))
+        let text = try #require(AwaitedHeader.value(for: all))
         #expect(
             text.utf8.count <= HandlerLimits.awaitedHeaderBytes && text.utf8.allSatisfy { (0x20..<0x7F).contains($0) })
         let told = try JSONParser.parse(Array(text.utf8)).elements
@@ -22,5 +22,5 @@ import Testing
         #expect(told.count == all.count || text.utf8.count > HandlerLimits.awaitedHeaderBytes - 700)
     }
 
-    @Test func aTaskThatHasNotWaitedHasNone() { #expect(AwaitedHeader.text(of: []) == nil) }
+    @Test func aTaskThatHasNotWaitedHasNone() { #expect(AwaitedHeader.value(for: []) == nil) }
 }

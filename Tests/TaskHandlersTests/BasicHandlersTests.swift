@@ -30,10 +30,10 @@ import Testing
     /// Only what takes no time may run on the loop: a large payload is looked through first.
     @Test(arguments: ["noop", "echo", "sleep", "fail", "data"]) func onlyWhatTakesNoTimeIsBrief(type: String) throws {
         let handler = try #require(BuiltinHandlers.all(http: work.http).first { $0.taskType == type })
-        let isSmallBrief = handler.isBrief(try work.attempt(Array("1".utf8)).spec)
+        let isSmallBrief = handler.runsInline(try work.attempt(Array("1".utf8)).spec)
         #expect(isSmallBrief == ["noop", "echo"].contains(type))
-        let large = [UInt8](repeating: UInt8(ascii: "1"), count: HandlerLimits.briefBytes + 1)
-        #expect(!handler.isBrief(try work.attempt(large).spec))
+        let large = [UInt8](repeating: UInt8(ascii: "1"), count: HandlerLimits.inlinePayloadBytes + 1)
+        #expect(!handler.runsInline(try work.attempt(large).spec))
     }
 
     @Test func gatherReturnsWhatItsParentsDid() async throws {
@@ -49,7 +49,7 @@ import Testing
             TaskAttempt(
                 id: plain.id, spec: plain.spec, token: plain.token, deadline: plain.deadline,
                 workDirectory: plain.workDirectory, node: plain.node, parents: parents,
-                fetch: { id in id == ids[2] ? fetched : nil })
+                fetchResult: { id in id == ids[2] ? fetched : nil })
         }
         let text = String(decoding: try await GatherHandler().run(attempt(Array("\"large\"".utf8))), as: UTF8.self)
         #expect(

@@ -133,9 +133,9 @@ import Testing
         let cells = ["1", "n/a", "2", "..", "n/a", "3", "4"] + (1...9).map { "\($0)" }
         let error = await #expect(throws: HandlerError.self) { try await ask(cells, "", Self.largest) }
         #expect(error?.message.contains(#""missing": ["n/a", ".."]"#) == true, "\(error?.message ?? "")")
-        let many = (0..<20).map { "\($0)" } + (1...HandlerLimits.oddCells + 1).map { "x\($0)" }
+        let many = (0..<20).map { "\($0)" } + (1...HandlerLimits.exampleCells + 1).map { "x\($0)" }
         let other = await #expect(throws: HandlerError.self) { try await ask(many, "", Self.largest) }
-        #expect(other?.message.contains("\"x\(HandlerLimits.oddCells)\"]") == true, "\(other?.message ?? "")")
+        #expect(other?.message.contains("\"x\(HandlerLimits.exampleCells)\"]") == true, "\(other?.message ?? "")")
     }
 
     /// Points between groups of digits look like decimal points, unless other columns have decimal commas.

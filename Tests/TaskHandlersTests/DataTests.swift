@@ -200,16 +200,16 @@ import Testing
     }
 
     @Test func sumsKeepWhatCancellationWouldTake() {
-        func figure(_ start: Figure, _ values: [Double], ddof: Int = 0) -> Cell {
+        func figure(_ start: Accumulator, _ values: [Double], ddof: Int = 0) -> Cell {
             var figure = start
             for value in values { figure.add(.number(value)) }
-            return figure.cell(ddof: ddof)
+            return figure.resultCell(ddof: ddof)
         }
-        #expect(figure(.sum(Total()), [1, 1e100, 1, -1e100]) == .number(2))
-        #expect(figure(.sum(Total()), Array(repeating: 0.1, count: 10)) == .number(1))
-        #expect(figure(.spread(Moments()), [1e9 + 4, 1e9 + 7, 1e9 + 13, 1e9 + 16], ddof: 1) == .number(30))
+        #expect(figure(.sum(CompensatedSum()), [1, 1e100, 1, -1e100]) == .number(2))
+        #expect(figure(.sum(CompensatedSum()), Array(repeating: 0.1, count: 10)) == .number(1))
+        #expect(figure(.variance(Moments()), [1e9 + 4, 1e9 + 7, 1e9 + 13, 1e9 + 16], ddof: 1) == .number(30))
         // The first value, from which distances count, may be far from the others.
-        #expect(figure(.spread(Moments()), [1e9] + Array(repeating: 0, count: 99_999)) == .number(9999.9 * 1e9))
+        #expect(figure(.variance(Moments()), [1e9] + Array(repeating: 0, count: 99_999)) == .number(9999.9 * 1e9))
     }
 
     @Test func limitsAreMet() async throws {
@@ -266,7 +266,7 @@ import Testing
     @Test func aCancelledQueryStops() throws {
         let query = try DataQuery(try JSONParser.parse(Array(query("").utf8)))
         let flag = CancellationFlag()
-        let pipeline = DataPipeline(query: query, folder: WorkFolder(work.path), flag: flag)
+        let pipeline = DataPipeline(query: query, workDirectory: WorkDirectory(work.path), flag: flag)
         #expect(!(try pipeline.run()).isEmpty)
         flag.cancel()
         #expect(throws: CancellationError.self) { try pipeline.run() }

@@ -52,12 +52,12 @@ import Testing
     /// A ref may have 63 bytes, whoever has chosen it.
     @Test func longNamesLeaveRoomForTheirNumbers() {
         let long = String(repeating: "é", count: 31)
-        let refs = ["0", "998", "then"].map { ForEachHandler.ref($0, of: long) }
+        let refs = ["0", "998", "then"].map { ForEachHandler.childRef($0, of: long) }
         #expect(refs.allSatisfy { $0.utf8.count <= 63 && $0.hasPrefix("ééé") } && Set(refs).count == 3)
         #expect(refs[0].hasSuffix("-0") && refs[2].hasSuffix("-then"))
-        #expect(ForEachHandler.ref("0", of: long) != ForEachHandler.ref("0", of: long.dropLast() + "e"))
+        #expect(ForEachHandler.childRef("0", of: long) != ForEachHandler.childRef("0", of: long.dropLast() + "e"))
         #expect(
-            ForEachHandler.ref("then", of: String(repeating: "r", count: 58)) == String(repeating: "r", count: 58)
+            ForEachHandler.childRef("then", of: String(repeating: "r", count: 58)) == String(repeating: "r", count: 58)
                 + "-then")
     }
 

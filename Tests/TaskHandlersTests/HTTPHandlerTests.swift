@@ -45,7 +45,7 @@ import Testing
         spec.metadata = [TaskSpec.Label(key: "traceparent", value: trace)]
         _ = try await handler.run(
             TaskAttempt(
-                id: TaskID(high: 1, low: 1), spec: spec, token: Token(run: 1, term: .first, attempt: 1),
+                id: TaskID(high: 1, low: 1), spec: spec, token: FencingToken(run: 1, term: .first, attempt: 1),
                 deadline: Timestamp(milliseconds: 1), workDirectory: work.path, node: try #require(NodeName("node-1"))))
         #expect(server.requests.first?.headers["traceparent"] == trace)
         await server.stop()
@@ -235,8 +235,8 @@ import Testing
         let result = try await run("{\"url\":\"\(server.url)\"}")
         #expect(result["body"]?["stars"]?.count == 5)
         #expect(server.requests.first?.headers["accept-encoding"] == nil)
-        let asked = try await run(#"{"url":"\#(server.url)","headers":{"Accept-Encoding":"gzip"}}"#)
-        #expect(asked["headers"]?["content-encoding"]?.text == coding, "who asks for it gets it")
+        let polled = try await run(#"{"url":"\#(server.url)","headers":{"Accept-Encoding":"gzip"}}"#)
+        #expect(polled["headers"]?["content-encoding"]?.text == coding, "who asks for it gets it")
         await server.stop()
     }
 
@@ -291,7 +291,7 @@ import Testing
         #expect(cut["body"]?.text?.utf8.count == HandlerLimits.responseBytes && cut["truncated"] == .boolean(true))
         #expect(try await run("{\"url\":\"\(server.url)/binary\"}")["body_base64"] == .string("/wD+"))
         let controls = try await run("{\"url\":\"\(server.url)/controls\"}")
-        #expect(controls["body_base64"] != nil && controls.bytes.count <= HandlerLimits.answeredBytes)
+        #expect(controls["body_base64"] != nil && controls.bytes.count <= HandlerLimits.httpResultBytes)
         await server.stop()
     }
 
@@ -330,14 +330,14 @@ import Testing
     ])
     func addresses(address: String, isPrivate: Bool, isPublic: Bool) throws {
         let address = try #require(SocketIP(address))
-        #expect((OutboundReach.private.refusal(of: address) == nil) == isPrivate)
-        #expect((OutboundReach.public.refusal(of: address) == nil) == isPublic)
-        #expect(OutboundReach.any.refusal(of: address) == nil)
+        #expect((OutboundPolicy.private.rejectionReason(of: address) == nil) == isPrivate)
+        #expect((OutboundPolicy.public.rejectionReason(of: address) == nil) == isPublic)
+        #expect(OutboundPolicy.any.rejectionReason(of: address) == nil)
     }
 
     @Test func anAddressThatIsNotAllowedIsToldNothing() async throws {
         let server = try await TestServer { _ in .init(200) }
-        let strict = try OutboundHTTP(reach: .public)
+        let strict = try OutboundHTTP(policy: .public)
         let handler = HTTPHandler(client: strict)
         for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]", "2130706433", "0x7f000001"] {
             let payload = "{\"url\":\"http://\(host):\(server.port)/\"}"

@@ -9,14 +9,14 @@ import Testing
     /// What a client was told is accepted can be sent on, though no reader of ours could hold it.
     @Test func whatIsHandedOnIsNotRefused() throws {
         #expect(throws: HandlerError.self) { try JSONParser.parse(Self.odd) }
-        _ = try JSONParser.parse(Self.odd, handingOn: "json")
-        let members = try JSONParser.members(of: Self.odd)
+        _ = try JSONParser.parse(Self.odd, verbatimMember: "json")
+        let members = try JSONParser.rawMembers(of: Self.odd)
         #expect(members["json"].map { String(decoding: $0, as: UTF8.self) } == #"{"a":1,"a":2,"b":[1e400]}"#)
     }
 
     @Test func itIsJSONAllTheSame() {
         for text in [#"{"json":{"a":01}}"#, #"{"json":[1,]}"#, #"{"json":1,"json":2}"#, #"{"url":1e400,"json":1}"#] {
-            #expect(throws: HandlerError.self) { try JSONParser.parse(Array(text.utf8), handingOn: "json") }
+            #expect(throws: HandlerError.self) { try JSONParser.parse(Array(text.utf8), verbatimMember: "json") }
         }
     }
 
@@ -41,7 +41,7 @@ import Testing
     }
 
     @Test func onlyObjectsHaveMembers() {
-        let error = #expect(throws: HandlerError.self) { try JSONParser.members(of: Array("[]".utf8)) }
+        let error = #expect(throws: HandlerError.self) { try JSONParser.rawMembers(of: Array("[]".utf8)) }
         #expect(error?.message == #"invalid JSON: expected "{" (at byte 0)"#)
     }
 
@@ -56,6 +56,6 @@ import Testing
         ("\u{FEFF} [1, 2]\r\n", "[1, 2]"), (#"{"a":1,"b":1e999}"#, #"{"a":1,"b":1e999}"#), ("1 2", #""1 2""#),
     ])
     func anAnswerBecomesAResultThatFitsIntoADocument(answer: String, result: String) {
-        #expect(JSONParser.result(of: Array(answer.utf8)) == Array(result.utf8))
+        #expect(JSONParser.taskResult(from: Array(answer.utf8)) == Array(result.utf8))
     }
 }

@@ -59,8 +59,8 @@ import Testing
         func nested(_ depth: Int) -> [UInt8] {
             Array((String(repeating: "[", count: depth) + String(repeating: "]", count: depth)).utf8)
         }
-        _ = try JSONParser.parse(nested(Limits.handledDepth))
-        #expect(throws: HandlerError.self) { try JSONParser.parse(nested(Limits.handledDepth + 1)) }
+        _ = try JSONParser.parse(nested(Limits.handlerJSONDepth))
+        #expect(throws: HandlerError.self) { try JSONParser.parse(nested(Limits.handlerJSONDepth + 1)) }
         #expect(throws: HandlerError.self) { try JSONParser.parse(nested(1_000_000)) }
     }
 

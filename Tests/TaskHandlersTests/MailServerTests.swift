@@ -165,16 +165,16 @@ import Testing
         func mail(_ text: String, endLimit: Duration) -> Mail {
             Mail(
                 Array("\r\n\(text)".utf8), from: "a@example.com", to: ["b@example.com"], by: "smtp://localhost:\(port)",
-                answerLimit: .seconds(50), endLimit: endLimit)
+                replyTimeout: .seconds(50), finalReplyTimeout: endLimit)
         }
-        await #expect(throws: NoAnswer.timedOut(sent: true)) {
+        await #expect(throws: TransferError.timedOut(sent: true)) {
             try await MailClient.send(mail("slow", endLimit: .milliseconds(100)))
         }
-        #expect(try await MailClient.send(mail("quick", endLimit: .seconds(50))) == .taken)
+        #expect(try await MailClient.send(mail("quick", endLimit: .seconds(50))) == .accepted)
         let unwanted = mail("slow", endLimit: .seconds(50))
         let cancelled = Task { try await MailClient.send(unwanted) }
         for _ in 0..<3 { _ = try await server.answer() }
         cancelled.cancel()
-        await #expect(throws: NoAnswer.cancelled) { try await cancelled.value }
+        await #expect(throws: TransferError.cancelled) { try await cancelled.value }
     }
 }

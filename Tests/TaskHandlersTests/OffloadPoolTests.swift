@@ -16,7 +16,7 @@ import Testing
         func hold(_ flag: CancellationFlag) throws {
             entered.store(true, ordering: .releasing)
             while !opened.load(ordering: .acquiring) {
-                try flag.check()
+                try flag.throwIfCancelled()
                 sched_yield()
             }
         }

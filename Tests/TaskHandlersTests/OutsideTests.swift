@@ -12,8 +12,8 @@ import Testing
 
     init() throws { work = try Workspace() }
 
-    private func answer(_ attempt: OutsideAttempt) async -> OutsideAnswer {
-        await AttemptProcess.answer(to: attempt.bytes, BuiltinHandlers.all(http: work.http))
+    private func answer(_ attempt: SubprocessAttempt) async -> SubprocessOutput {
+        await AttemptProcess.runAttempt(encoded: attempt.bytes, BuiltinHandlers.all(http: work.http))
     }
 
     private func attempt(
@@ -21,17 +21,19 @@ import Testing
     ) throws -> TaskAttempt {
         TaskAttempt(
             id: TaskID(high: 1, low: 2), spec: TaskSpec(type: type, payload: Array(payload.utf8)),
-            token: Token(run: 1, term: .first, attempt: 3), deadline: Timestamp(milliseconds: 4),
+            token: FencingToken(run: 1, term: .first, attempt: 3), deadline: Timestamp(milliseconds: 4),
             workDirectory: work.path,
             node: try #require(NodeName("node-1")), parents: parents, workflow: workflow,
-            fetch: { _ in Array("[1,2]".utf8) })
+            fetchResult: { _ in Array("[1,2]".utf8) })
     }
 
-    private func again(_ answer: OutsideAnswer) throws -> OutsideAnswer { try OutsideAnswer(answer.kind, answer.bytes) }
+    private func again(_ answer: SubprocessOutput) throws -> SubprocessOutput {
+        try SubprocessOutput(answer.kind, answer.bytes)
+    }
 
     @Test func resultsAndFailuresComeBackAsTheyAre() async throws {
         let query = #"{"input":{"rows":[{"a":1}]}}"#
-        guard case .result(let result) = try again(await answer(try await OutsideAttempt(attempt("data", query))))
+        guard case .result(let result) = try again(await answer(try await SubprocessAttempt(attempt("data", query))))
         else {
             Issue.record("no result")
             return
@@ -39,7 +41,7 @@ import Testing
         let inside = try await work.run("data", query)
         #expect(result == inside.bytes)
         let wrong = try await work.failure("data", #"{"inputs":1}"#)
-        guard case .failure(let error) = try again(await answer(OutsideAttempt(attempt("data", #"{"inputs":1}"#))))
+        guard case .failure(let error) = try again(await answer(SubprocessAttempt(attempt("data", #"{"inputs":1}"#))))
         else {
             Issue.record("no failure")
             return
@@ -51,7 +53,8 @@ import Testing
     @Test func resultsOfParentsGoWithIt() async throws {
         let parent = ParentTask(
             id: TaskID(high: 5, low: 6), status: "completed", result: nil, resultBytes: 5, failure: ("a", "b"))
-        let there = try OutsideAttempt(try await OutsideAttempt(attempt("gather", "null", parents: [parent])).bytes)
+        let there = try SubprocessAttempt(
+            try await SubprocessAttempt(attempt("gather", "null", parents: [parent])).bytes)
         #expect(there.parents.first?.result == Array("[1,2]".utf8) && there.parents.first?.failure?.message == "b")
         guard case .result(let result) = await answer(there) else {
             Issue.record("no result")
@@ -61,16 +64,17 @@ import Testing
     }
 
     /// Does what `OutsideHandler` does, without the processes.
-    private func run(_ attempt: TaskAttempt) async throws -> (result: JSONValue, questions: [OutsideQuestion]) {
-        var there = try await OutsideAttempt(attempt)
-        var questions: [OutsideQuestion] = []
+    private func run(_ attempt: TaskAttempt) async throws -> (result: JSONValue, questions: [SubprocessClusterRequest])
+    {
+        var there = try await SubprocessAttempt(attempt)
+        var questions: [SubprocessClusterRequest] = []
         while true {
             switch try again(await answer(there)) {
             case .result(let result): return (try JSONParser.parse(result), questions)
             case .failure(let error): throw error
-            case .asks(let question):
+            case .clusterRequest(let question):
                 questions.append(question)
-                there.answers.append(try await question.answer(for: attempt))
+                there.clusterResponses.append(try await question.perform(for: attempt))
             }
         }
     }
@@ -95,12 +99,12 @@ import Testing
     @Test func filesAreReadAndStoredByItsNode() async throws {
         let dot = "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mP8z8BQDwAEhQGAhKmMIQAAAABJRU5ErkJggg=="
         let cluster = MemoryCluster()
-        let input = await cluster.store(StoredFile(Array(try #require(Data(base64Encoded: dot)))), for: 1)
+        let input = await cluster.storeFile(StoredFile(Array(try #require(Data(base64Encoded: dot)))), for: 1)
         var image = try attempt(
             "image", #"{"operation":"resize","width":8,"input":{"file_id":"\#(input)"},"output":"file_id"}"#)
         image.cluster = cluster
         let (result, questions) = try await run(image)
-        let made = try await cluster.file(try #require(result["file_id"]?.text.flatMap { TaskID($0) }))
+        let made = try await cluster.fetchFile(try #require(result["file_id"]?.text.flatMap { TaskID($0) }))
         #expect(questions == [.file(input), .store(made, milliseconds: 86_400_000)])
         #expect(made.contentType == "image/jpeg" && made.bytes.count == result["bytes"]?.count)
     }
@@ -114,9 +118,9 @@ import Testing
         var spec = TaskSpec(type: "gather")
         spec.join = TaskSpec.Join(group: "g")
         var join = TaskAttempt(
-            id: TaskID(high: 1, low: 2), spec: spec, token: Token(run: 1, term: .first, attempt: 1),
+            id: TaskID(high: 1, low: 2), spec: spec, token: FencingToken(run: 1, term: .first, attempt: 1),
             deadline: Timestamp(milliseconds: 4), workDirectory: work.path, node: try #require(NodeName("node-1")),
-            fetch: { _ in Array("[1,2]".utf8) })
+            fetchResult: { _ in Array("[1,2]".utf8) })
         let alone = await #expect(throws: HandlerError.self) { try await GatherHandler().run(join) }
         #expect(alone?.type == "cluster_unavailable", "it does not pass the group over in silence")
         join.cluster = MemoryCluster(
@@ -137,12 +141,12 @@ private actor MemoryCluster: ClusterAccess {
 
     init(steps: [PagedParent] = []) { self.steps = steps }
 
-    func file(_ id: TaskID) throws(HandlerError) -> StoredFile {
+    func fetchFile(_ id: TaskID) throws(HandlerError) -> StoredFile {
         guard let file = files[id] else { throw .invalidPayload("no file") }
         return file
     }
 
-    func store(_ file: StoredFile, for milliseconds: UInt64) -> TaskID {
+    func storeFile(_ file: StoredFile, for milliseconds: UInt64) -> TaskID {
         let id = TaskID(high: 0x0199_0000_0000_7000, low: 1 << 63 | UInt64(files.count))
         files[id] = file
         return id

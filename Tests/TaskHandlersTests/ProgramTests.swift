@@ -14,12 +14,12 @@ import Testing
 
     init() throws {
         workspace = try Workspace()
-        handler = ProgramHandler(folder: workspace.path + "/programs")
-        try FileManager.default.createDirectory(atPath: handler.folder, withIntermediateDirectories: false)
+        handler = ProgramHandler(directory: workspace.path + "/programs")
+        try FileManager.default.createDirectory(atPath: handler.directory, withIntermediateDirectories: false)
     }
 
     private func add(_ name: String, _ script: String, mode: Int = 0o755) throws {
-        let path = handler.folder + "/" + name
+        let path = handler.directory + "/" + name
         try ("#!/bin/sh\n" + script).write(toFile: path, atomically: false, encoding: .utf8)
         try FileManager.default.setAttributes([.posixPermissions: mode], ofItemAtPath: path)
     }
@@ -52,7 +52,7 @@ import Testing
     @Test func oneThatIsBeingWrittenStartsWhenItIsWhole() async throws {
         try add("copied", "echo 1")
         try add("writer", #"exec 4>>"$1"; : > writes; sleep 0.3"#)
-        async let writer = run(#"{"program":"writer","arguments":["\#(handler.folder)/copied"]}"#)
+        async let writer = run(#"{"program":"writer","arguments":["\#(handler.directory)/copied"]}"#)
         let deadline = ContinuousClock.now + .seconds(30)
         while (try? workspace.contents(of: "writes")) == nil {
             try #require(.now < deadline)
@@ -99,9 +99,9 @@ import Testing
         let said = Mutex<[String]>([])
         let attempt = TaskAttempt(
             id: TaskID(high: 1, low: 1), spec: TaskSpec(type: "exec", payload: Array(#"{"program":"steps"}"#.utf8)),
-            token: Token(run: 1, term: .first, attempt: 1), deadline: Timestamp(milliseconds: 1),
+            token: FencingToken(run: 1, term: .first, attempt: 1), deadline: Timestamp(milliseconds: 1),
             workDirectory: workspace.path, node: try #require(NodeName("node-1")), checkpoint: Array("[3]".utf8),
-            voice: AttemptReporter(
+            reporter: AttemptReporter(
                 progress: { fraction, note in said.withLock { $0.append("\(fraction) \(note ?? "")") } },
                 save: { bytes in said.withLock { $0.append(String(decoding: bytes, as: UTF8.self)) } }))
         #expect(String(decoding: try await handler.run(attempt), as: UTF8.self) == "[3]")

@@ -28,7 +28,8 @@ import Testing
     }
 
     private func handler(_ type: String) throws -> any TaskHandler {
-        let all = BuiltinHandlers.all(http: work.http, programs: work.path, named: try SecretFolder(vault.path))
+        let all = BuiltinHandlers.all(
+            http: work.http, programs: work.path, secretDirectory: try SecretDirectory(vault.path))
         return try #require(all.first { $0.taskType == type })
     }
 
@@ -130,7 +131,7 @@ import Testing
     @Test func limitsOfFilesNamesAndHeaders() async throws {
         let server = try await TestServer { _ in .init() }
         let name = String(repeating: "n", count: HandlerLimits.secretNameBytes)
-        #expect(SecretRules.isName(name) && !SecretRules.isName(name + "n"))
+        #expect(SecretRules.isValidName(name) && !SecretRules.isValidName(name + "n"))
         try allow("key = http \(server.url)\nkey = exec count")
         try add("count", #"printf %s "${#KEY}""#)
         for (type, payload, limit, refusal) in [
@@ -205,7 +206,7 @@ import Testing
         let port = try #require(try await server.answer().count)
         try vault.write("token-0123456789".utf8, to: "key")
         let handler = EmailHandler(
-            server: try MailServer("smtp://127.0.0.1:\(port)"), secrets: try SecretFolder(vault.path))
+            server: try MailServer("smtp://127.0.0.1:\(port)"), secrets: try SecretDirectory(vault.path))
         let attempt = try work.attempt(Array(#"{"to":"a@example.com","headers":{"X-Key":{"secret":"key"}}}"#.utf8))
         let refusal = await #expect(throws: HandlerError.self) { try await handler.run(attempt) }
         #expect(refusal?.type == "secret_not_allowed")
@@ -260,7 +261,7 @@ import Testing
         "key = http https://example.com/path", "key = exec", "key = exec bin/x", "key = exec x 1", "allow = email",
     ])
     func aWrongRuleIsRefusedWithItsLine(line: String) {
-        let error = #expect(throws: SecretFolder.Invalid.self) { try SecretRules("# first\n\n\(line)") }
+        let error = #expect(throws: SecretDirectory.Invalid.self) { try SecretRules("# first\n\n\(line)") }
         #expect(error?.description.hasPrefix("line 3: expected ") == true)
     }
 }

@@ -12,7 +12,7 @@ final class Workspace: Sendable {
     let path: String
     /// Never shut down: it lives as long as the process.
     let http: OutboundHTTP
-    private static let shared = Result { try OutboundHTTP(reach: .private) }
+    private static let shared = Result { try OutboundHTTP(policy: .private) }
 
     init() throws {
         http = try Self.shared.get()
@@ -39,7 +39,7 @@ final class Workspace: Sendable {
     func attempt(_ payload: [UInt8], id: UInt64 = 1, attempt: UInt32 = 1) throws -> TaskAttempt {
         TaskAttempt(
             id: TaskID(high: 0x0199_0000_0000_7000, low: 1 << 63 | id), spec: TaskSpec(type: "t", payload: payload),
-            token: Token(run: 1, term: .first, attempt: attempt), deadline: Timestamp(milliseconds: 1),
+            token: FencingToken(run: 1, term: .first, attempt: attempt), deadline: Timestamp(milliseconds: 1),
             workDirectory: path,
             node: try #require(NodeName("node-1")))
     }

@@ -60,14 +60,16 @@ final class TestServer: Sendable {
         loop.start()
         server = HTTPServer(
             on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: ServerSettings(),
-            isQuick: { _ in false }, describe: { _ in Response(status: .badRequest) },
-            handler: { asked in
+            runsInline: { _ in false }, faultResponse: { _ in Response(status: .badRequest) },
+            handler: { polled in
                 let request = Request(
-                    method: asked.method.rawValue, target: asked.head.target, headers: asked.headers, body: asked.body)
+                    method: polled.method.rawValue, target: polled.head.target, headers: polled.headers,
+                    body: polled.body)
                 received.add(request)
                 let answer = answer(request)
                 if answer.isSilent {
-                    await withCheckedContinuation { continuation in asked.client.onLeaving { continuation.resume() } }
+                    await withCheckedContinuation { continuation in polled.client.onDisconnect { continuation.resume() }
+                    }
                     received.all.withLock { $0.left += 1 }
                 }
                 return Response(status: .init(code: answer.status), headers: answer.headers, body: answer.body)

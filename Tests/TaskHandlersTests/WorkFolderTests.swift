@@ -6,11 +6,11 @@ import Testing
 
 @Suite struct WorkFolderTests {
     let work: Workspace
-    let folder: WorkFolder
+    let folder: WorkDirectory
 
     init() throws {
         work = try Workspace()
-        folder = WorkFolder(work.path + "/inner")
+        folder = WorkDirectory(work.path + "/inner")
         try FileManager.default.createDirectory(atPath: folder.path, withIntermediateDirectories: false)
         try work.write("secret".utf8, to: "secret")
     }

@@ -7,7 +7,7 @@ import Testing
 @Suite(.timeLimit(.minutes(1))) struct WrittenTests {
     /// How a country or a program writes numbers.
     struct NumberStyle: Sendable, CustomTestStringConvertible {
-        var reading = Reading.point
+        var reading = ValueFormat.decimalPoint
         var group = ""
         /// Digits of a group, but for the last one.
         var size = 3
@@ -36,20 +36,20 @@ import Testing
 
     static let numberStyles = [
         NumberStyle(), NumberStyle(group: ","), NumberStyle(group: ",", decimals: 0),
-        NumberStyle(reading: .comma, group: "."),
-        NumberStyle(reading: .comma, group: "\u{202F}"),
-        NumberStyle(reading: .comma, group: "\u{A0}", positive: "#\u{A0}€", negative: "\u{2212}#\u{A0}€"),
+        NumberStyle(reading: .decimalComma, group: "."),
+        NumberStyle(reading: .decimalComma, group: "\u{202F}"),
+        NumberStyle(reading: .decimalComma, group: "\u{A0}", positive: "#\u{A0}€", negative: "\u{2212}#\u{A0}€"),
         NumberStyle(group: "’"), NumberStyle(group: "'", positive: "CHF #", negative: "CHF -#"),
         NumberStyle(group: ",", size: 2, positive: "₹#", negative: "-₹#"),
         NumberStyle(group: ",", positive: "$#", negative: "($#)"),
         NumberStyle(group: ",", positive: " $ # ", negative: " $ (#)"),
-        NumberStyle(reading: .comma, group: ".", positive: "# EUR", negative: "#- EUR"),
+        NumberStyle(reading: .decimalComma, group: ".", positive: "# EUR", negative: "#- EUR"),
         NumberStyle(group: ",", negative: "#-"),
         NumberStyle(decimals: 1, positive: "#%", negative: "-#%"),
-        NumberStyle(reading: .comma, decimals: 1, positive: "# %", negative: "\u{2013}# %"),
-        NumberStyle(reading: .comma, group: ".", positive: "R$ #", negative: "-R$ #"),
-        NumberStyle(reading: .comma, group: " ", positive: "# zł", negative: "-# zł"),
-        NumberStyle(reading: .comma, positive: "+#", negative: "-#"),
+        NumberStyle(reading: .decimalComma, decimals: 1, positive: "# %", negative: "\u{2013}# %"),
+        NumberStyle(reading: .decimalComma, group: ".", positive: "R$ #", negative: "-R$ #"),
+        NumberStyle(reading: .decimalComma, group: " ", positive: "# zł", negative: "-# zł"),
+        NumberStyle(reading: .decimalComma, positive: "+#", negative: "-#"),
         NumberStyle(decimals: 3, positive: "# km", negative: "-# km"),
     ]
 
@@ -62,7 +62,7 @@ import Testing
             for _ in 0..<digits { limit *= 10 }
             let value = Int.random(in: -limit...limit, using: &generator)
             let text = style.text(value)
-            let read = try #require(style.reading.value(of: text), "\(text)")
+            let read = try #require(style.reading.comparableValue(of: text), "\(text)")
             let scale = [1, 10, 100, 1000][style.decimals]
             #expect(
                 read
@@ -76,7 +76,7 @@ import Testing
     }
 
     /// `YYYY`, `YY`, `MM`, `M`, `DD`, `D`, and a name of the month for `N`.
-    static let dateStyles: [(reading: Reading, form: String, months: String)] = [
+    static let dateStyles: [(reading: ValueFormat, form: String, months: String)] = [
         (.yearFirst, "YYYY-MM-DD", ""), (.yearFirst, "YYYY/M/D", ""), (.yearFirst, "YYYY. M. D.", ""),
         (.yearFirst, "YYYY年M月D日", ""),
         (.dayFirst, "DD.MM.YYYY", ""), (.dayFirst, "D/M/YYYY", ""), (.dayFirst, "DD-MM-YY", ""),
@@ -128,9 +128,9 @@ import Testing
                 .replacing("MM", with: padded(month)).replacing("M", with: "\(month)")
                 .replacing("DD", with: padded(day)).replacing("D", with: "\(day)")
                 .replacing("N", with: months.isEmpty ? "" : months[month - 1])
-            let written = try #require(WrittenText(text.utf8).flatMap { WrittenDate($0, reading) }, "\(text)")
+            let written = try #require(TokenizedText(text.utf8).flatMap { ParsedDate($0, reading) }, "\(text)")
             #expect(written.text == "\(year)-\(padded(month))-\(padded(day))", "\(text)")
-            let read = try #require(written.meaning?.value)
+            let read = try #require(written.parsedValue?.value)
             let value = year * 10_000 + month * 100 + day
             if let last { #expect(Cell.precedes(last.read, read) == (last.value < value), "\(text)") }
             last = (value, read)
@@ -143,10 +143,14 @@ import Testing
             let seconds = Int.random(in: 0..<400_000, using: &generator)
             let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60)
             func padded(_ number: Int) -> String { (number < 10 ? "0" : "") + "\(number)" }
-            #expect(Reading.time.value(of: "\(hour):\(padded(minute)):\(padded(second))") == .integer(Int64(seconds)))
-            #expect(Reading.time.value(of: "\(padded(hour)):\(padded(minute))") == .integer(Int64(seconds - second)))
+            #expect(
+                ValueFormat.time.comparableValue(of: "\(hour):\(padded(minute)):\(padded(second))")
+                    == .integer(Int64(seconds)))
+            #expect(
+                ValueFormat.time.comparableValue(of: "\(padded(hour)):\(padded(minute))")
+                    == .integer(Int64(seconds - second)))
             let half = "\(hour % 12 == 0 ? 12 : hour % 12):\(padded(minute)) \(hour % 24 < 12 ? "AM" : "p.m.")"
-            #expect(Reading.time.value(of: half) == .integer(Int64(seconds % 86_400 - second)), "\(half)")
+            #expect(ValueFormat.time.comparableValue(of: half) == .integer(Int64(seconds % 86_400 - second)), "\(half)")
         }
     }
 
@@ -157,7 +161,9 @@ import Testing
         "2026-02-01T01:05+12",
     ])
     func offsetsAreTakenAway(text: String) {
-        #expect(Reading.monthFirst.value(of: text) == Reading.yearFirst.value(of: "2026-01-31T13:05:00Z"))
+        #expect(
+            ValueFormat.monthFirst.comparableValue(of: text)
+                == ValueFormat.yearFirst.comparableValue(of: "2026-01-31T13:05:00Z"))
     }
 
     /// Whatever comes, it is read or not, and nothing traps.
@@ -168,9 +174,9 @@ import Testing
         for _ in 0..<20_000 {
             let length = Int.random(in: 0...8, using: &generator)
             let text = (0..<length).compactMap { _ in alphabet.randomElement(using: &generator) }.joined()
-            guard let written = WrittenText(text.utf8) else { continue }
-            for reading in Reading.allCases {
-                guard let meaning = reading.meaning(of: written) else { continue }
+            guard let written = TokenizedText(text.utf8) else { continue }
+            for reading in ValueFormat.allCases {
+                guard let meaning = reading.parse(written) else { continue }
                 #expect(meaning.value.double != nil, "\(text)")
             }
         }
@@ -182,7 +188,7 @@ import Testing
         "1-2", "+-5", "<5", "1 234,567.8",
     ])
     func whatIsNoNumberIsNone(text: String) {
-        #expect(Reading.point.value(of: text) == nil)
+        #expect(ValueFormat.decimalPoint.comparableValue(of: text) == nil)
     }
 
     @Test(arguments: [
@@ -190,6 +196,6 @@ import Testing
         "2024-01-31 25:00", "2024-01-31*",
     ])
     func whatIsNoDateIsNone(text: String) {
-        for order in [Reading.dayFirst, .monthFirst, .yearFirst] { #expect(order.value(of: text) == nil) }
+        for order in [ValueFormat.dayFirst, .monthFirst, .yearFirst] { #expect(order.comparableValue(of: text) == nil) }
     }
 }

@@ -12,7 +12,7 @@ import Testing
         return spec
     }
 
-    private static func alarms(_ bench: OwnerBench) -> [Instant] { bench.owner.ledgers.flatMap { $0.alarms.map(\.at) } }
+    private static func alarms(_ bench: OwnerBench) -> [Instant] { bench.owner.ledgers.flatMap { $0.timers.map(\.at) } }
 
     @Test func theEndOfATaskRemovesThatOfItsExpiry() throws {
         let bench = OwnerBench(slots: 3)
@@ -25,8 +25,8 @@ import Testing
         bench.report(starts[2].attempt, .released)
         #expect(Self.alarms(bench).count == 1, "it waits again, and may still be too late")
         _ = bench.cancel(ids[2])
-        #expect(Self.alarms(bench).isEmpty && bench.owner.nextAlarm == nil)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(Self.alarms(bench).isEmpty && bench.owner.nextTimerDeadline == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func aDelayThatIsNoneAnyMoreHasNone() throws {
@@ -39,7 +39,7 @@ import Testing
         _ = bench.cancel(ids[0])
         #expect(bench.carryOut(.change(priority: nil, delay: 0), for: ids[1]) == .done)
         #expect(Self.alarms(bench).isEmpty)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// Each attempt that is given back would add one.
@@ -47,7 +47,7 @@ import Testing
         let bench = OwnerBench(slots: 1)
         let id = try bench.submit(Self.spec(retries: 9))[0]
         for _ in 0..<5 {
-            bench.owner.slotsFree(1)
+            bench.owner.setFreeSlots(1)
             let start = try #require(bench.turn().starts.first)
             bench.report(start.attempt, .released)
         }
@@ -60,8 +60,8 @@ import Testing
     @Test func theyLeaveWithTheirLedger() throws {
         let bench = OwnerBench()
         _ = try bench.submit(Self.spec(delay: 1000))
-        #expect(bench.owner.nextAlarm != nil)
+        #expect(bench.owner.nextTimerDeadline != nil)
         bench.stepDown()
-        #expect(bench.owner.nextAlarm == nil)
+        #expect(bench.owner.nextTimerDeadline == nil)
     }
 }

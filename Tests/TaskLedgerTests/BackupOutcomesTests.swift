@@ -10,7 +10,8 @@ import Testing
         func end(_ task: UInt64, _ isSuccess: Bool, at time: Int64) {
             let id = TaskID(high: task, low: 0)
             outcomes =
-                BackupOutcomes.counting(id, isSuccess: isSuccess, at: Timestamp(milliseconds: time), after: outcomes)
+                BackupOutcomes.addingOutcome(
+                    id, isSuccess: isSuccess, at: Timestamp(milliseconds: time), after: outcomes)
                 ?? outcomes
         }
         for _ in 0..<2 {

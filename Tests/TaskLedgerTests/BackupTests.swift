@@ -19,13 +19,13 @@ import Testing
 
     private func parts(of bench: OwnerBench, newest: TaskID = last) throws -> [[BackupEntry]] {
         var parts: [[BackupEntry]] = []
-        var place: BackupPlace? = .start
+        var place: BackupPosition? = .start
         while let after = place {
             let request = ExportRequest(
                 ledger: Sample.ledger, view: 2, after: after, upTo: .after(newest), newest: newest)
             let told = bench.owner.export(request, request: 98, at: bench.now, timestamp: Sample.at)
             parts.append(try #require(told).entries)
-            place = told?.reached
+            place = told?.stoppedAt
         }
         return parts
     }
@@ -50,7 +50,7 @@ import Testing
     private func key(_ text: String, for number: UInt64, _ bench: OwnerBench) -> KeyBinding {
         KeyBinding(
             name: KeyName(key: text), body: BodyDigest(high: 1, low: 1), task: Sample.task(number),
-            until: bench.now + .seconds(60))
+            expiresAt: bench.now + .seconds(60))
     }
 
     private func advance(_ bench: OwnerBench) {
@@ -62,8 +62,8 @@ import Testing
     func aWorkflowOfAnySizeIsToldWholeAndOnce(steps: UInt64) throws {
         let bench = bench()
         let entries: [BackupEntry] =
-            [.key(key("k", for: 9000, bench)), .opening(root)] + (2..<2 + steps).map { .step(step($0)) }
-            + [.closing(root.id, root), .task(task(9000))]
+            [.key(key("k", for: 9000, bench)), .workflowHeader(root)] + (2..<2 + steps).map { .step(step($0)) }
+            + [.workflowTrailer(root.id, root), .task(task(9000))]
         restore(entries, into: bench)
         let parts = try parts(of: bench)
         #expect(parts.flatMap(\.self) == entries)
@@ -88,22 +88,22 @@ import Testing
 
     @Test func aWorkflowDecidesNothingBeforeItsClosingAlsoAfterATakeover() {
         let bench = bench()
-        restore([.opening(root)], into: bench)
+        restore([.workflowHeader(root)], into: bench)
         advance(bench)
         bench.install(view: 3, term: 2, shards: KeyedSubmissionTests.allShards)
         bench.passAll()
         advance(bench)
         #expect(bench.status(root.id) == .blocked)
-        restore([.closing(root.id, root)], into: bench)
+        restore([.workflowTrailer(root.id, root)], into: bench)
         advance(bench)
         #expect(bench.status(root.id) == .completed)
-        restore([.opening(root), .step(step(2)), .closing(root.id, root)], into: bench)
+        restore([.workflowHeader(root), .step(step(2)), .workflowTrailer(root.id, root)], into: bench)
         #expect(bench.status(root.id) == .completed && bench.status(Sample.task(2)) == nil)
     }
 
     @Test func aWorkflowThatWasForgottenMeanwhileDoesNotGoOn() {
         let bench = bench()
-        restore([.opening(root), .closing(root.id, nil)], into: bench)
+        restore([.workflowHeader(root), .workflowTrailer(root.id, nil)], into: bench)
         #expect(bench.status(root.id) == .cancelled)
     }
 
@@ -111,13 +111,13 @@ import Testing
         let bench = bench()
         var running = [task(2), task(3), task(4) { $0.delivery = .atMostOnce }]
         for place in running.indices { running[place].apply(.leased(running[place].id, Sample.lease(1))) }
-        running[0].apply(.saved(Sample.task(2), Sample.token(1), [7]))
+        running[0].apply(.checkpointSaved(Sample.task(2), Sample.token(1), [7]))
         running[1].apply(.cancelRequested(Sample.task(3), at: Sample.at))
         restore(running.map { .task($0) }, into: bench)
         #expect(running.map { bench.status($0.id) } == [.pending, .cancelled, .failed])
         let ready = bench.owner.task(Sample.task(2))
         #expect(ready?.checkpoint == [7] && ready?.failures == 0 && ready?.interruptions == 0)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func aTaskWhoseKeyStandsForAnotherOneFails() {
@@ -141,20 +141,21 @@ import Testing
         let bench = bench()
         restore([.task(task(3) { $0.dependencies.parents = [Sample.task(2)] })], into: bench)
         func ask(from start: Duration) {
-            for round in 0..<2 * Limits.unknownAnswers {
-                bench.owner.parentUnknown(Sample.task(2), at: bench.now + start + .seconds(round), timestamp: Sample.at)
+            for round in 0..<2 * Limits.parentNotFoundLimit {
+                bench.owner.handleParentNotFound(
+                    Sample.task(2), at: bench.now + start + .seconds(round), timestamp: Sample.at)
             }
         }
-        ask(from: Limits.restorePatience - .seconds(10))
+        ask(from: Limits.restoreGracePeriod - .seconds(10))
         #expect(bench.status(Sample.task(3)) == .blocked)
-        ask(from: Limits.restorePatience)
+        ask(from: Limits.restoreGracePeriod)
         #expect(bench.status(Sample.task(3)) == .failed)
     }
 
     @Test func onlyTheHomeTakesATaskInAndNobodyAdoptsIt() {
         let bench = OwnerBench()
-        #expect(restore([.task(task(2))], into: bench) == .later)
-        let tail = [LedgerEntry(place: Sample.place(1, 9), event: .restored(task(2)))]
+        #expect(restore([.task(task(2))], into: bench) == .retryLater)
+        let tail = [LedgerEntry(position: Sample.place(1, 9), event: .restored(task(2)))]
         bench.owner.adopt(tail, into: Sample.ledger, at: bench.now, effects: &bench.effects)
         #expect(bench.status(Sample.task(2)) == nil)
     }

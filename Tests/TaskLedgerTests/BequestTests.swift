@@ -18,7 +18,7 @@ import Testing
             if number == 3 { acceptance.spec.delivery = .atMostOnce }
             add(.accepted(acceptance))
         }
-        let token = Token(run: 1, term: Term(3), attempt: 1)
+        let token = FencingToken(run: 1, term: Term(3), attempt: 1)
         let failure = TaskFailure(type: "t", message: "m", isRetryable: false)
         for number in 4...5 as ClosedRange<UInt64> {
             add(.leased(Sample.task(number), Lease(token: token, holder: Sample.thief, at: Sample.at, isStarted: true)))
@@ -34,10 +34,10 @@ import Testing
         var bequest = OrphanedCopy()
         var tails: [[LedgerEntry]] = []
         while !bequest.isDone {
-            let items = bequest.next(of: copy, tasks: limit, within: .unlimited, at: Sample.at)
+            let items = bequest.nextItems(of: copy, tasks: limit, within: .unlimited, at: Sample.at)
             #expect(items.count <= limit)
             if !items.isEmpty {
-                tails.append(items.flatMap(\.events).map { LedgerEntry(place: copy.last, event: $0) })
+                tails.append(items.flatMap(\.events).map { LedgerEntry(position: copy.last, event: $0) })
             }
         }
         return tails
@@ -55,7 +55,7 @@ import Testing
         #expect(statuses == [.pending, .scheduled, .failed, .completed, .failed, .cancelled, .expired])
         #expect(bench.owner.task(Sample.task(3))?.failure?.type == "interrupted", "it may have started since")
         #expect(bench.owner.task(Sample.task(4))?.result == .inline([7]))
-        #expect(bench.owner.openCount == 2 && bench.owner.derivedFault() == nil)
+        #expect(bench.owner.unfinishedCount == 2 && bench.owner.firstInvariantViolation() == nil)
     }
 
     /// A second copy of the lost ledger may come long after the shard has another home, which knows only what came with the shard.
@@ -76,7 +76,7 @@ import Testing
         for tail in tails {
             first.owner.adopt(tail, into: Sample.ledger, from: Self.origin, at: first.now, effects: &first.effects)
         }
-        #expect(first.owner.openCount == 40)
+        #expect(first.owner.unfinishedCount == 40)
         let keys = try #require(first.copy(of: Sample.ledger)).state.keys
         for record in copy.state.tasks {
             let shard = OrphanedCopy.shard(of: record.id, record.spec)
@@ -84,15 +84,15 @@ import Testing
             second.install(view: 2, shards: KeyedSubmissionTests.allShards)
             let moved = keys.all(of: shard).filter { $0.name != record.spec.keyName }
             second.owner.adopt(
-                [LedgerEntry(place: copy.last, event: .bound(moved))]
+                [LedgerEntry(position: copy.last, event: .keysBound(moved))]
                     + tails.flatMap(\.self).filter { $0.event.task == record.id },
                 into: Sample.ledger, from: Self.origin, at: second.now, effects: &second.effects)
-            #expect(second.owner.openCount == 0, "\(record.id) is taken in twice")
+            #expect(second.owner.unfinishedCount == 0, "\(record.id) is taken in twice")
             // The ledger that had it is lost as well.
             second.owner.adopt(
                 tails.flatMap(\.self).filter { $0.event.task == record.id }, into: Sample.ledger,
                 from: (Sample.ledger, Sample.at), at: second.now, effects: &second.effects)
-            #expect(second.owner.openCount == 1, "\(record.id) is lost")
+            #expect(second.owner.unfinishedCount == 1, "\(record.id) is lost")
         }
     }
 
@@ -105,7 +105,7 @@ import Testing
             .accepted(Acceptance(id: id, spec: TaskSpec(type: "t"), enqueuedAt: .zero, due: nil, expires: nil))
         }
         let (forgotten, known, missed, later) = (task(at: 1), task(at: 2), task(at: 5), task(at: 9))
-        let tail = [forgotten, missed].map { LedgerEntry(place: Sample.place(1, 9), event: accepted($0)) }
+        let tail = [forgotten, missed].map { LedgerEntry(position: Sample.place(1, 9), event: accepted($0)) }
         func offer(to bench: OwnerBench) {
             bench.owner.adopt(
                 tail, into: Sample.ledger, from: (Sample.ledger, Sample.at), at: bench.now, effects: &bench.effects)
@@ -118,7 +118,7 @@ import Testing
         // A restart from a snapshot, which has only the newest id of what is forgotten.
         let deposed = bench.stepDown()
         copy = try #require(deposed)
-        copy.forgot(upTo: later)
+        copy.recordEvictions(upTo: later)
         bench.install(view: 20_001, term: 20_001, copy: copy)
         offer(to: bench)
         #expect(bench.status(missed) == .pending && bench.status(known) == .pending)
@@ -127,14 +127,14 @@ import Testing
         // Another copy has it as well, and comes when it has run and is forgotten.
         let last = bench.stepDown()
         let keys = try #require(last).state.keys
-        var bare = LedgerCopy(id: Sample.ledger, last: Sample.place(20_001, 50), seen: Term(20_001))
+        var bare = LedgerCopy(id: Sample.ledger, last: Sample.place(20_001, 50), highestTerm: Term(20_001))
         for shard in KeyedSubmissionTests.allShards {
             bare.bind(keys.all(of: shard))
         }
-        bare.forgot(upTo: later)
+        bare.recordEvictions(upTo: later)
         bench.install(view: 20_002, term: 20_002, copy: bare)
         offer(to: bench)
-        #expect(bench.owner.openCount == 0, "it would run twice")
+        #expect(bench.owner.unfinishedCount == 0, "it would run twice")
     }
 
     private static func keyed(_ key: String) -> TaskSpec { KeyedSubmissionTests.spec(key: key) }
@@ -157,7 +157,7 @@ import Testing
         _ = try bench.submitKeyed(Self.keyed("b"), id: Sample.task(2))
         let acceptances = Self.workflow(10, key: "c")
         _ = try bench.owner.submit(
-            acceptances.map(\.spec), ids: acceptances.map(\.id), isAgain: [false, false, false], home: Sample.ledger,
+            acceptances.map(\.spec), ids: acceptances.map(\.id), isResend: [false, false, false], home: Sample.ledger,
             request: 1, at: bench.now)
         let others = try bench.submit(TaskSpec(type: "t"))
         let other = try #require(others.first)
@@ -170,13 +170,13 @@ import Testing
         #expect(offered(copy) == [Sample.task(1), other])
         // A later primary that goes on from there may have told.
         var followed = copy
-        let place = Place(term: copy.last.term.next, sequence: copy.last.sequence + 1)
-        followed.take(LedgerEntry(place: place, event: .accepted(Sample.acceptance(30))))
+        let place = LogPosition(term: copy.last.term.next, sequence: copy.last.sequence + 1)
+        followed.apply(LedgerEntry(position: place, event: .accepted(Sample.acceptance(30))))
         let all = [Sample.task(1), Sample.task(2), Sample.task(10), other]
         #expect(offered(followed) == Set(all + [Sample.task(30)]))
         // A process that has started since does not know what was committed.
         var recovered = LedgerCopy(id: copy.id)
-        for entry in copy.recent { recovered.take(entry) }
+        for entry in copy.recentEntries { recovered.apply(entry) }
         #expect(offered(recovered) == Set(all))
     }
 
@@ -193,7 +193,7 @@ import Testing
             of: Firing(schedule: "nightly", version: 3, time: Timestamp(milliseconds: 1000)), delay: 0)
         _ = copy.append(.accepted(Sample.acceptance(5, firing)), in: Term(1))
         _ = copy.append(.acceptedTogether(Self.workflow(10, key: "d")), in: Term(1))
-        let token = Token(run: 1, term: Term(1), attempt: 1)
+        let token = FencingToken(run: 1, term: Term(1), attempt: 1)
         _ = copy.append(
             .completed(Sample.task(2), token, result: .inline([7]), by: Sample.thief.name, at: Sample.at), in: Term(1))
 
@@ -206,7 +206,8 @@ import Testing
             copies: { LedgerCopy(id: $0) }, into: &bench.effects)
         for (number, key) in [(21, "a"), (22, "b"), (24, "d")] as [(UInt64, String)] {
             _ = try bench.owner.submit(
-                [Self.keyed(key)], ids: [Sample.task(number)], isAgain: [false], home: ledger, request: 1, at: bench.now
+                [Self.keyed(key)], ids: [Sample.task(number)], isResend: [false], home: ledger, request: 1,
+                at: bench.now
             )
         }
         _ = try bench.owner.fire(
@@ -224,9 +225,9 @@ import Testing
         #expect(bench.status(Sample.task(11)) == .cancelled && bench.status(Sample.task(12)) == .cancelled)
         let again = try bench.owner.submit(
             ["a", "b", "c", "d"].map(Self.keyed), ids: (31...34).map { Sample.task($0) },
-            isAgain: [false, false, false, false], home: ledger, request: 1, at: bench.now)
+            isResend: [false, false, false, false], home: ledger, request: 1, at: bench.now)
         #expect(again == [21, 22, 3, 24].map { .repeated(Sample.task($0)) })
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// The key was free again when the lost ledger accepted its task.
@@ -249,7 +250,7 @@ import Testing
         var copy = LedgerCopy(id: Self.other)
         _ = copy.append(.accepted(Sample.acceptance(1)), in: Term(1))
         for attempt in 1...4 as ClosedRange<UInt32> {
-            let token = Token(run: 1, term: Term(1), attempt: attempt)
+            let token = FencingToken(run: 1, term: Term(1), attempt: attempt)
             _ = copy.append(
                 .leased(Sample.task(1), Lease(token: token, holder: Sample.thief, at: Sample.at, isStarted: true)),
                 in: Term(1))
@@ -275,7 +276,7 @@ import Testing
             return acceptance
         }
         _ = copy.append(.acceptedTogether(acceptances), in: Term(1))
-        let token = Token(run: 1, term: Term(1), attempt: 1)
+        let token = FencingToken(run: 1, term: Term(1), attempt: 1)
         let result = TaskResult.inline(.init(repeating: 1, count: Limits.inlineResultBytes))
         for acceptance in acceptances.dropFirst() {
             _ = copy.append(
@@ -283,11 +284,11 @@ import Testing
         }
         var bequest = OrphanedCopy()
         var items: [OrphanedCopy.Item] = []
-        while !bequest.isDone { items += bequest.next(of: copy, tasks: 500, within: .unlimited, at: Sample.at) }
+        while !bequest.isDone { items += bequest.nextItems(of: copy, tasks: 500, within: .unlimited, at: Sample.at) }
         #expect(items.map(\.events.count) == [119, 1], "the workflow with 118 ends, and one end by itself")
         #expect(items[0].events.reduce(0) { $0 + $1.cost } < Limits.frameBytes * 3 / 4)
         let bench = OwnerBench()
-        let tail = items[0].events.map { LedgerEntry(place: copy.last, event: $0) }
+        let tail = items[0].events.map { LedgerEntry(position: copy.last, event: $0) }
         bench.owner.adopt(tail, into: Sample.ledger, from: Self.origin, at: bench.now, effects: &bench.effects)
         #expect(bench.status(Sample.task(11)) == .pending)
         #expect((12..<130 as Range<UInt64>).allSatisfy { bench.status(Sample.task($0))?.isFinal == true })
@@ -307,7 +308,7 @@ import Testing
         }
         add(10)
         add(20)
-        let token = Token(run: 1, term: Term(1), attempt: 1)
+        let token = FencingToken(run: 1, term: Term(1), attempt: 1)
         _ = copy.append(
             .completed(Sample.task(11), token, result: .inline([1]), by: Sample.thief.name, at: Sample.at), in: Term(1))
         _ = copy.append(.workflowEnded(Sample.task(20), .completed, nil, at: Sample.at), in: Term(1))
@@ -336,7 +337,7 @@ import Testing
         let starts = (CallbackTests.turn(bench) + CallbackTests.turn(bench)).map(\.attempt.id)
         #expect(starts == (isDelivered ? [] : [delivery.attempt.id]))
         #expect(CallbackTests.deliveries(bench).map(\.id) == [delivery.attempt.id])
-        #expect(bench.owner.task(id)?.isCalledBack == true && bench.owner.derivedFault() == nil)
+        #expect(bench.owner.task(id)?.hasCallbackDelivery == true && bench.owner.firstInvariantViolation() == nil)
     }
 
     /// Nobody may run what he has no handler for, and what nobody has one for holds up nothing.
@@ -353,7 +354,7 @@ import Testing
         let starts = bench.turn().starts
         #expect(starts.isEmpty && bench.owner.ownReadyCount == 0)
         func grant(_ types: Set<String>) -> [String] {
-            _ = bench.owner.grant(
+            _ = bench.owner.grantTasks(
                 to: Sample.thief, slots: 64, limit: 10, minimumPriority: .low, bytes: 1 << 20, at: bench.now,
                 timestamp: Sample.at, serves: types.contains)
             bench.collect()
@@ -366,6 +367,6 @@ import Testing
         #expect(grant(["a", "b"]) == ["b", "b"])
         #expect(bench.owner.readyCount == 2)
         #expect(grant(["c"]) == ["c", "c"])
-        #expect(bench.owner.readyCount == 0 && bench.owner.derivedFault() == nil)
+        #expect(bench.owner.readyCount == 0 && bench.owner.firstInvariantViolation() == nil)
     }
 }

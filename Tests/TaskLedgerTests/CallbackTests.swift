@@ -22,8 +22,8 @@ import Testing
 
     /// A turn of the node.
     @discardableResult static func turn(_ bench: OwnerBench) -> [Assignment] {
-        bench.owner.callBack(at: bench.now)
-        bench.owner.slotsFree(8)
+        bench.owner.createPendingDeliveries(at: bench.now)
+        bench.owner.setFreeSlots(8)
         return bench.turn().starts
     }
 
@@ -57,9 +57,9 @@ import Testing
             bench.wake()
             status = .expired
         case .poisoned:
-            for _ in 0..<Limits.interruptions {
+            for _ in 0..<Limits.poisonInterruptions {
                 let attempt = try #require(bench.grant().first ?? bench.turn().starts.first)
-                bench.owner.began([attempt.attempt], at: bench.now, timestamp: Sample.at)
+                bench.owner.handleAttemptsStarted([attempt.attempt], at: bench.now, timestamp: Sample.at)
                 if bench.owner.task(id)?.lease?.holder == Sample.thief {
                     bench.install(view: 2, members: [Sample.me])
                     bench.install(view: 3)
@@ -83,8 +83,8 @@ import Testing
         #expect(delivery.spec.queue == TaskSpec.deliveryQueue && delivery.spec.priority == .high)
         #expect(delivery.spec.retry == TaskSpec.deliveryRetry && delivery.spec.callbackURL == nil)
         #expect(Self.payload(delivery).contains("\"type\":\"task.\(status.name)\""))
-        #expect(bench.owner.task(id)?.isCalledBack == true)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.task(id)?.hasCallbackDelivery == true)
+        #expect(bench.owner.firstInvariantViolation() == nil)
         // Its own end is told to nobody, and that of the task to nobody else.
         bench.report(try #require(starts.first).attempt, .completed(.inline(Array("1".utf8))))
         for _ in 0..<3 {
@@ -92,7 +92,7 @@ import Testing
             Self.turn(bench)
         }
         #expect(Self.deliveries(bench).count == 1)
-        #expect(bench.owner.owesCallbacks == false)
+        #expect(bench.owner.hasPendingCallbacks == false)
     }
 
     @Test func whatIsTold() throws {
@@ -116,7 +116,7 @@ import Testing
         let bench = OwnerBench(slots: 8)
         _ = try bench.submit(Self.spec(), Self.spec(), Self.spec())
         let starts = bench.turn().starts
-        let result = Array(repeating: UInt8(ascii: "1"), count: Limits.toldResultBytes)
+        let result = Array(repeating: UInt8(ascii: "1"), count: Limits.webhookResultBytes)
         bench.report(starts[0].attempt, .failed(Sample.finalFailure))
         bench.report(starts[1].attempt, .completed(.inline(result)))
         bench.report(starts[2].attempt, .completed(.inline(result + [UInt8(ascii: "1")])))
@@ -144,7 +144,7 @@ import Testing
         let first = try #require(Self.turn(bench).first)
         bench.report(first.attempt, .completed([0x31]))
         #expect(bench.carryOut(.retry, for: id) == .done)
-        #expect(bench.owner.task(id)?.isCalledBack == false && bench.owner.task(id)?.deliveryID == nil)
+        #expect(bench.owner.task(id)?.hasCallbackDelivery == false && bench.owner.task(id)?.deliveryID == nil)
         bench.report(try #require(bench.turn().starts.first).attempt, .completed([0x31]))
         bench.collect()
         let second = try #require(Self.turn(bench).first)
@@ -161,27 +161,27 @@ import Testing
         bench.report(try #require(bench.turn().starts.first).attempt, .completed([0x31]))
         bench.collect()
         if isDoneBefore {
-            bench.owner.callBack(at: bench.now)
+            bench.owner.createPendingDeliveries(at: bench.now)
             bench.collect()
         }
         let copy = try #require(bench.copy(of: Sample.ledger))
-        let heir = OwnerBench(slots: 8)
-        heir.stepDown()
-        heir.install(view: 2, term: 2, copy: copy)
+        let successor = OwnerBench(slots: 8)
+        successor.stepDown()
+        successor.install(view: 2, term: 2, copy: copy)
         for _ in 0..<3 {
-            heir.collect()
-            Self.turn(heir)
+            successor.collect()
+            Self.turn(successor)
         }
-        let deliveries = Self.deliveries(heir)
-        #expect(deliveries.map(\.id) == [heir.owner.task(id)?.deliveryID])
+        let deliveries = Self.deliveries(successor)
+        #expect(deliveries.map(\.id) == [successor.owner.task(id)?.deliveryID])
         #expect(deliveries.first?.status == .processing)
-        #expect(heir.owner.derivedFault() == nil)
+        #expect(successor.owner.firstInvariantViolation() == nil)
         // The registry was emptied: all is told again, to it alone.
-        heir.archived(id)
-        heir.owner.rewriteOutcomes()
-        heir.collect()
-        Self.turn(heir)
-        #expect(Self.deliveries(heir).count == 1)
+        successor.archived(id)
+        successor.owner.rewriteOutcomes()
+        successor.collect()
+        Self.turn(successor)
+        #expect(Self.deliveries(successor).count == 1)
     }
 
     @Test func whatADeposedPrimaryCouldNotCommitIsNotAdopted() throws {
@@ -191,18 +191,18 @@ import Testing
         let before = try #require(bench.copy(of: Sample.ledger))
         bench.report(attempt, .completed([0x31]))
         bench.collect()
-        bench.owner.callBack(at: bench.now)
+        bench.owner.createPendingDeliveries(at: bench.now)
         let tail = try #require(bench.copy(of: Sample.ledger)?.entries(after: before.last.sequence))
-        #expect(tail.contains { if case .calledBack = $0.event { true } else { false } })
-        let heir = OwnerBench(slots: 8)
-        heir.stepDown()
-        heir.install(view: 2, term: 2, copy: before)
-        heir.adopt(tail)
-        #expect(heir.status(id) == .completed)
-        #expect(Self.deliveries(heir).isEmpty)
-        heir.collect()
-        Self.turn(heir)
-        #expect(Self.deliveries(heir).map(\.id) == [heir.owner.task(id)?.deliveryID])
+        #expect(tail.contains { if case .callbackCreated = $0.event { true } else { false } })
+        let successor = OwnerBench(slots: 8)
+        successor.stepDown()
+        successor.install(view: 2, term: 2, copy: before)
+        successor.adopt(tail)
+        #expect(successor.status(id) == .completed)
+        #expect(Self.deliveries(successor).isEmpty)
+        successor.collect()
+        Self.turn(successor)
+        #expect(Self.deliveries(successor).map(\.id) == [successor.owner.task(id)?.deliveryID])
     }
 
     @Test func itStartsWhenWhatMadeItIsCommitted() throws {
@@ -226,10 +226,10 @@ import Testing
         bench.report(try #require(bench.turn().starts.first).attempt, .completed([0x31]))
         bench.collect()
         let late = Timestamp(milliseconds: 1_000_000)
-        bench.owner.dropExpiredOutcomes(wallClock: late)
+        bench.owner.evictExpiredOutcomes(wallClock: late)
         #expect(bench.owner.task(id) != nil)
         Self.turn(bench)
-        bench.owner.dropExpiredOutcomes(wallClock: late)
+        bench.owner.evictExpiredOutcomes(wallClock: late)
         #expect(bench.owner.task(id) == nil)
         #expect(Self.deliveries(bench).count == 1, "what it tells goes with it")
     }

@@ -35,7 +35,7 @@ import Testing
         (.change(priority: .high, delay: nil), [.done, .done, .running, .ended, .ended, .ended, .ended]),
         (.change(priority: nil, delay: 9000), [.done, .done, .running, .ended, .ended, .ended, .ended]),
         (.retry, [.notEnded, .notEnded, .notEnded, .completed, .done, .done, .done]),
-        (.purge, [.notEnded, .notEnded, .notEnded, .noLetter, .done, .noLetter, .noLetter]),
+        (.purge, [.notEnded, .notEnded, .notEnded, .notDeadLetter, .done, .notDeadLetter, .notDeadLetter]),
     ]
 
     @Test(arguments: table.indices) func everyWishInEveryState(row: Int) throws {
@@ -49,7 +49,7 @@ import Testing
             let isConfirmed = bench.effects.contains { if case .accepted(request: 3) = $0 { true } else { false } }
             #expect(isConfirmed == (expected == .done))
             if expected != .done { #expect(bench.owner.task(id) == before) }
-            #expect(bench.owner.derivedFault() == nil)
+            #expect(bench.owner.firstInvariantViolation() == nil)
             #expect(bench.owner.unwrittenCount == 0)
         }
     }
@@ -78,11 +78,11 @@ import Testing
             order.append(start.id)
             #expect(start.spec.priority == bench.owner.task(start.id)?.spec.priority)
             bench.report(start.attempt, .completed([]))
-            bench.owner.slotsFree(1)
+            bench.owner.setFreeSlots(1)
         }
         #expect(order == [ids[2], ids[1], ids[0]])
         #expect(bench.owner.readyCount == 0)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func aChangedTimeIsKept() throws {
@@ -107,7 +107,7 @@ import Testing
         let id = try #require(try bench.submit(TaskOwnerTests.spec(retries: 3)).first)
         let first = try #require(bench.turn().starts.first)
         bench.report(first.attempt, .failed(Sample.failure))
-        bench.owner.slotsFree(1)
+        bench.owner.setFreeSlots(1)
         #expect(bench.status(id) == .scheduled)
         let decision = bench.carryOut(.change(priority: nil, delay: 0), for: id)
         #expect(decision == .done)
@@ -135,9 +135,9 @@ import Testing
         #expect(record.status == .pending)
         #expect(record.enqueuedAt == bench.now, "it does not pass what is new")
         #expect((record.run, record.attempts, record.failures, record.interruptions) == (2, 0, 0, 0))
-        bench.owner.slotsFree(1)
+        bench.owner.setFreeSlots(1)
         let start = try #require(bench.turn().starts.first)
-        #expect(start.token == Token(run: 2, term: .first, attempt: 1))
+        #expect(start.token == FencingToken(run: 2, term: .first, attempt: 1))
         bench.report(start.attempt, .completed([2]))
         bench.collect()
         #expect(bench.status(id) == .completed)
@@ -166,11 +166,11 @@ import Testing
         let old = try #require(bench.task(id)).resultToken
         let decision = bench.carryOut(.retry, for: id)
         #expect(decision == .done)
-        bench.owner.slotsFree(1)
+        bench.owner.setFreeSlots(1)
         let start = try #require(bench.turn().starts.first)
         bench.report(start.attempt, .completed([2]))
         bench.collect()
-        bench.owner.archived(id, under: old)
+        bench.owner.handleOutcomeStored(id, under: old)
         #expect(bench.owner.unwrittenCount == 1)
         bench.archived(id)
         #expect(bench.owner.unwrittenCount == 0)
@@ -190,11 +190,11 @@ import Testing
         #expect(bench.turn().starts.isEmpty)
         let change = bench.carryOut(.change(priority: nil, delay: 60_000), for: id)
         #expect(change == .unsettled)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
         bench.now = end
         bench.wake()
         #expect(bench.turn().starts.map(\.token.run) == [2])
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func thereIsNoNewRunWithoutRoom() throws {

@@ -10,7 +10,7 @@ import Testing
             var spec = TaskOwnerTests.spec()
             spec.type = type
             let id = try #require(try bench.submit(spec).first)
-            bench.owner.slotsFree(1)
+            bench.owner.setFreeSlots(1)
             let start = try #require(bench.turn().starts.first)
             bench.report(start.attempt, .failed(Sample.finalFailure))
             bench.collect()
@@ -20,14 +20,14 @@ import Testing
     }
 
     private static func sweep(_ bench: OwnerBench, isPurge: Bool, type: String? = nil) -> (done: Int, left: Int) {
-        var sweep = TaskOwner.Sweep()
-        while !sweep.isOver {
+        var sweep = TaskOwner.BulkChangeProgress()
+        while !sweep.isComplete {
             bench.owner.changeDeadLetters(&sweep, isPurge: isPurge, at: bench.now, timestamp: Sample.at, request: { 4 })
             {
                 type == nil || $0.spec.type == type
             }
         }
-        return (sweep.done, sweep.left)
+        return (sweep.done, sweep.deferred)
     }
 
     @Test(arguments: [true, false]) func aSweepInStepsTakesEachOnce(isPurge: Bool) throws {
@@ -35,8 +35,8 @@ import Testing
         _ = try Self.fail(bench, 5)
         let swept = Self.sweep(bench, isPurge: isPurge)
         #expect(swept == (5, 0))
-        #expect(bench.owner.letters.count == 0)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.deadLetterSummary.count == 0)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test(arguments: [true, false]) func theyStayThoughTheRegistryHasThem(isHome: Bool) throws {
@@ -44,10 +44,10 @@ import Testing
         let ids = try Self.fail(bench, 3)
         bench.install(view: 2, isHome: isHome)
         for id in ids { bench.archived(id) }
-        bench.owner.boundLetters(wallClock: Sample.at)
+        bench.owner.evictExcessDeadLetters(wallClock: Sample.at)
         #expect(ids.map(bench.status) == [.failed, .failed, .failed])
-        #expect(bench.owner.letters.count == 3)
-        #expect(bench.owner.letters.oldest == Sample.at)
+        #expect(bench.owner.deadLetterSummary.count == 3)
+        #expect(bench.owner.deadLetterSummary.oldest == Sample.at)
         let isDrained = bench.isDrained()
         #expect(!isDrained)
         #expect(bench.owner.unwrittenCount == 0)
@@ -57,14 +57,14 @@ import Testing
         let bench = OwnerBench(slots: 1)
         let ids = try Self.fail(bench, 2)
         let end = Timestamp(milliseconds: Sample.at.milliseconds + Limits.deadLetterMilliseconds + 1)
-        bench.owner.boundLetters(wallClock: end)
-        #expect(bench.owner.letters.count == 2, "the registry does not have their outcomes")
+        bench.owner.evictExcessDeadLetters(wallClock: end)
+        #expect(bench.owner.deadLetterSummary.count == 2, "the registry does not have their outcomes")
         bench.archived(ids[0])
-        bench.owner.boundLetters(wallClock: end)
+        bench.owner.evictExcessDeadLetters(wallClock: end)
         #expect(ids.map(bench.status) == [nil, .failed])
-        #expect(bench.owner.letters.dropped == 1)
+        #expect(bench.owner.deadLetterSummary.dropped == 1)
         #expect(bench.owner.unwrittenCount == 1)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func theyAreBoundedInNumber() throws {
@@ -84,11 +84,11 @@ import Testing
         bench.passAll()
         bench.collect()
         for number in 1...UInt64(Limits.deadLetters + 2) { bench.archived(Sample.task(number)) }
-        bench.owner.boundLetters(wallClock: Timestamp(milliseconds: 100_000))
-        #expect(bench.owner.letters.count == Limits.deadLetters)
+        bench.owner.evictExcessDeadLetters(wallClock: Timestamp(milliseconds: 100_000))
+        #expect(bench.owner.deadLetterSummary.count == Limits.deadLetters)
         #expect(bench.status(Sample.task(UInt64(Limits.deadLetters + 2))) == nil)
         #expect(bench.status(Sample.task(1)) == .failed)
-        #expect(bench.owner.letters.dropped == 2)
+        #expect(bench.owner.deadLetterSummary.dropped == 2)
     }
 
     @Test func aSweepRunsThoseThatFitAgain() throws {
@@ -102,10 +102,10 @@ import Testing
         #expect(isConfirmed)
         #expect((first + second).map(bench.status) == [.pending, .pending, .failed])
         #expect(bench.owner.readyCount == 2)
-        #expect(bench.owner.letters.count == 1)
+        #expect(bench.owner.deadLetterSummary.count == 1)
         let again = Self.sweep(bench, isPurge: false, type: "a")
         #expect(again == (0, 0))
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func aSweepForgets() throws {
@@ -116,13 +116,13 @@ import Testing
         #expect(swept == (3, 0))
         #expect(ids.allSatisfy { bench.status($0) == nil })
         #expect(bench.owner.unwrittenCount == 0)
-        #expect(bench.owner.letters.count == 0 && bench.owner.letters.cost == 0)
+        #expect(bench.owner.deadLetterSummary.count == 0 && bench.owner.deadLetterSummary.cost == 0)
     }
 
     @Test func aSweepTakesWhatThereIsRoomFor() throws {
         let bench = OwnerBench(slots: 1, maxQueued: 3)
         let ids = try Self.fail(bench, 3)
-        #expect(bench.owner.room == 3)
+        #expect(bench.owner.remainingCapacity == 3)
         for id in ids { bench.archived(id) }
         _ = try bench.submit(TaskOwnerTests.spec())
         let swept = Self.sweep(bench, isPurge: false)
@@ -135,18 +135,18 @@ import Testing
         for run in 2...200 as ClosedRange<UInt32> {
             let decision = bench.carryOut(.retry, for: id)
             #expect(decision == .done)
-            bench.owner.slotsFree(1)
+            bench.owner.setFreeSlots(1)
             let start = try #require(bench.turn().starts.first)
             #expect(start.token.run == run)
             bench.report(start.attempt, .failed(Sample.finalFailure))
             bench.collect()
-            bench.owner.boundLetters(wallClock: Sample.at)
+            bench.owner.evictExcessDeadLetters(wallClock: Sample.at)
         }
-        #expect(bench.owner.letters.count == 1)
+        #expect(bench.owner.deadLetterSummary.count == 1)
         #expect(bench.owner.unwrittenCount == 1)
         let record = try #require(bench.task(id))
         #expect(record.history.steps.count == Limits.historySteps)
-        #expect(Int(record.history.cut) == 2 * 199 - Limits.historySteps)
+        #expect(Int(record.history.truncatedCount) == 2 * 199 - Limits.historySteps)
         let swept = Self.sweep(bench, isPurge: true)
         #expect(swept == (1, 0))
     }

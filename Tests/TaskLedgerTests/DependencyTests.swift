@@ -58,7 +58,7 @@ struct DependencyTests {
         record.apply(.dependencyEnded(record.id, Sample.task(100), Self.failed, at: Sample.at))
         record.apply(.dependencyEnded(record.id, Sample.task(7), Self.completed, at: Sample.at))
         #expect(record.parents == [Self.completed, nil])
-        #expect(record.openParents == [Sample.task(101)])
+        #expect(record.pendingParents == [Sample.task(101)])
     }
 
     private struct Unexpected: Error {}
@@ -96,7 +96,7 @@ struct DependencyTests {
         record.apply(.dependencyEnded(record.id, Sample.task(101), Self.failed, at: Sample.at))
         record.apply(.retried(record.id, run: 2, enqueuedAt: .zero, at: Sample.at))
         #expect(record.status == .blocked)
-        #expect(record.openParents == [Sample.task(101)])
+        #expect(record.pendingParents == [Sample.task(101)])
         record.apply(.dependencyEnded(record.id, Sample.task(101), Self.completed, at: Sample.at))
         #expect(record.status == .pending)
     }
@@ -108,7 +108,7 @@ struct DependencyTests {
     }
 
     private func ask(_ bench: OwnerBench) -> [TaskID] {
-        bench.owner.parentsToAsk(at: bench.now, timestamp: Sample.at)
+        bench.owner.takeParentsToPoll(at: bench.now, timestamp: Sample.at)
     }
 
     @Test func aParentOfTheSameNodeIsNotAskedFor() throws {
@@ -123,14 +123,14 @@ struct DependencyTests {
         #expect(bench.owner.task(child)?.status == .blocked)
         // Committed.
         _ = bench.turn()
-        #expect(bench.owner.hasQuestions(at: bench.now) == true)
+        #expect(bench.owner.hasDueParentPolls(at: bench.now) == true)
         #expect(ask(bench) == [])
         #expect(bench.owner.task(child)?.status == .pending)
-        bench.owner.slotsFree(1)
+        bench.owner.setFreeSlots(1)
         let next = bench.turn().starts
         #expect(next.map(\.id) == [child])
         #expect(next.first?.parents == [ParentOutcome(end: .completed, result: [0x37])])
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// A million of them at once would hold up the node with each view.
@@ -139,16 +139,16 @@ struct DependencyTests {
         let parents = (0..<10).map { Sample.task(500 + $0) }
         for parent in parents { _ = try bench.submit(Self.child(of: parent)) }
         #expect(ask(bench).sorted() == parents)
-        bench.owner.parentUnknown(parents[0], at: bench.now, timestamp: Sample.at)
+        bench.owner.handleParentNotFound(parents[0], at: bench.now, timestamp: Sample.at)
         bench.now = bench.now + .milliseconds(10)
-        #expect(bench.owner.hasQuestions(at: bench.now) == false)
+        #expect(bench.owner.hasDueParentPolls(at: bench.now) == false)
         bench.install(view: 2)
         var steps: [[TaskID]] = []
-        while bench.owner.hasQuestions(at: bench.now), steps.count < 100 { steps.append(ask(bench)) }
+        while bench.owner.hasDueParentPolls(at: bench.now), steps.count < 100 { steps.append(ask(bench)) }
         #expect(steps.allSatisfy { $0.count <= 3 } && steps.count < 10)
         #expect(steps.flatMap(\.self).sorted() == Array(parents.dropFirst()), "the unknown one has its own time")
-        #expect(!bench.owner.parents.isReviewing)
-        bench.now = bench.now + Limits.unknownInterval
+        #expect(!bench.owner.parents.isRescanning)
+        bench.now = bench.now + Limits.parentNotFoundRetryInterval
         #expect(ask(bench) == [parents[0]])
     }
 
@@ -164,11 +164,11 @@ struct DependencyTests {
         _ = bench.turn()
         var steps = 0
         var last = 0
-        while bench.owner.hasQuestions(at: bench.now), steps < 100 {
-            let asked = ask(bench)
-            if isElsewhere, !asked.isEmpty {
-                #expect(asked == [parent])
-                bench.owner.dependencyEnded(parent, outcome, timestamp: Sample.at)
+        while bench.owner.hasDueParentPolls(at: bench.now), steps < 100 {
+            let polled = ask(bench)
+            if isElsewhere, !polled.isEmpty {
+                #expect(polled == [parent])
+                bench.owner.handleParentOutcome(parent, outcome, timestamp: Sample.at)
             }
             let told = children.count { bench.owner.task($0)?.status != .blocked }
             #expect((told - last) * Limits.parentResultBytes <= 4 << 20, "one step")
@@ -177,7 +177,7 @@ struct DependencyTests {
             _ = bench.turn()
         }
         #expect(last == children.count && steps >= 33)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func othersAreAskedAgainAndAgain() throws {
@@ -185,36 +185,36 @@ struct DependencyTests {
         let child = try bench.submit(Self.child(of: Sample.task(9)))[0]
         #expect(ask(bench) == [Sample.task(9)])
         #expect(ask(bench) == [])
-        bench.now = bench.now + Limits.parentInterval
+        bench.now = bench.now + Limits.parentPollInterval
         #expect(ask(bench) == [Sample.task(9)])
         // A view may have given it to somebody else.
         bench.install(view: 2)
         #expect(ask(bench) == [Sample.task(9)])
-        bench.owner.dependencyEnded(Sample.task(9), Self.completed, timestamp: Sample.at)
+        bench.owner.handleParentOutcome(Sample.task(9), Self.completed, timestamp: Sample.at)
         #expect(bench.owner.task(child)?.status == .pending)
-        bench.now = bench.now + Limits.parentInterval
+        bench.now = bench.now + Limits.parentPollInterval
         #expect(ask(bench) == [])
     }
 
     @Test func whatNobodyKnowsIsLostOnlyAfterAWhile() throws {
         let bench = OwnerBench(slots: 1)
         let child = try bench.submit(Self.child(of: Sample.task(9)))[0]
-        for answer in 1...Limits.unknownAnswers {
+        for answer in 1...Limits.parentNotFoundLimit {
             #expect(ask(bench) == [Sample.task(9)])
             #expect(bench.owner.task(child)?.status == .blocked)
-            bench.owner.parentUnknown(Sample.task(9), at: bench.now, timestamp: Sample.at)
-            if answer == 1 { bench.owner.parentExists(Sample.task(9)) }
-            if answer == 1 { bench.owner.parentUnknown(Sample.task(9), at: bench.now, timestamp: Sample.at) }
-            bench.now = bench.now + Limits.unknownInterval
+            bench.owner.handleParentNotFound(Sample.task(9), at: bench.now, timestamp: Sample.at)
+            if answer == 1 { bench.owner.handleParentFound(Sample.task(9)) }
+            if answer == 1 { bench.owner.handleParentNotFound(Sample.task(9), at: bench.now, timestamp: Sample.at) }
+            bench.now = bench.now + Limits.parentNotFoundRetryInterval
         }
         #expect(bench.owner.task(child)?.status == .failed)
         #expect(bench.owner.task(child)?.parents == [ParentOutcome(end: .lost)])
         // It is told when it is committed, and not before.
         let record = try #require(bench.task(child))
-        #expect(bench.owner.isTellable(record) == false)
+        #expect(bench.owner.isVisible(record) == false)
         let ends = bench.turn().others.compactMap { if case .ended(let record) = $0 { record.id } else { nil } }
         #expect(ends == [child])
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func aTakeoverAsksAnew() throws {
@@ -229,14 +229,14 @@ struct DependencyTests {
         #expect(ask(other) == [Sample.task(9)])
         // The old one forgets what it has asked for.
         bench.owner.stepDown(Sample.ledger, into: &bench.effects)
-        bench.now = bench.now + Limits.parentInterval
+        bench.now = bench.now + Limits.parentPollInterval
         #expect(ask(bench) == [])
     }
 
     @Test func aReleasedTaskStartsWhenItsReleaseIsCommitted() throws {
         let bench = OwnerBench(slots: 1, backups: [Sample.replica("b")])
         let child = try bench.submit(Self.child(of: Sample.task(9)))[0]
-        bench.owner.dependencyEnded(Sample.task(9), Self.completed, timestamp: Sample.at)
+        bench.owner.handleParentOutcome(Sample.task(9), Self.completed, timestamp: Sample.at)
         #expect(bench.owner.task(child)?.status == .pending)
         #expect(bench.turn().starts == [])
         #expect(bench.owner.task(child)?.status == .processing)
@@ -250,7 +250,7 @@ struct DependencyTests {
         let second = try bench.submit(spec)[0]
         #expect(
             bench.owner.cancel(first, request: 5, timestamp: Sample.at, into: &bench.effects) == .cancelled)
-        let decision = bench.owner.carryOut(
+        let decision = bench.owner.applyChange(
             .change(priority: .high, delay: 500), for: second, request: 6, at: bench.now, timestamp: Sample.at)
         #expect(decision == .done)
         #expect(bench.owner.task(second)?.status == .blocked)
@@ -258,6 +258,6 @@ struct DependencyTests {
         bench.now = bench.now + .seconds(2)
         bench.wake()
         #expect(bench.owner.task(second)?.status == .expired)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 }

@@ -12,10 +12,10 @@ import Testing
     private static func wallClock(_ instant: Instant) -> Timestamp { at((instant - .zero).milliseconds) }
 
     /// What `state(at:)` has to say of a record as it is now.
-    private static func present(_ record: TaskRecord) -> EarlierState {
-        var state = EarlierState(status: record.status, priority: record.spec.priority)
+    private static func present(_ record: TaskRecord) -> HistoricalTaskState {
+        var state = HistoricalTaskState(status: record.status, priority: record.spec.priority)
         state.run = record.run
-        state.attempt = record.begunAttempts
+        state.attempt = record.startedAttempts
         state.interruptions = record.interruptions
         state.startedAt = record.startedAt
         state.worker = record.worker
@@ -27,7 +27,9 @@ import Testing
     }
 
     /// A random life, with what it was like after each event; every event has a time of its own.
-    private static func life(seed: UInt64, steps: Int) -> (record: TaskRecord, past: [(at: Timestamp, EarlierState)]) {
+    private static func life(seed: UInt64, steps: Int) -> (
+        record: TaskRecord, past: [(at: Timestamp, HistoricalTaskState)]
+    ) {
         var random = SeededGenerator(seed: seed)
         var spec = TaskSpec(type: "t")
         if Bool.random(using: &random) { spec.delay = 25 }
@@ -38,7 +40,7 @@ import Testing
         for step in 1...steps {
             let now = Int64(step) * 10
             if let due = record.due, due <= Sample.instant(now) {
-                record.becomeDue()
+                record.markDue()
                 // Of two states at one time, the later one is told.
                 if due < Sample.instant(now) { past.append((at: wallClock(due), present(record))) }
             }
@@ -82,7 +84,7 @@ import Testing
     @Test(arguments: 1...300 as ClosedRange<UInt64>)
     func isWhatItWas(seed: UInt64) throws {
         let (record, past) = Self.life(seed: seed, steps: 24)
-        #expect(record.history.cut == 0)
+        #expect(record.history.truncatedCount == 0)
         for (time, expected) in past {
             let lookup = record.state(at: time, wallClock: Self.wallClock)
             #expect(lookup == .found(expected), "seed \(seed) at \(time.milliseconds)")
@@ -92,7 +94,7 @@ import Testing
     @Test(arguments: TestScale.sample(1...100 as ClosedRange<UInt64>, every: 10))
     func whatIsKeptIsToldAsItWasAndTheRestNotAtAll(seed: UInt64) throws {
         let (record, past) = Self.life(seed: seed, steps: 250)
-        #expect(record.history.cut > 0)
+        #expect(record.history.truncatedCount > 0)
         var told = 0
         for (time, expected) in past {
             switch record.state(at: time, wallClock: Self.wallClock) {
@@ -101,7 +103,7 @@ import Testing
                 #expect(state.status == expected.status && state.run == expected.run)
                 if expected.run == record.run { #expect(state.attempt == expected.attempt) }
                 #expect(state.priority == expected.priority)
-            case .notKept(let since): #expect(since > time)
+            case .notRetained(let since): #expect(since > time)
             case .notAccepted: Issue.record("it was accepted first of all")
             }
         }
@@ -116,7 +118,7 @@ import Testing
             Acceptance(id: Self.id, spec: TaskSpec(type: "t"), enqueuedAt: .zero, due: nil, expires: nil))
         var latest: Int64 = 0
         for step in 1...20 {
-            if record.due != nil { record.becomeDue() }
+            if record.due != nil { record.markDue() }
             // Another owner at each step.
             let now = Int64(step) * 10 + Int64.random(in: -80...80, using: &random)
             latest = max(latest, now)

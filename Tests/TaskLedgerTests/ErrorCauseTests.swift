@@ -53,14 +53,14 @@ import Testing
     @Test(arguments: ["\n", "\r\n"]) func theOwnFormHasAllParts(newline: String) {
         let cause = read(Self.own.replacing("\n", with: newline))
         #expect(cause.cause == "card expired" && cause.version == "shop 42" && cause.trace == Self.traceback)
-        #expect(cause.place?.text == "shop/pay.py:88 in charge")
+        #expect(cause.location?.text == "shop/pay.py:88 in charge")
     }
 
     @Test func theOwnFormNeedsNeitherTextNorVersionNorTrace() {
         for text in ["\n  at tasks.py:5 in <lambda>\n\n", "  at tasks.py:5 in <lambda>"] {
             let cause = read(text)
             #expect(cause.cause == "" && cause.version == nil && cause.trace == nil)
-            #expect(cause.place?.text == "tasks.py:5 in <lambda>")
+            #expect(cause.location?.text == "tasks.py:5 in <lambda>")
         }
     }
 
@@ -72,11 +72,11 @@ import Testing
     @Test(arguments: ["  at noon in Bern", "  at a.py:x in f", "  at a.py:4294967296 in f", "  at a.py:1 in "])
     func whatOnlyLooksLikeAPlaceIsNone(line: String) {
         let cause = read("too late\n" + line)
-        #expect(cause.cause == "too late" && cause.place == nil && cause.trace == line)
+        #expect(cause.cause == "too late" && cause.location == nil && cause.trace == line)
     }
 
     @Test func aFolderMayHaveAnyName() {
-        #expect(read("no\n  at sign in form/pay.py:88 in charge").place?.file == "sign in form/pay.py")
+        #expect(read("no\n  at sign in form/pay.py:88 in charge").location?.file == "sign in form/pay.py")
     }
 
     // MARK: Tracebacks
@@ -84,18 +84,18 @@ import Testing
     @Test func aTracebackEndsWithItsCauseAndItsPlaceIsInNoPackage() {
         let cause = read(Self.traceback)
         #expect(cause.cause == "card expired" && cause.version == nil && cause.trace == Self.traceback)
-        #expect(cause.place?.text == "shop/pay.py:88 in charge")
+        #expect(cause.location?.text == "shop/pay.py:88 in charge")
         #expect(cause.group(of: "pay") == read(Self.own).group(of: "pay"), "a newer library makes no new group")
         let installed = read(Self.traceback.replacing("/srv/app/", with: "/srv/venv/site-packages/"))
-        #expect(installed.place?.text == "bank/api.py:301 in call")
+        #expect(installed.location?.text == "bank/api.py:301 in call")
     }
 
     /// Nodes of the first release keep the end of a text, which may begin anywhere.
     @Test func aTracebackMayHaveLostItsBeginning() throws {
         let kept = try #require(Self.traceback.firstRange(of: "\n  File \"/srv/app/shop/pay.py\"")).lowerBound
         for limit in Self.traceback[kept...].utf8.count + 4..<Self.traceback.utf8.count {
-            let cause = read(Self.traceback.end(upTo: limit))
-            #expect(cause.cause == "card expired" && cause.place?.line == 88, "\(limit)")
+            let cause = read(Self.traceback.truncatedSuffix(maxBytes: limit))
+            #expect(cause.cause == "card expired" && cause.location?.line == 88, "\(limit)")
         }
     }
 
@@ -110,7 +110,7 @@ import Testing
 
             """
         let cause = read(first + Self.traceback)
-        #expect(cause.cause == "card expired" && cause.place?.function == "charge")
+        #expect(cause.cause == "card expired" && cause.location?.function == "charge")
     }
 
     @Test func anExceptionMayHaveNoTextOrSeveralLines() {
@@ -121,7 +121,7 @@ import Testing
     @Test func aGroupOfExceptionsTellsOfAMember() {
         let cause = read(Self.group, type: "ExceptionGroup")
         #expect(cause.trace?.contains("unhandled errors") == true)
-        #expect(cause.cause == "PaymentError: card expired" && cause.place?.line == 88)
+        #expect(cause.cause == "PaymentError: card expired" && cause.location?.line == 88)
     }
 
     @Test func aSyntaxErrorIsWhereTheTextWasCompiled() {
@@ -135,7 +135,7 @@ import Testing
             SyntaxError: invalid syntax
             """
         #expect(read(text, type: "SyntaxError").cause == "invalid syntax")
-        #expect(read(text, type: "SyntaxError").place?.text == "shop/rules.py:7 in check")
+        #expect(read(text, type: "SyntaxError").location?.text == "shop/rules.py:7 in check")
     }
 
     // MARK: Other forms
@@ -143,8 +143,9 @@ import Testing
     @Test func aStackOfJavaScriptBeginsWithItsCause() {
         let cause = read(Self.stack, type: "TypeError")
         #expect(cause.cause == "Cannot read properties of undefined (reading 'card')")
-        #expect(cause.place?.text == "shop/pay.mjs:88 in charge" && cause.trace?.hasPrefix("    at call") == true)
-        #expect(read("Error\n    at /app/index.js:3:1", type: "Error").place?.text == "app/index.js:3 in <anonymous>")
+        #expect(cause.location?.text == "shop/pay.mjs:88 in charge" && cause.trace?.hasPrefix("    at call") == true)
+        #expect(
+            read("Error\n    at /app/index.js:3:1", type: "Error").location?.text == "app/index.js:3 in <anonymous>")
     }
 
     @Test(
@@ -154,17 +155,17 @@ import Testing
             ("OtherPaymentError: no", "OtherPaymentError: no", nil),
         ] as [(String, String, String?)])
     func ofAnyOtherTextTheFirstLineIsTheCause(text: String, cause: String, trace: String?) {
-        #expect(read(text).cause == cause && read(text).trace == trace && read(text).place == nil)
+        #expect(read(text).cause == cause && read(text).trace == trace && read(text).location == nil)
     }
 
     @Test func partsHaveTheirBounds() {
         for extra in 0...1 {
             let line = String(repeating: "c", count: Limits.causeBytes + extra)
-            let part = String(repeating: "p", count: Limits.placeBytes + extra)
+            let part = String(repeating: "p", count: Limits.errorLocationBytes + extra)
             let cause = read("\(line)\n  at \(part):1 in \(part), \(part)")
             #expect(cause.cause.utf8.count == Limits.causeBytes && (cause.cause == line) == (extra == 0))
-            for kept in [cause.place?.file, cause.place?.function, cause.version] {
-                #expect(kept?.utf8.count == Limits.placeBytes && (kept == part) == (extra == 0))
+            for kept in [cause.location?.file, cause.location?.function, cause.version] {
+                #expect(kept?.utf8.count == Limits.errorLocationBytes && (kept == part) == (extra == 0))
             }
         }
     }
@@ -195,11 +196,11 @@ import Testing
         let placed = await mutator.runTexts(2000) { text in
             let cause = read(text)
             #expect(cause.cause.utf8.count <= Limits.causeBytes && !cause.cause.utf8.contains(10), "\(text)")
-            for part in [cause.place?.file, cause.place?.function, cause.version].compactMap(\.self) {
-                #expect(part.utf8.count <= Limits.placeBytes && !part.utf8.contains(10), "\(text)")
+            for part in [cause.location?.file, cause.location?.function, cause.version].compactMap(\.self) {
+                #expect(part.utf8.count <= Limits.errorLocationBytes && !part.utf8.contains(10), "\(text)")
             }
             #expect(ErrorGroupID(cause.group(of: "pay").description) != nil)
-            return cause.place != nil
+            return cause.location != nil
         }
         #expect(placed > 0 && placed < Mutator.rounds(2000))
     }

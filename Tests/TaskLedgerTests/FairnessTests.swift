@@ -10,7 +10,8 @@ import Testing
     ) -> ReadyQueue.Item {
         ReadyQueue.Item(
             id: Sample.task(id), ledger: Sample.ledger, priority: Priority(priority) ?? .normal,
-            enqueuedAt: Sample.instant(at), ticket: .init(run: 1, attempts: 0, changes: 0), queue: queue, key: key)
+            enqueuedAt: Sample.instant(at), ticket: .init(run: 1, attempts: 0, changes: 0), queue: queue,
+            fairnessKey: key)
     }
 
     /// Everything that can be taken, in order: `a` for a task of the key or queue a.
@@ -31,7 +32,7 @@ import Testing
         for id in 1...6 as ClosedRange<UInt64> { queue.insert(Self.item(id, key: "a", at: Int64(id))) }
         for id in 7...8 as ClosedRange<UInt64> { queue.insert(Self.item(id, key: "b", at: Int64(id))) }
         queue.insert(Self.item(9, at: 9))
-        #expect(Self.drain(&queue, { $0.key.isEmpty ? "-" : $0.key }) == "ab-abaaaa")
+        #expect(Self.drain(&queue, { $0.fairnessKey.isEmpty ? "-" : $0.fairnessKey }) == "ab-abaaaa")
     }
 
     @Test func within_a_key_tasks_start_as_they_came() {
@@ -39,7 +40,7 @@ import Testing
         for id in [3, 1, 2] as [UInt64] { queue.insert(Self.item(id, key: "a", at: Int64(id))) }
         queue.insert(Self.item(9, key: "b", at: 0))
         var taken: [TaskID] = []
-        while let item = queue.popHead() { if item.key == "a" { taken.append(item.id) } }
+        while let item = queue.popHead() { if item.fairnessKey == "a" { taken.append(item.id) } }
         #expect(taken == [1, 2, 3].map(Sample.task))
     }
 
@@ -51,8 +52,8 @@ import Testing
             queue.insert(Self.item(id, key: "b", at: Int64(id)))
             // One of b's tasks at a time: it waits for its turn like a's.
             while let item = queue.popHead() {
-                order += item.key
-                if item.key == "b" { break }
+                order += item.fairnessKey
+                if item.fairnessKey == "b" { break }
             }
         }
         #expect(order.hasPrefix("abababababab"))
@@ -102,10 +103,10 @@ import Testing
             queue.insert(Self.item(10 + id, key: "b", at: Int64(10 + id)))
         }
         let taken = (0..<4).compactMap { _ in queue.popHead() }
-        #expect(taken.map(\.key) == ["a", "b", "a", "b"])
+        #expect(taken.map(\.fairnessKey) == ["a", "b", "a", "b"])
         // Every second one is kept.
         queue.putBack([taken[0], taken[2]])
-        #expect(Self.drain(&queue, { $0.key }) == "aaba")
+        #expect(Self.drain(&queue, { $0.fairnessKey }) == "aaba")
     }
 
     @Test func the_tasks_ahead_are_those_that_really_come_first() throws {
@@ -159,7 +160,7 @@ import Testing
         queue.remove(behind[1])
         queue.remove(old)
         #expect(queue.oldest(of: "default") == Sample.instant(2))
-        #expect(Self.drain(&queue, { "\($0.priority.rawValue)\($0.key) " }) == "2 1a 1b 1b 1b ")
+        #expect(Self.drain(&queue, { "\($0.priority.rawValue)\($0.fairnessKey) " }) == "2 1a 1b 1b 1b ")
         #expect(queue.count == 0)
     }
 
@@ -199,10 +200,10 @@ import Testing
         }
         let last = try bench.submit(Self.spec("q", key: "a"))[0]
         for id in cancelled { _ = bench.cancel(id) }
-        #expect(bench.owner.derivedFault() == nil)
-        bench.owner.slotsFree(2)
+        #expect(bench.owner.firstInvariantViolation() == nil)
+        bench.owner.setFreeSlots(2)
         #expect(bench.turn().starts.contains { $0.id == last })
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// Of one that gets another priority while it waits only the new one counts.
@@ -219,8 +220,8 @@ import Testing
         spec.priority = try #require(Priority(7))
         let lower = try bench.submit(spec)[0]
         #expect(bench.carryOut(.change(priority: .low, delay: nil), for: moved) == .done)
-        #expect(bench.owner.derivedFault() == nil)
-        bench.owner.slotsFree(2)
+        #expect(bench.owner.firstInvariantViolation() == nil)
+        bench.owner.setFreeSlots(2)
         #expect(bench.turn().starts.map(\.id) == [lower, first])
     }
 
@@ -235,20 +236,20 @@ import Testing
         bench.now = bench.now + .seconds(2)
         #expect(bench.turn().starts.map(\.id) == [next])
         #expect(bench.status(expiring) == .expired)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func nothing_of_a_paused_queue_starts_or_is_granted_and_why_says_so() throws {
         let bench = OwnerBench(slots: 1)
         let ids = try bench.submit(Self.spec("a"), Self.spec("a"), Self.spec("b"))
-        bench.owner.setRules(["a": QueueRules(isPaused: true)])
+        bench.owner.setQueueRules(["a": QueueRules(isPaused: true)])
         #expect(bench.owner.readyCount == 1)
         #expect(bench.turn().starts.map(\.id) == [ids[2]])
         #expect(bench.owner.readyCount == 0)
         #expect(bench.owner.headPriority == nil)
         #expect(bench.grant(5).isEmpty)
         #expect(bench.owner.waitCause(of: try #require(bench.task(ids[0])), at: bench.now) == .queuePaused)
-        bench.owner.setRules([:])
+        bench.owner.setQueueRules([:])
         #expect(bench.owner.readyCount == 2)
         #expect(bench.grant(1).map(\.id) == [ids[1]], "the first is kept for an own slot")
         #expect(bench.owner.waitCause(of: try #require(bench.task(ids[0])), at: bench.now) == .next)
@@ -256,11 +257,11 @@ import Testing
 
     @Test func a_cancelled_task_of_a_paused_queue_is_not_counted_when_it_goes_on() throws {
         let bench = OwnerBench(slots: 1)
-        bench.owner.setRules(["a": QueueRules(isPaused: true)])
+        bench.owner.setQueueRules(["a": QueueRules(isPaused: true)])
         let ids = try bench.submit(Self.spec("a"), Self.spec("a"))
         #expect(bench.owner.readyCount == 0)
         _ = bench.cancel(ids[0])
-        bench.owner.setRules([:])
+        bench.owner.setQueueRules([:])
         #expect(bench.owner.readyCount == 1)
         #expect(bench.turn().starts.map(\.id) == [ids[1]])
         #expect(bench.owner.readyCount == 0)
@@ -268,11 +269,11 @@ import Testing
 
     @Test func a_queue_takes_as_many_as_its_length_and_says_how_many_more() throws {
         let bench = OwnerBench(slots: 1)
-        bench.owner.setRules(["a": QueueRules(maxLength: 3)])
+        bench.owner.setQueueRules(["a": QueueRules(maxLength: 3)])
         _ = try bench.submit(Self.spec("a"), Self.spec("b"), Self.spec("a"))
-        #expect(throws: OwnerRefusal.queueFull("a", room: 1)) { try bench.submit(Self.spec("a"), Self.spec("a")) }
+        #expect(throws: OwnerRejection.queueFull("a", capacity: 1)) { try bench.submit(Self.spec("a"), Self.spec("a")) }
         let id = try bench.submit(Self.spec("a"))[0]
-        #expect(throws: OwnerRefusal.queueFull("a", room: 0)) { try bench.submit(Self.spec("a")) }
+        #expect(throws: OwnerRejection.queueFull("a", capacity: 0)) { try bench.submit(Self.spec("a")) }
         _ = try bench.submit(Self.spec("b"))
         _ = bench.cancel(id)
         _ = try bench.submit(Self.spec("a"))
@@ -286,27 +287,27 @@ import Testing
             return spec
         }
         let small = spec(100)
-        bench.owner.setRules(["a": QueueRules(maxBytes: 3 * small.cost)])
-        #expect(bench.owner.fittingQueues(Array(repeating: small, count: 5)) == 3)
+        bench.owner.setQueueRules(["a": QueueRules(maxBytes: 3 * small.cost)])
+        #expect(bench.owner.countWithinQueueLimits(Array(repeating: small, count: 5)) == 3)
         let ids = try bench.submit(small, Self.spec("b"), small)
         #expect(bench.owner.bytes(of: "a") == 2 * small.cost)
-        #expect(throws: OwnerRefusal.queueFull("a", room: 0)) { try bench.submit(spec(101)) }
+        #expect(throws: OwnerRejection.queueFull("a", capacity: 0)) { try bench.submit(spec(101)) }
         _ = try bench.submit(small)
-        #expect(throws: OwnerRefusal.queueFull("a", room: 0)) { try bench.submit(spec(0)) }
+        #expect(throws: OwnerRejection.queueFull("a", capacity: 0)) { try bench.submit(spec(0)) }
         for id in ids { _ = bench.cancel(id) }
         #expect(bench.owner.bytes(of: "a") == small.cost)
 
         // One that is larger than all that the queue may hold goes in alone, or it would wait at its client for ever.
         let other = OwnerBench(slots: 0)
-        other.owner.setRules(["a": QueueRules(maxBytes: 10)])
-        #expect(throws: OwnerRefusal.queueFull("a", room: 1)) { try other.submit(small, small) }
+        other.owner.setQueueRules(["a": QueueRules(maxBytes: 10)])
+        #expect(throws: OwnerRejection.queueFull("a", capacity: 1)) { try other.submit(small, small) }
         _ = try other.submit(spec(1000))
-        #expect(throws: OwnerRefusal.queueFull("a", room: 0)) { try other.submit(spec(0)) }
-        other.owner.setRules(["a": QueueRules(maxBytes: 0)])
-        #expect(other.owner.fittingQueues([small]) == 0)
-        other.owner.setRules([:])
-        #expect(other.owner.fittingQueues([small]) == 1)
-        #expect(other.owner.derivedFault() == nil)
+        #expect(throws: OwnerRejection.queueFull("a", capacity: 0)) { try other.submit(spec(0)) }
+        other.owner.setQueueRules(["a": QueueRules(maxBytes: 0)])
+        #expect(other.owner.countWithinQueueLimits([small]) == 0)
+        other.owner.setQueueRules([:])
+        #expect(other.owner.countWithinQueueLimits([small]) == 1)
+        #expect(other.owner.firstInvariantViolation() == nil)
     }
 
     @Test func tasks_behind_follow_the_turns() throws {

@@ -24,7 +24,7 @@ import Testing
         let firing = Firing(schedule: "a.b-c", version: .max, time: Timestamp(milliseconds: 1_700_000_000_123))
         let task = Self.spec.task(of: firing, delay: 500)
         #expect(task.firing == firing)
-        #expect(task.delay == 500 && task.idempotency?.window == Limits.firingMemory)
+        #expect(task.delay == 500 && task.idempotency?.window == Limits.firingKeyMilliseconds)
         #expect(TaskSpec.isReserved(key: try #require(task.orderingKey)))
         #expect(TaskSpec.isReserved(key: try #require(task.idempotency?.key)))
         #expect(Self.spec.firing == nil)
@@ -42,7 +42,7 @@ import Testing
         #expect(try Self.fire(bench, Self.firing(1), 2) == .decided(.fired(Sample.task(1))), "again")
         #expect(try Self.fire(bench, Self.firing(2), 3) == .decided(.fired(Sample.task(3))))
         #expect(try Self.fire(bench, Self.firing(1, version: 4), 4) == .decided(.fired(Sample.task(4))))
-        #expect(bench.owner.openCount == 3)
+        #expect(bench.owner.unfinishedCount == 3)
     }
 
     @Test func theMarkIsTheLatestTimeOfTheVersion() throws {
@@ -71,7 +71,7 @@ import Testing
             _ = try Self.fire(bench, Self.firing(decided), 1)
             let spec = Self.spec.task(of: Self.firing(2), delay: 0)
             bench.owner.adopt(
-                [LedgerEntry(place: Sample.place(1, 9), event: .accepted(Sample.acceptance(7, spec)))],
+                [LedgerEntry(position: Sample.place(1, 9), event: .accepted(Sample.acceptance(7, spec)))],
                 into: Sample.ledger, at: bench.now, effects: &bench.effects)
             #expect((bench.owner.task(Sample.task(7)) != nil) == adopts)
         }
@@ -83,19 +83,19 @@ import Testing
         _ = try Self.fire(bench, Self.firing(2), 2, .skip)
         bench.install(view: 3, term: 2, shards: KeyedSubmissionTests.allShards)
         #expect(try Self.fire(bench, Self.firing(1), 5) == .decided(.fired(Sample.task(1))))
-        #expect(try Self.fire(bench, Self.firing(2), 6, .queue) == .decided(.leftOut(Sample.task(1))))
-        #expect(bench.owner.openCount == 1)
+        #expect(try Self.fire(bench, Self.firing(2), 6, .queue) == .decided(.skipped(Sample.task(1))))
+        #expect(bench.owner.unfinishedCount == 1)
     }
 
     @Test(arguments: [
-        (OverlapPolicy.skip, PastFiring.Outcome.leftOut(Sample.task(1)), 1),
+        (OverlapPolicy.skip, FiringRecord.Outcome.skipped(Sample.task(1)), 1),
         (.queue, .fired(Sample.task(2)), 2), (.replace, .fired(Sample.task(2)), 1),
     ])
-    func whatIsOpenIsTreatedAsThePolicySays(overlap: OverlapPolicy, outcome: PastFiring.Outcome, open: Int) throws {
+    func whatIsOpenIsTreatedAsThePolicySays(overlap: OverlapPolicy, outcome: FiringRecord.Outcome, open: Int) throws {
         let bench = KeyedSubmissionTests.bench(slots: 0)
         _ = try Self.fire(bench, Self.firing(1), 1, overlap)
         #expect(try Self.fire(bench, Self.firing(2), 2, overlap) == .decided(outcome))
-        #expect(bench.owner.openCount == open)
+        #expect(bench.owner.unfinishedCount == open)
         let second = bench.owner.task(Sample.task(2))
         switch overlap {
         case .skip: #expect(second == nil)
@@ -119,20 +119,20 @@ import Testing
     @Test func whatIsNotAtHomeHereIsNotDecided() throws {
         let bench = KeyedSubmissionTests.bench()
         bench.install(view: 3, shards: [])
-        #expect(throws: KeyedRefusal.notHome) { try Self.fire(bench, Self.firing(1), 1) }
+        #expect(throws: KeyedRejection.notHome) { try Self.fire(bench, Self.firing(1), 1) }
         let shard = try #require(Self.spec.task(of: Self.firing(1), delay: 0).homeShard)
         bench.install(
             view: 4, shards: KeyedSubmissionTests.allShards, moves: [ShardMove(shard: shard, to: LedgerID(9))])
-        #expect(throws: KeyedRefusal.moving) { try Self.fire(bench, Self.firing(1), 1) }
+        #expect(throws: KeyedRejection.moving) { try Self.fire(bench, Self.firing(1), 1) }
     }
 
     @Test func aFullNodeDecidesNothingAndCancelsNothing() throws {
         let bench = KeyedSubmissionTests.bench(slots: 0)
         _ = try Self.fire(bench, Self.firing(1), 1, .replace)
-        bench.owner.setRules(["default": QueueRules(maxLength: 1)])
+        bench.owner.setQueueRules(["default": QueueRules(maxLength: 1)])
         #expect(try Self.fire(bench, Self.firing(2), 2, .replace) == .queueFull)
         #expect(bench.owner.task(Sample.task(1))?.status == .pending)
         // To leave one out takes no room.
-        #expect(try Self.fire(bench, Self.firing(2), 2, .skip) == .decided(.leftOut(Sample.task(1))))
+        #expect(try Self.fire(bench, Self.firing(2), 2, .skip) == .decided(.skipped(Sample.task(1))))
     }
 }

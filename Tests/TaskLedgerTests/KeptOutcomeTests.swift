@@ -44,11 +44,11 @@ import Testing
             #expect(bench.node.status(id) == nil)
         }
         #expect(bench.status("a") == .completed && bench.status("d") == .completed)
-        #expect(bench.node.owner.derivedFault() == nil)
+        #expect(bench.node.owner.firstInvariantViolation() == nil)
         try Self.finish(bench, last)
         for _ in 0..<5 { _ = bench.node.isDrained() }
         #expect(bench.node.owner.ledgers[0].primary.state.tasks.isEmpty, "they go when the workflow is stored")
-        #expect(bench.node.owner.ledgers[0].apart.isEmpty)
+        #expect(bench.node.owner.ledgers[0].retainedSteps.isEmpty)
     }
 
     /// The registry was emptied: steps that stay for their workflow are written again, too.
@@ -57,19 +57,19 @@ import Testing
         let before = bench.node.owner.unwrittenCount
         bench.node.owner.rewriteOutcomes()
         #expect(bench.node.owner.unwrittenCount == before + 4)
-        #expect(bench.node.owner.derivedFault() == nil)
+        #expect(bench.node.owner.firstInvariantViolation() == nil)
         bench.node.collect()
         let told = Set(bench.node.effects.compactMap { if case .ended(let record) = $0 { record.id } else { nil } })
         #expect(told.isSuperset(of: ["a", "b", "c", "d"].compactMap { bench.refs[$0] }))
         for ref in ["a", "b", "c", "d"] { bench.node.archived(try #require(bench.refs[ref])) }
         try Self.finish(bench, last)
-        #expect(bench.node.owner.unwrittenCount == 0 && bench.node.owner.derivedFault() == nil)
+        #expect(bench.node.owner.unwrittenCount == 0 && bench.node.owner.firstInvariantViolation() == nil)
     }
 
     /// The nodes that keep large results have room for some.
     @Test(arguments: [false, true]) func outcomesGoByTheBytesOfTheirFiles(hasRegistry: Bool) throws {
         let bench = OwnerBench(slots: 20, hasRegistry: hasRegistry)
-        bench.owner.fileRoom = TaskOwner.FileRoom(count: 100, bytes: 30 << 20)
+        bench.owner.fileQuota = TaskOwner.FileQuota(count: 100, bytes: 30 << 20)
         let small = try bench.submit(TaskOwnerTests.spec())[0]
         let large = try (0..<5).map { _ in try bench.submit(TaskOwnerTests.spec())[0] }.sorted()
         let holder = StoreHolder(name: Sample.me.name, store: StoreID(1))
@@ -80,16 +80,16 @@ import Testing
         bench.collect()
         if hasRegistry {
             _ = bench.isDrained()
-            #expect(bench.owner.files.bytes == 50 << 20, "nobody else has them yet")
+            #expect(bench.owner.fileUsage.bytes == 50 << 20, "nobody else has them yet")
             for id in [small] + large { bench.archived(id) }
         }
         #expect(large.map(bench.status) == [nil, nil, .completed, .completed, .completed])
         #expect(bench.status(small) == .completed, "it takes no room there")
-        #expect(bench.owner.files == TaskOwner.FileRoom(count: 3, bytes: 30 << 20))
-        #expect(bench.owner.outcomes.cut == (hasRegistry ? 0 : 2))
-        bench.owner.fileRoom.count = 1
+        #expect(bench.owner.fileUsage == TaskOwner.FileQuota(count: 3, bytes: 30 << 20))
+        #expect(bench.owner.outcomeSummary.evictedEarly == (hasRegistry ? 0 : 2))
+        bench.owner.fileQuota.count = 1
         _ = bench.isDrained()
-        #expect(bench.owner.files.count == 1 && bench.owner.derivedFault() == nil)
+        #expect(bench.owner.fileUsage.count == 1 && bench.owner.firstInvariantViolation() == nil)
     }
 
     /// Nobody takes outcomes, and they are more than may be kept.
@@ -100,8 +100,10 @@ import Testing
         let count = Limits.outcomeBytes / Limits.payloadBytes + 10
         for _ in 0..<count { Self.end(try #require(try bench.node.submit(spec).first), bench) }
         for _ in 0..<count { _ = bench.node.isDrained() }
-        #expect(bench.node.owner.outcomes.cost <= Limits.outcomeBytes && bench.node.owner.outcomes.cut >= 10)
-        #expect(bench.status("a") == .completed && bench.node.owner.derivedFault() == nil)
+        #expect(
+            bench.node.owner.outcomeSummary.cost <= Limits.outcomeBytes
+                && bench.node.owner.outcomeSummary.evictedEarly >= 10)
+        #expect(bench.status("a") == .completed && bench.node.owner.firstInvariantViolation() == nil)
     }
 
     @Test func deadLettersOfAnOpenWorkflowHoldUpNobody() throws {
@@ -110,13 +112,13 @@ import Testing
         // The registry does not take the first of them.
         for id in ids.dropFirst() { bench.node.archived(id) }
         let end = Timestamp(milliseconds: Sample.at.milliseconds + 2 * Limits.deadLetterMilliseconds)
-        for _ in 0..<10 { bench.node.owner.boundLetters(wallClock: end) }
+        for _ in 0..<10 { bench.node.owner.evictExcessDeadLetters(wallClock: end) }
         #expect(ids.map(bench.node.status) == [.failed, nil, nil])
-        #expect(bench.status("a") == .failed && bench.node.owner.letters.count == 5)
+        #expect(bench.status("a") == .failed && bench.node.owner.deadLetterSummary.count == 5)
         try Self.finish(bench, last)
         // Until then it could be mended.
-        bench.node.owner.dropExpiredOutcomes(wallClock: end)
-        for _ in 0..<10 { bench.node.owner.boundLetters(wallClock: end) }
-        #expect(bench.status("a") == nil && bench.node.owner.derivedFault() == nil)
+        bench.node.owner.evictExpiredOutcomes(wallClock: end)
+        for _ in 0..<10 { bench.node.owner.evictExcessDeadLetters(wallClock: end) }
+        #expect(bench.status("a") == nil && bench.node.owner.firstInvariantViolation() == nil)
     }
 }

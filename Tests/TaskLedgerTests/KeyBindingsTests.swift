@@ -8,7 +8,7 @@ import Testing
 @Suite struct KeyBindingsTests {
     private static func binding(_ name: KeyName, _ task: UInt64 = 1, until: Int64 = 1000) -> KeyBinding {
         KeyBinding(
-            name: name, body: BodyDigest(high: 0, low: task), task: Sample.task(task), until: Sample.instant(until))
+            name: name, body: BodyDigest(high: 0, low: task), task: Sample.task(task), expiresAt: Sample.instant(until))
     }
 
     /// They look alike, or are nearly of the form that is packed; each is a key of its own.
@@ -38,9 +38,9 @@ import Testing
     @Test func aUUIDTakesLittleRoom() {
         #expect(MemoryLayout<KeyTable.Cell>.stride == 64)
         let uuid = KeyName(key: "0123abcd-0000-4000-8000-00000000000f")
-        #expect(KeyBindings.cost(of: PackedName(uuid)) < 100)
+        #expect(KeyBindings.cost(of: PackedKeyName(uuid)) < 100)
         let long = KeyName(key: String(repeating: "k", count: 255), orderingKey: String(repeating: "o", count: 255))
-        #expect(KeyBindings.cost(of: PackedName(long)) > 600)
+        #expect(KeyBindings.cost(of: PackedKeyName(long)) > 600)
     }
 
     /// Compared with a plain table: keys are bound, bound anew for another time, and given up.
@@ -58,19 +58,19 @@ import Testing
                 key: id.high % 3 == 0 ? "\(id.high)" : "\(id)", orderingKey: id.high % 7 == 0 ? "o" : nil)
             let new = Self.binding(name, UInt64(step), until: now + Int64.random(in: 1...60_000, using: &random))
             keys.bind(new, at: nil)
-            if plain[name].map({ $0.until < new.until }) ?? true { plain[name] = new }
-            keys.prune(at: Sample.instant(now) + Limits.voidKeyRest, upTo: .max)
-            plain = plain.filter { $0.value.until >= Sample.instant(now) }
+            if plain[name].map({ $0.expiresAt < new.expiresAt }) ?? true { plain[name] = new }
+            keys.prune(at: Sample.instant(now) + Limits.expiredKeyRetention, upTo: .max)
+            plain = plain.filter { $0.value.expiresAt >= Sample.instant(now) }
         }
         #expect(keys.count == plain.count && plain.count > 100)
         for (name, binding) in plain { #expect(keys[name] == binding) }
-        #expect(keys.cost == plain.keys.reduce(0) { $0 + KeyBindings.cost(of: PackedName($1)) })
+        #expect(keys.cost == plain.keys.reduce(0) { $0 + KeyBindings.cost(of: PackedKeyName($1)) })
         var walked: [KeyBinding] = []
         for shard in 0...UInt8.max {
             var name: KeyName?
             repeat {
-                var room = Bound(bytes: 300).room
-                let part = keys.part(of: KeyShard(rawValue: shard), after: name, room: &room)
+                var room = Bound(bytes: 300).budget
+                let part = keys.nextBindings(of: KeyShard(rawValue: shard), after: name, budget: &room)
                 #expect(part.bindings.count <= 5)
                 walked += part.bindings
                 name = part.isLast ? nil : part.bindings.last?.name
@@ -90,8 +90,8 @@ import Testing
         var walked: [KeyName] = []
         var name: KeyName?
         repeat {
-            var room = Bound(bytes: 1000).room
-            let part = keys.part(of: shard, after: name, room: &room)
+            var room = Bound(bytes: 1000).budget
+            let part = keys.nextBindings(of: shard, after: name, budget: &room)
             walked += part.bindings.map(\.name)
             name = part.isLast ? nil : part.bindings.last?.name
             // What comes and goes meanwhile does not change the way.
@@ -105,14 +105,14 @@ import Testing
         for number in 0..<100 {
             let binding = KeyBinding(
                 name: KeyName(key: "\(number)"), body: BodyDigest(high: 0, low: 0), task: Sample.task(UInt64(number)),
-                until: Sample.instant(1000))
+                expiresAt: Sample.instant(1000))
             keys.bind(binding, at: .zero)
         }
         #expect(keys.count == 100)
         for number in 100..<200 {
             let binding = KeyBinding(
                 name: KeyName(key: "\(number)"), body: BodyDigest(high: 0, low: 0), task: Sample.task(UInt64(number)),
-                until: Sample.instant(900_000))
+                expiresAt: Sample.instant(900_000))
             keys.bind(binding, at: Sample.instant(61_001))
         }
         #expect(keys.count == 100)

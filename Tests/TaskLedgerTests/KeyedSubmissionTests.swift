@@ -97,13 +97,13 @@ import Testing
         let bench = Self.bench()
         _ = try bench.submitKeyed(Self.spec(order: "a"), id: Sample.task(1))
         #expect(try bench.submitKeyed(Self.spec(order: "a"), id: Sample.task(1)) == [.repeated(Sample.task(1))])
-        #expect(bench.owner.openCount == 1)
+        #expect(bench.owner.unfinishedCount == 1)
     }
 
     /// A copy does not say which tasks were forgotten, only that those up to some id may have been.
     @Test func anIDOfASlowClockIsNew() throws {
         var copy = LedgerCopy(id: Sample.ledger)
-        copy.forgot(upTo: Sample.task(1000))
+        copy.recordEvictions(upTo: Sample.task(1000))
         let bench = OwnerBench()
         bench.stepDown()
         bench.install(view: 3, term: 2, copy: copy, shards: Self.allShards)
@@ -121,12 +121,12 @@ import Testing
         let bench = Self.bench()
         let spec = Self.spec(key: "k")
         bench.install(view: 3, shards: Self.allShards.subtracting([KeyShard(of: "k", in: .idempotency)]))
-        #expect(throws: KeyedRefusal.notHome) { try bench.submitKeyed(spec, id: Sample.task(1)) }
-        #expect(throws: KeyedRefusal.notHome) {
+        #expect(throws: KeyedRejection.notHome) { try bench.submitKeyed(spec, id: Sample.task(1)) }
+        #expect(throws: KeyedRejection.notHome) {
             try bench.owner.submit(
-                [spec], ids: [Sample.task(1)], isAgain: [false], home: LedgerID(9), request: 1, at: bench.now)
+                [spec], ids: [Sample.task(1)], isResend: [false], home: LedgerID(9), request: 1, at: bench.now)
         }
-        #expect(bench.owner.openCount == 0)
+        #expect(bench.owner.unfinishedCount == 0)
     }
 
     @Test func nothingIsAnsweredBeforeItsBindingIsCommitted() throws {
@@ -162,12 +162,12 @@ import Testing
             (Sample.task(2), Self.spec(key: "k"), false), (Sample.task(3), Self.spec(key: "l"), true),
         ] {
             let acceptance = Acceptance(id: id, spec: spec, at: bench.now)
-            bench.adopt([LedgerEntry(place: Sample.place(1, 9), event: .accepted(acceptance))])
+            bench.adopt([LedgerEntry(position: Sample.place(1, 9), event: .accepted(acceptance))])
             #expect((bench.owner.task(id) != nil) == isAdopted)
         }
         bench.install(view: 3, shards: [])
         let acceptance = Acceptance(id: Sample.task(4), spec: Self.spec(key: "m"), at: bench.now)
-        bench.adopt([LedgerEntry(place: Sample.place(1, 9), event: .accepted(acceptance))])
+        bench.adopt([LedgerEntry(position: Sample.place(1, 9), event: .accepted(acceptance))])
         #expect(bench.owner.task(Sample.task(4)) == nil, "another ledger may have bound the key")
     }
 
@@ -185,11 +185,11 @@ import Testing
         func submit(_ bench: OwnerBench, _ root: UInt64, body: UInt64 = 1) throws -> [KeyedDecision] {
             let (specs, ids) = specs(root, body: body)
             return try bench.owner.submit(
-                specs, ids: ids, isAgain: [false, false, false], home: Sample.ledger, request: 1, at: bench.now)
+                specs, ids: ids, isResend: [false, false, false], home: Sample.ledger, request: 1, at: bench.now)
         }
         let bench = Self.bench()
         #expect(try submit(bench, 10) == [.accepted(Sample.task(10))])
-        #expect(bench.owner.openCount == 3)
+        #expect(bench.owner.unfinishedCount == 3)
         #expect(try submit(bench, 20) == [.repeated(Sample.task(10))])
         #expect(try submit(bench, 20, body: 2) == [.conflict(Sample.task(10))])
         #expect(try bench.submitKeyed(Self.spec(key: "k"), id: Sample.task(30)) == [.repeated(Sample.task(10))])
@@ -197,14 +197,14 @@ import Testing
         // What an earlier primary has accepted alone comes too late.
         let (late, ids) = specs(40)
         let acceptances = zip(ids, late).map { Acceptance(id: $0, spec: $1, at: bench.now) }
-        bench.adopt([LedgerEntry(place: Sample.place(1, 9), event: .acceptedTogether(acceptances))])
-        #expect(bench.owner.task(Sample.task(40)) == nil && bench.owner.openCount == 3)
+        bench.adopt([LedgerEntry(position: Sample.place(1, 9), event: .acceptedTogether(acceptances))])
+        #expect(bench.owner.task(Sample.task(40)) == nil && bench.owner.unfinishedCount == 3)
 
-        bench.owner.setRules(["default": QueueRules(maxLength: 3)])
+        bench.owner.setQueueRules(["default": QueueRules(maxLength: 3)])
         let other = Self.bench()
-        other.owner.setRules(["default": QueueRules(maxLength: 2)])
+        other.owner.setQueueRules(["default": QueueRules(maxLength: 2)])
         #expect(try submit(other, 10) == [.queueFull(Sample.task(10))])
-        #expect(other.owner.openCount == 0)
+        #expect(other.owner.unfinishedCount == 0)
         #expect(try submit(bench, 50) == [.repeated(Sample.task(10))], "what is known needs no room")
     }
 
@@ -215,7 +215,7 @@ import Testing
         _ = try bench.submitKeyed(Self.spec(key: "k"), id: Sample.task(1))
         #expect(try bench.submitKeyed(Self.spec(key: "k"), id: Sample.task(2)) == [.repeated(Sample.task(1))])
         #expect(try bench.submitKeyed(Self.spec(key: "k", body: 2), id: Sample.task(2)) == [.conflict(Sample.task(1))])
-        #expect(throws: KeyedRefusal.full) { try bench.submitKeyed(Self.spec(key: "l"), id: Sample.task(2)) }
+        #expect(throws: KeyedRejection.full) { try bench.submitKeyed(Self.spec(key: "l"), id: Sample.task(2)) }
     }
 
     /// Keys whose time is up make room for new ones, though nothing has been bound since.
@@ -228,7 +228,7 @@ import Testing
         for number: UInt64 in 1...2 {
             _ = try bench.submitKeyed(Self.spec(key: "\(number)", window: 1000), id: Sample.task(number))
         }
-        #expect(throws: KeyedRefusal.keysFull) { try bench.submitKeyed(Self.spec(key: "3"), id: Sample.task(3)) }
+        #expect(throws: KeyedRejection.keysFull) { try bench.submitKeyed(Self.spec(key: "3"), id: Sample.task(3)) }
         #expect(try bench.submitKeyed(Self.spec(key: "1"), id: Sample.task(3)) == [.repeated(Sample.task(1))])
         #expect(try bench.submitKeyed(Self.spec(order: "o"), id: Sample.task(4)) == [.accepted(Sample.task(4))])
         bench.now += .seconds(31)
@@ -241,6 +241,6 @@ import Testing
 
 extension OwnerBench {
     func submitKeyed(_ spec: TaskSpec, id: TaskID, isAgain: Bool = false) throws -> [KeyedDecision] {
-        try owner.submit([spec], ids: [id], isAgain: [isAgain], home: Sample.ledger, request: 1, at: now)
+        try owner.submit([spec], ids: [id], isResend: [isAgain], home: Sample.ledger, request: 1, at: now)
     }
 }

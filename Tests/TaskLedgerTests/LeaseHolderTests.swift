@@ -8,7 +8,7 @@ import Testing
     static func assignment(_ task: UInt64, _ attempt: UInt32 = 1, isSolitary: Bool = false) -> Assignment {
         Assignment(
             ledger: Sample.ledger, id: Sample.task(task), token: Sample.token(attempt), spec: TaskSpec(type: "t"),
-            isSolitary: isSolitary)
+            isIsolated: isSolitary)
     }
 
     var holder = LeaseHolder(slots: 2)
@@ -21,7 +21,7 @@ import Testing
         holder.stop(assignment.attempt, timestamp: Sample.at, into: &effects)
     }
     mutating func end(_ assignment: Assignment, _ outcome: AttemptOutcome = .completed([])) {
-        holder.ended(assignment.attempt, outcome, timestamp: Sample.at, into: &effects)
+        holder.handleAttemptEnd(assignment.attempt, outcome, timestamp: Sample.at, into: &effects)
     }
 
     @Test mutating func slotsAreFilledInOrderAndOutcomesKeptUntilSettled() {
@@ -31,28 +31,28 @@ import Testing
         #expect((holder.freeSlots, holder.heldCount, holder.runningCount) == (0, 1, 2))
         end(a)
         #expect(effects.dropFirst(2) == [.reportsReady, .run(c)])
-        #expect(holder.unsettled == [AttemptReport(attempt: a.attempt, outcome: .completed([]))])
+        #expect(holder.unsettledReports == [AttemptReport(attempt: a.attempt, outcome: .completed([]))])
         end(a)
-        #expect(holder.unsettled.count == 1)
+        #expect(holder.unsettledReports.count == 1)
         take([a])
         #expect(holder.heldCount == 0, "what was finished is not run again")
-        holder.settled([a.attempt])
-        #expect(holder.unsettled.isEmpty)
+        holder.removeSettledReports([a.attempt])
+        #expect(holder.unsettledReports.isEmpty)
         end(b)
         end(c)
-        holder.settled([b.attempt, c.attempt])
+        holder.removeSettledReports([b.attempt, c.attempt])
         #expect(holder.isIdle)
     }
 
     @Test mutating func whatWasDeniedIsNotRunWhenItComes() {
         let (a, later) = (Self.assignment(1, 2), Self.assignment(1, 3))
-        let answer = holder.answer([a.attempt])
+        let answer = holder.verifyHeldAttempts([a.attempt])
         #expect(answer.missing == [a.attempt])
         take([a, Self.assignment(1, 1)])
         #expect(effects.isEmpty)
         take([later])
         #expect(effects == [.run(later)])
-        let second = holder.answer([later.attempt])
+        let second = holder.verifyHeldAttempts([later.attempt])
         #expect(second.held == [later.attempt])
     }
 
@@ -61,21 +61,21 @@ import Testing
         take([a, b, c])
         effects = []
         stop(c)
-        #expect(holder.unsettled == [AttemptReport(attempt: c.attempt, outcome: .stopped)])
+        #expect(holder.unsettledReports == [AttemptReport(attempt: c.attempt, outcome: .stopped)])
         stop(a)
         #expect(effects == [.reportsReady, .stop(a.attempt)])
         #expect(holder.running[0]?.isStopped == true)
         end(b)
         stop(b)
         #expect(
-            holder.unsettled.contains(AttemptReport(attempt: b.attempt, outcome: .completed([]))),
+            holder.unsettledReports.contains(AttemptReport(attempt: b.attempt, outcome: .completed([]))),
             "an earlier success wins")
         // Its grant is on the way: it must not run, and its owner must hear of it.
         stop(d)
-        #expect(holder.unsettled.contains(AttemptReport(attempt: d.attempt, outcome: .stopped)))
-        #expect(Set(holder.takeFresh().map(\.attempt)) == [b.attempt, c.attempt, d.attempt])
-        #expect(holder.takeFresh().isEmpty, "each is new once")
-        holder.settled([d.attempt])
+        #expect(holder.unsettledReports.contains(AttemptReport(attempt: d.attempt, outcome: .stopped)))
+        #expect(Set(holder.takeNewReports().map(\.attempt)) == [b.attempt, c.attempt, d.attempt])
+        #expect(holder.takeNewReports().isEmpty, "each is new once")
+        holder.removeSettledReports([d.attempt])
         effects = []
         take([d])
         #expect(effects.isEmpty)
@@ -107,27 +107,29 @@ import Testing
     @Test mutating func drainGivesBackWhatHasNotBegun() {
         let (a, b, c) = (Self.assignment(1), Self.assignment(2), Self.assignment(3))
         take([a, b, c])
-        holder.release(into: &effects)
-        #expect(holder.unsettled == [AttemptReport(attempt: c.attempt, outcome: .released)])
+        holder.releaseHeldAssignments(into: &effects)
+        #expect(holder.unsettledReports == [AttemptReport(attempt: c.attempt, outcome: .released)])
         #expect(holder.runningCount == 2)
         effects = []
-        holder.release(into: &effects)
+        holder.releaseHeldAssignments(into: &effects)
         #expect(effects.isEmpty)
     }
 
     @Test mutating func givenUpAttemptKeepsItsSlotAndReportsOnce() {
         let a = Self.assignment(1)
         take([a])
-        holder.giveUp(a.attempt, .failed(Sample.failure), into: &effects)
-        holder.giveUp(a.attempt, .stopped, into: &effects)
+        holder.abandonAttempt(a.attempt, .failed(Sample.failure), into: &effects)
+        holder.abandonAttempt(a.attempt, .stopped, into: &effects)
         #expect(holder.freeSlots == 1)
         end(a)
         #expect(holder.freeSlots == 2)
-        #expect(holder.unsettled == [AttemptReport(attempt: a.attempt, outcome: .failed(Sample.failure))])
+        #expect(holder.unsettledReports == [AttemptReport(attempt: a.attempt, outcome: .failed(Sample.failure))])
     }
 
     @Test mutating func barsAreBounded() {
-        for number in 0...UInt64(Limits.bars) { _ = holder.answer([Self.assignment(number).attempt]) }
+        for number in 0...UInt64(Limits.rejectedTokens) {
+            _ = holder.verifyHeldAttempts([Self.assignment(number).attempt])
+        }
         take([Self.assignment(0), Self.assignment(1)])
         #expect(effects == [.run(Self.assignment(0))], "the oldest bar is forgotten, the next one is not")
     }

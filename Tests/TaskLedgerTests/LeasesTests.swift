@@ -7,19 +7,19 @@ import Testing
     private let attempt = AttemptID(ledger: Sample.ledger, id: Sample.task(1), token: Sample.token(2))
 
     @Test func aDoubtOutlivesOtherAttemptsAndLedgers() {
-        var leases = Leases(doubtful: [attempt.id: attempt])
-        leases.endDoubt(about: AttemptID(ledger: attempt.ledger, id: attempt.id, token: Sample.token(1)))
-        leases.endAll(of: LedgerID(2))
-        #expect(leases.doubtful == [attempt.id: attempt])
-        leases.endAll(of: attempt.ledger)
-        #expect(leases.doubtful.isEmpty)
+        var leases = LeaseTracker(unverified: [attempt.id: attempt])
+        leases.markVerified(AttemptID(ledger: attempt.ledger, id: attempt.id, token: Sample.token(1)))
+        leases.removeLeases(of: LedgerID(2))
+        #expect(leases.unverified == [attempt.id: attempt])
+        leases.removeLeases(of: attempt.ledger)
+        #expect(leases.unverified.isEmpty)
     }
 
     @Test func onlyTheRestOutlivesTheLease() {
-        var leases = Leases(revoked: [attempt.id: Sample.instant(5)], doubtful: [attempt.id: attempt])
+        var leases = LeaseTracker(revoked: [attempt.id: Sample.instant(5)], unverified: [attempt.id: attempt])
         leases.progress[attempt.id] = (attempt, TaskProgress(thousandths: 1, at: Sample.at))
-        _ = leases.end(attempt.id)
-        #expect(leases.doubtful.isEmpty && leases.progress.isEmpty)
-        #expect(leases.needsAlarm(at: Sample.instant(5), for: attempt.id))
+        _ = leases.removeLease(attempt.id)
+        #expect(leases.unverified.isEmpty && leases.progress.isEmpty)
+        #expect(leases.needsTimer(at: Sample.instant(5), for: attempt.id))
     }
 }

@@ -7,7 +7,7 @@ import Testing
 @Suite struct LedgerCopyTests {
     static func copy(_ entries: [LedgerEntry]) -> LedgerCopy {
         var copy = LedgerCopy(id: Sample.ledger)
-        for entry in entries { copy.take(entry) }
+        for entry in entries { copy.apply(entry) }
         return copy
     }
 
@@ -26,13 +26,13 @@ import Testing
         #expect(copy.contains(Sample.place(2, 10)) == true)
         #expect(copy.contains(Sample.place(1, 10)) == false)
         #expect(copy.contains(Sample.place(1, 9)) == nil)
-        copy.take(Sample.entry(2, 11))
+        copy.apply(Sample.entry(2, 11))
         #expect(copy.contains(Sample.place(2, 11)) == true)
         #expect(copy.contains(Sample.place(2, 10)) == nil)
         #expect(copy.entries(after: 9, within: Bound(bytes: 1000)) == nil)
         #expect(copy.entries(after: 10, within: Bound(bytes: 1000))?.count == 1)
         #expect(copy.entries(after: 11, within: Bound(bytes: 1000))?.isEmpty == true)
-        #expect(copy.place(at: 9) == nil)
+        #expect(copy.position(at: 9) == nil)
     }
 
     @Test func batchesAreBoundedByBytesAndNeverEmpty() {
@@ -40,17 +40,17 @@ import Testing
         #expect(copy.entries(after: 0, within: Bound(bytes: 1))?.count == 1)
         #expect(
             copy.entries(after: 0, within: Bound(bytes: 3 * Sample.entry(1, 1, payload: 1000).event.cost))?.count == 3)
-        #expect(copy.entries(after: 3)?.map(\.place.sequence) == [4, 5])
+        #expect(copy.entries(after: 3)?.map(\.position.sequence) == [4, 5])
     }
 
     @Test func onlyCommittedEntriesAreTrimmed() {
         var copy = Self.copy((1...20).map { Sample.entry(1, $0, payload: 1 << 20) })
-        #expect(copy.recent.count == 20)
+        #expect(copy.recentEntries.count == 20)
         copy.commit(upTo: 5)
-        #expect(copy.recent.first?.place.sequence == 6)
+        #expect(copy.recentEntries.first?.position.sequence == 6)
         copy.commit(upTo: 20)
-        #expect(copy.recent.reduce(0) { $0 + $1.event.cost } <= Limits.recentBytes)
-        #expect(copy.recent.last?.place == copy.last)
+        #expect(copy.recentEntries.reduce(0) { $0 + $1.event.cost } <= Limits.recentBytes)
+        #expect(copy.recentEntries.last?.position == copy.last)
         #expect(copy.state.tasks.count == 20)
     }
 
@@ -61,7 +61,7 @@ import Testing
         }
         copy.commit(upTo: .max)
         #expect(copy.committed == copy.last.sequence)
-        #expect(copy.recent.count == Limits.recentEntries)
+        #expect(copy.recentEntries.count == Limits.recentEntries)
     }
 }
 
@@ -105,14 +105,14 @@ import Testing
         ),
     ]
 
-    static func mismatch(_ last: Place, _ tail: [LedgerEntry]) -> ReplicaReply {
-        .mismatch(last: last, tail: tail, isWhole: true)
+    static func mismatch(_ last: LogPosition, _ tail: [LedgerEntry]) -> ReplicaReply {
+        .mismatch(last: last, tail: tail, isComplete: true)
     }
 
     @Test(arguments: table) func appendIsAnsweredByTheTable(request: AppendRequest, reply: ReplicaReply) {
         var replica = Self.replica(Self.history, committed: 1)
         #expect(replica.handle(request) == reply)
-        #expect(replica.followed == request.term)
+        #expect(replica.followedTerm == request.term)
     }
 
     @Test func sealedReplicaRefusesLowerTerms() {
@@ -123,16 +123,16 @@ import Testing
         _ = replica.handle(Sample.append(5, after: Sample.place(1, 3)))
         #expect(replica.handle(Sample.append(4, after: Sample.place(1, 3))) == .sealed(Term(5)))
         let copy = CopyRequest(
-            ledger: Sample.ledger, term: Term(4), number: 1, isFirst: true, isLast: true, place: .start, records: [],
+            ledger: Sample.ledger, term: Term(4), number: 1, isFirst: true, isLast: true, position: .start, records: [],
             committed: 0)
         #expect(replica.handle(copy) == .sealed(Term(5)))
     }
 
     static func chunk(
-        _ first: Bool, _ last: Bool, _ place: Place, _ tasks: [UInt64], term: UInt64 = 2, number: UInt64 = 1
+        _ first: Bool, _ last: Bool, _ place: LogPosition, _ tasks: [UInt64], term: UInt64 = 2, number: UInt64 = 1
     ) -> CopyRequest {
         CopyRequest(
-            ledger: Sample.ledger, term: Term(term), number: number, isFirst: first, isLast: last, place: place,
+            ledger: Sample.ledger, term: Term(term), number: number, isFirst: first, isLast: last, position: place,
             records: tasks.map { TaskRecord(Sample.acceptance($0)) }, committed: 0)
     }
 
@@ -212,7 +212,7 @@ import Testing
         let first = replica.tail(after: 0)
         #expect(!first.isWhole)
         #expect(first.entries.reduce(0) { $0 + $1.event.cost } <= Bound.offer.bytes)
-        let rest = replica.tail(after: first.entries.last?.place.sequence ?? 0)
+        let rest = replica.tail(after: first.entries.last?.position.sequence ?? 0)
         #expect(rest.isWhole)
         #expect(first.entries + rest.entries == entries)
     }

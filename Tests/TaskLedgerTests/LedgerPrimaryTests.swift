@@ -30,7 +30,7 @@ import Testing
                 reply(holder, epoch) { $0.handle(request) }
             case .copy(let request, let holder, let epoch):
                 reply(holder, epoch) { $0.handle(request) }
-            case .askToList, .askFailed, .unreachable:
+            case .requestPromotion, .promotionFailed, .unreachable:
                 others.append(effect)
             }
             flush(names.contains)
@@ -75,7 +75,7 @@ import Testing
         #expect(primary.commitAtOnce() == [1, 2, 3])
         primary.addLearner(Self.a)
         let asks = exchange(with: [Self.a.name])
-        guard case .askToList(_, _, Self.a, view: 1)? = asks.first, asks.count == 1 else {
+        guard case .requestPromotion(_, _, Self.a, view: 1)? = asks.first, asks.count == 1 else {
             Issue.record("\(asks)")
             return
         }
@@ -91,7 +91,7 @@ import Testing
         append()
         #expect(primary.commitAtOnce() == [1])
         var rounds = 0
-        while !effects.contains(where: { if case .askToList = $0 { true } else { false } }) {
+        while !effects.contains(where: { if case .requestPromotion = $0 { true } else { false } }) {
             rounds += 1
             try #require(rounds < 9)
             flush()
@@ -109,7 +109,7 @@ import Testing
         other.primary.addLearner(Self.b)
         other.append()
         _ = other.primary.commitAtOnce()
-        other.primary.linkDown(Self.b.name, at: .zero)
+        other.primary.handleLinkDown(Self.b.name, at: .zero)
         other.append()
         #expect(other.primary.commitAtOnce().last == Int(other.primary.copy.last.sequence))
     }
@@ -127,21 +127,21 @@ import Testing
     /// What earlier terms left may be committed: a learner without it is not asked for.
     @Test mutating func newPrimaryAsksForNobodyWhoLacksWhatItInherited() {
         var copy = LedgerCopy(id: Sample.ledger)
-        for sequence in 1...3 as ClosedRange<UInt64> { copy.take(Sample.entry(1, sequence)) }
+        for sequence in 1...3 as ClosedRange<UInt64> { copy.apply(Sample.entry(1, sequence)) }
         primary = LedgerPrimary<Int>(copy, term: Term(2), viewNumber: 5)
         primary.install(viewNumber: 5, backups: [Self.b])
         primary.addLearner(Self.a)
         flush { $0 == Self.a.name }
         _ = primary.handle(
-            .mismatch(last: Sample.place(1, 2), tail: [], isWhole: true), from: Self.a.name, epoch: 1, at: .zero,
+            .mismatch(last: Sample.place(1, 2), tail: [], isComplete: true), from: Self.a.name, epoch: 1, at: .zero,
             into: &effects)
-        primary.askAgain(into: &effects)
-        #expect(!effects.contains { if case .askToList = $0 { true } else { false } })
+        primary.retryPromotions(into: &effects)
+        #expect(!effects.contains { if case .requestPromotion = $0 { true } else { false } })
         replicas[Self.a.name] = Replica(LedgerCopyTests.copy([Sample.entry(1, 1), Sample.entry(1, 2)]))
         effects = []
-        primary.linkDown(Self.a.name, at: .zero)
+        primary.handleLinkDown(Self.a.name, at: .zero)
         let asks = exchange(with: [Self.a.name])
-        #expect(asks.contains { if case .askToList = $0 { true } else { false } })
+        #expect(asks.contains { if case .requestPromotion = $0 { true } else { false } })
         #expect(replicas[Self.a.name]?.copy.last == Sample.place(1, 3))
     }
 
@@ -163,7 +163,7 @@ import Testing
         append()
         flush()
         effects = []
-        primary.linkDown(Self.a.name, at: .zero)
+        primary.handleLinkDown(Self.a.name, at: .zero)
         _ = primary.handle(.held(Sample.place(1, 1)), from: Self.a.name, epoch: 0, at: .zero, into: &effects)
         #expect(primary.commitAtOnce() == [])
         _ = exchange(with: [Self.a.name])
@@ -184,7 +184,7 @@ import Testing
                 let effect = test.effects.removeFirst()
                 if step == cut {
                     test.effects = []
-                    test.primary.linkDown(Self.a.name, at: .zero)
+                    test.primary.handleLinkDown(Self.a.name, at: .zero)
                 } else if case .append(let request, let holder, let epoch) = effect {
                     test.reply(holder, epoch) { $0.handle(request) }
                 } else if case .copy(let request, let holder, let epoch) = effect {
@@ -217,7 +217,7 @@ import Testing
         flush()
         let tail = [Sample.entry(7, 9)]
         let answer = primary.handle(
-            .mismatch(last: Sample.place(7, 9), tail: tail, isWhole: true), from: Self.a.name, epoch: 0, at: .zero,
+            .mismatch(last: Sample.place(7, 9), tail: tail, isComplete: true), from: Self.a.name, epoch: 0, at: .zero,
             into: &effects)
         guard case .adopt(tail) = answer else {
             Issue.record("\(answer)")
@@ -246,16 +246,16 @@ import Testing
         _ = exchange(with: [Self.a.name])
         primary.addLearner(Self.b)
         _ = exchange(with: [Self.a.name, Self.b.name])
-        primary.linkDown(Self.a.name, at: .zero)
-        primary.linkDown(Self.b.name, at: .zero)
+        primary.handleLinkDown(Self.a.name, at: .zero)
+        primary.handleLinkDown(Self.b.name, at: .zero)
         effects = []
-        let patience = Instant.zero + Limits.backupPatience
-        primary.sweep(at: patience, isLinked: { _ in false }, into: &effects)
+        let patience = Instant.zero + Limits.replicaTimeout
+        primary.checkFollowers(at: patience, isLinked: { _ in false }, into: &effects)
         #expect(effects.count == 1, "only the ask is repeated: \(effects)")
         effects = []
-        primary.sweep(at: patience + .nanoseconds(1), isLinked: { _ in false }, into: &effects)
+        primary.checkFollowers(at: patience + .nanoseconds(1), isLinked: { _ in false }, into: &effects)
         #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
-        #expect(effects.contains { if case .askFailed(_, _, Self.b, view: 2) = $0 { true } else { false } })
+        #expect(effects.contains { if case .promotionFailed(_, _, Self.b, view: 2) = $0 { true } else { false } })
         append()
         #expect(primary.commitAtOnce() == [], "until a later view both are waited for")
     }
@@ -268,32 +268,32 @@ import Testing
         append()
         flush()
         effects = []
-        let late = Instant.zero + Limits.backupPatience + .nanoseconds(1)
+        let late = Instant.zero + Limits.replicaTimeout + .nanoseconds(1)
         for now in [.zero, late, late] {
-            primary.sweep(at: now, isLinked: { _ in true }, into: &effects)
+            primary.checkFollowers(at: now, isLinked: { _ in true }, into: &effects)
             #expect(effects.isEmpty, "\(effects)")
         }
-        primary.sweep(at: late, isLinked: { _ in true }, into: &effects)
+        primary.checkFollowers(at: late, isLinked: { _ in true }, into: &effects)
         #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
     }
 
     @Test mutating func restsOnlyWhenEverybodyHasEverything() {
         let isLinked: (NodeName) -> Bool = { $0 == Self.a.name }
-        #expect(primary.isAtRest(isLinked: isLinked))
+        #expect(primary.isIdle(isLinked: isLinked))
         primary.install(viewNumber: 2, backups: [Self.a])
-        #expect(!primary.isAtRest(isLinked: isLinked), "it was not located")
+        #expect(!primary.isIdle(isLinked: isLinked), "it was not located")
         _ = exchange(with: [Self.a.name])
         _ = primary.commitAtOnce()
-        #expect(primary.isAtRest(isLinked: isLinked))
-        #expect(!primary.isAtRest { _ in false }, "a lost link is to be noticed")
+        #expect(primary.isIdle(isLinked: isLinked))
+        #expect(!primary.isIdle { _ in false }, "a lost link is to be noticed")
         append()
-        #expect(!primary.isAtRest(isLinked: isLinked))
+        #expect(!primary.isIdle(isLinked: isLinked))
         _ = exchange(with: [Self.a.name])
-        #expect(!primary.isAtRest(isLinked: isLinked), "something hangs on the commit")
+        #expect(!primary.isIdle(isLinked: isLinked), "something hangs on the commit")
         _ = primary.commitAtOnce()
-        #expect(primary.isAtRest(isLinked: isLinked))
+        #expect(primary.isIdle(isLinked: isLinked))
         primary.addLearner(Self.b)
-        #expect(!primary.isAtRest(isLinked: isLinked))
+        #expect(!primary.isIdle(isLinked: isLinked))
     }
 
     @Test mutating func congestionEndsWithTheCommit() {
@@ -313,7 +313,7 @@ extension LedgerPrimaryTests {
         append(3)
         _ = exchange(with: [Self.a.name])
         #expect(primary.commitAtOnce() == [1, 2, 3])
-        primary.linkDown(Self.a.name, at: .zero)
+        primary.handleLinkDown(Self.a.name, at: .zero)
         var short = Replica(id: Sample.ledger)
         _ = short.handle(
             AppendRequest(
@@ -328,15 +328,15 @@ extension LedgerPrimaryTests {
         #expect(replicas[Self.a.name]?.copy.last.sequence == 3, "it gets what it lacks all the same")
         // Released and filled again it is the first choice, and is asked for as any learner.
         primary.install(viewNumber: 3, backups: [])
-        #expect(primary.released == [Self.a])
+        #expect(primary.removedBackups == [Self.a])
         primary.addLearner(Self.a)
         let asks = exchange(with: [Self.a.name])
-        guard case .askToList(_, _, Self.a, view: 3)? = asks.first else {
+        guard case .requestPromotion(_, _, Self.a, view: 3)? = asks.first else {
             Issue.record("\(asks)")
             return
         }
         primary.install(viewNumber: 4, backups: [Self.a])
-        #expect(primary.released.isEmpty)
+        #expect(primary.removedBackups.isEmpty)
     }
 
     /// The view after the complaint was decided before it came, and says nothing of it.
@@ -345,7 +345,7 @@ extension LedgerPrimaryTests {
         append(3)
         _ = exchange(with: [Self.a.name])
         #expect(primary.commitAtOnce() == [1, 2, 3])
-        primary.linkDown(Self.a.name, at: .zero)
+        primary.handleLinkDown(Self.a.name, at: .zero)
         replicas[Self.a.name] = Replica(id: Sample.ledger)
         flush()
         guard case .append(let request, let holder, let epoch)? = effects.first else {
@@ -359,11 +359,11 @@ extension LedgerPrimaryTests {
         }
         #expect(complaints(2) == 1)
         primary.install(viewNumber: 3, backups: [Self.a])
-        primary.sweep(at: .zero, isLinked: { _ in true }, into: &effects)
+        primary.checkFollowers(at: .zero, isLinked: { _ in true }, into: &effects)
         #expect(complaints(3) == 1)
         effects = []
         _ = exchange(with: [Self.a.name])
-        primary.sweep(at: .zero, isLinked: { _ in true }, into: &effects)
+        primary.checkFollowers(at: .zero, isLinked: { _ in true }, into: &effects)
         #expect(complaints(3) == 0, "it holds everything again")
     }
 }

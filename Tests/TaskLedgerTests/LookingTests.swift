@@ -25,7 +25,8 @@ import Testing
         _ = bench.owner.install(
             viewNumber: 2,
             roles: ledgers.map { LedgerRole(ledger: $0, term: Term(2), backups: [], isHome: $0 == ledgers[0]) },
-            members: [Sample.me], leaseRests: { _ in nil }, formerRests: { _ in nil }, at: bench.now,
+            members: [Sample.me], removedHolderDeadline: { _ in nil }, formerHolderDeadline: { _ in nil },
+            at: bench.now,
             timestamp: Sample.at, copies: { [copies] id in copies[Int(id.rawValue) - 1] }, into: &bench.effects)
         return bench
     }
@@ -34,7 +35,7 @@ import Testing
         _ search: TaskSearch, in bench: OwnerBench, type: String? = nil
     ) -> (search: TaskSearch, found: [UInt64]) {
         var search = search
-        while !bench.owner.search(&search, told: { type == nil || $0.spec.type == type ? $0 : nil }) {}
+        while !bench.owner.search(&search, select: { type == nil || $0.spec.type == type ? $0 : nil }) {}
         return (search, search.tasks.map(\.id.low))
     }
 
@@ -136,7 +137,7 @@ import Testing
     {
         try failures.map { type, message in
             let id = try #require(try bench.submit(TaskOwnerTests.spec()).first)
-            bench.owner.slotsFree(1)
+            bench.owner.setFreeSlots(1)
             let start = try #require(bench.turn().starts.first)
             bench.report(start.attempt, .failed(TaskFailure(type: type, message: message, isRetryable: false)))
             bench.collect()
@@ -147,8 +148,8 @@ import Testing
 
     private static func group(_ bench: OwnerBench, where fits: (TaskRecord) -> Bool = { _ in true }) -> DeadLetterGroups
     {
-        var walk = DeadLetterWalk()
-        while !walk.isOver { bench.owner.groupLetters(&walk, where: fits) }
+        var walk = DeadLetterGroupScan()
+        while !walk.isComplete { bench.owner.groupDeadLetters(&walk, where: fits) }
         return walk.groups
     }
 
@@ -159,7 +160,7 @@ import Testing
         let groups = Self.group(bench)
         #expect(groups.searched == 4)
         #expect(
-            groups.groups.map(\.likeness) == [
+            groups.groups.map(\.signature) == [
                 .init(error: "e", message: "no account *"), .init(error: "e", message: "refused"),
                 .init(error: "other", message: "no account *"),
             ])
@@ -180,11 +181,11 @@ import Testing
             String(number, radix: 10).map { String(UnicodeScalar(UInt8(ascii: "g") + UInt8($0.wholeNumberValue ?? 0))) }
                 .joined()
         }
-        let count = Limits.letterGroups + 10
+        let count = Limits.deadLetterGroups + 10
         _ = try Self.fail(bench, (0..<count).map { ("e", word($0)) })
         let groups = Self.group(bench).groups
-        #expect(groups.count == Limits.letterGroups + 1)
-        #expect(groups.first?.likeness == .init(error: "e", message: nil))
+        #expect(groups.count == Limits.deadLetterGroups + 1)
+        #expect(groups.first?.signature == .init(error: "e", message: nil))
         #expect(groups.first?.count == 10)
         #expect(groups.reduce(0) { $0 + $1.count } == count)
         var both = Self.group(bench)

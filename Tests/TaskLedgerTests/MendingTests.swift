@@ -19,7 +19,7 @@ import Testing
                 if failing.contains(name) { try bench.fail(start) } else { try bench.complete(start) }
             }
         }
-        #expect(bench.node.owner.derivedFault() == nil)
+        #expect(bench.node.owner.firstInvariantViolation() == nil)
         return ran
     }
 
@@ -59,26 +59,29 @@ import Testing
         let bench = try Bench(steps, plan: plan)
         #expect(try run(bench, failing: ["d"]) == ["a", "b", "c", "d", "undo-b", "ill"])
         archiveAll(bench)
-        #expect(bench.node.carryOut(.mend([]), for: bench.root) == .done)
+        #expect(bench.node.carryOut(.retryWithPayloads([]), for: bench.root) == .done)
         if isTakenOver { try takeOver(bench) }
         #expect(try run(bench, failing: ["d"]) == ["b", "c", "d", "undo-b", "ill"])
-        #expect(bench.node.carryOut(.mend([NewPayload(ref: "a", payload: [0x32])]), for: bench.root) == .noSuchFailure)
-        #expect(bench.node.carryOut(.mend([NewPayload(ref: "d", payload: [0x32])]), for: bench.root) == .done)
+        #expect(
+            bench.node.carryOut(.retryWithPayloads([NewPayload(ref: "a", payload: [0x32])]), for: bench.root)
+                == .noSuchFailedStep)
+        #expect(
+            bench.node.carryOut(.retryWithPayloads([NewPayload(ref: "d", payload: [0x32])]), for: bench.root) == .done)
         #expect(try run(bench) == ["b", "c", "d", "e"])
         #expect(bench.status == .completed && bench.refs["d"].flatMap(bench.node.task)?.spec.payload == [0x32])
-        #expect(bench.node.carryOut(.mend([]), for: bench.root) == .completed)
+        #expect(bench.node.carryOut(.retryWithPayloads([]), for: bench.root) == .completed)
     }
 
     @Test(arguments: [false, true]) func aPausedWorkflowUndoesNothingUntilItIsCancelled(isCancelled: Bool) throws {
         var plan = WorkflowPlan(stopsOnFailure: false)
         plan.pausesOnFailure = true
         let bench = try Bench([("a", [], true), ("b", ["a"], false), ("c", ["b"], false)], plan: plan)
-        #expect(bench.node.carryOut(.mend([]), for: bench.root) == .notEnded)
+        #expect(bench.node.carryOut(.retryWithPayloads([]), for: bench.root) == .notEnded)
         #expect(try run(bench, failing: ["b"]) == ["a", "b"] && bench.status == .blocked)
         if isCancelled {
             _ = bench.node.cancel(bench.root)
         } else {
-            _ = bench.node.carryOut(.mend([]), for: bench.root)
+            _ = bench.node.carryOut(.retryWithPayloads([]), for: bench.root)
         }
         #expect(try run(bench) == (isCancelled ? ["undo-a"] : ["b", "c"]))
         #expect(bench.status == (isCancelled ? .cancelled : .completed))
@@ -89,22 +92,22 @@ import Testing
         try run(bench, failing: ["a"])
         archiveAll(bench)
         #expect(bench.node.carryOut(.purge, for: try #require(bench.refs["a"])) == .done)
-        #expect(bench.node.carryOut(.mend([]), for: bench.root) == .beyondMending)
+        #expect(bench.node.carryOut(.retryWithPayloads([]), for: bench.root) == .notRetryable)
     }
 
     @Test func aFailedWorkflowGoesWhenItsTimeIsOver() throws {
         let bench = try Bench([("a", [], false), ("b", ["a"], false)])
         try run(bench, failing: ["a"])
         archiveAll(bench)
-        bench.node.owner.dropExpiredOutcomes(wallClock: Timestamp(milliseconds: 8 * 86_400_000))
-        #expect(bench.node.carryOut(.mend([]), for: bench.root) == .unknown)
-        #expect(bench.node.owner.derivedFault() == nil)
+        bench.node.owner.evictExpiredOutcomes(wallClock: Timestamp(milliseconds: 8 * 86_400_000))
+        #expect(bench.node.carryOut(.retryWithPayloads([]), for: bench.root) == .unknown)
+        #expect(bench.node.owner.firstInvariantViolation() == nil)
     }
 
     @Test func aJoinBeginsAfterItsGroupAndReadsItsResults() throws {
         let bench = try Bench([("a", [], false)])
         #expect(addGroup(0..<20, to: bench) == .done)
-        #expect(addGroup(19..<21, to: bench, join: nil) == .taken)
+        #expect(addGroup(19..<21, to: bench, join: nil) == .duplicateRef)
         try takeOver(bench)
         var seen = 0
         while case let starts = bench.starts(), starts["sum"] == nil {
@@ -135,7 +138,7 @@ import Testing
         let counts = try #require(bench.node.workflow(bench.root)?.first?.groups.first)
         #expect(bench.status == .failed && counts.failed == 1 && counts.cancelled == 41 - ran.count)
         archiveAll(bench)
-        #expect(bench.node.carryOut(.mend([]), for: bench.root) == .done)
+        #expect(bench.node.carryOut(.retryWithPayloads([]), for: bench.root) == .done)
         let again = try run(bench)
         #expect(Set(again).intersection(ran) == ["g0"] && again.last == "sum" && again.count + ran.count == 43)
         #expect(bench.status == .completed)
@@ -143,7 +146,7 @@ import Testing
 
     @Test func aJoinWithPatienceBeginsWithWhatIsThere() throws {
         let bench = try Bench([("a", [], false)])
-        addGroup(0..<2, to: bench, join: TaskSpec.Join(group: "g", onFailure: .run, patience: 1000))
+        addGroup(0..<2, to: bench, join: TaskSpec.Join(group: "g", onFailure: .run, timeoutMilliseconds: 1000))
         try bench.complete(bench.starts()["g0"])
         #expect(bench.starts().isEmpty)
         bench.node.now = bench.node.now + .seconds(1)
@@ -159,21 +162,21 @@ import Testing
         let done = bench.starts().values
         for start in done { try bench.complete(start) }
         let copy = try #require(bench.node.copy(of: Sample.ledger))
-        var heir = try Bench([("other", [], false)])
-        heir.node = OwnerBench(slots: 8)
+        var successor = try Bench([("other", [], false)])
+        successor.node = OwnerBench(slots: 8)
         var bequest = OrphanedCopy()
         var items: [OrphanedCopy.Item] = []
-        while !bequest.isDone { items += bequest.next(of: copy, tasks: 1000, at: Sample.at) }
+        while !bequest.isDone { items += bequest.nextItems(of: copy, tasks: 1000, at: Sample.at) }
         #expect(items.count > 3)
         for item in items {
-            let tail = item.events.map { LedgerEntry(place: copy.last, event: $0) }
-            heir.node.owner.adopt(
-                tail, into: Sample.ledger, from: (LedgerID(77), Sample.at), at: heir.node.now,
-                effects: &heir.node.effects)
-            heir.node.collect()
-            heir.node.owner.advanceWorkflows(at: heir.node.now, timestamp: Sample.at, microseconds: 3)
+            let tail = item.events.map { LedgerEntry(position: copy.last, event: $0) }
+            successor.node.owner.adopt(
+                tail, into: Sample.ledger, from: (LedgerID(77), Sample.at), at: successor.node.now,
+                effects: &successor.node.effects)
+            successor.node.collect()
+            successor.node.owner.advanceWorkflows(at: successor.node.now, timestamp: Sample.at, microseconds: 3)
         }
-        let ran = try run(heir)
-        #expect(ran.count + done.count == 602 && ran.last == "sum" && heir.node.status(bench.root) == .completed)
+        let ran = try run(successor)
+        #expect(ran.count + done.count == 602 && ran.last == "sum" && successor.node.status(bench.root) == .completed)
     }
 }

@@ -41,19 +41,19 @@ import Testing
         }
 
         private func offers(_ owner: Int, _ limit: Int) -> Offers {
-            let items = owners[owner].next(limit)
+            let items = owners[owner].peek(limit)
             return Offers(
                 tasks: items.map {
                     Offer(
-                        id: $0.id, type: "t", queue: $0.queue, key: $0.key, priority: $0.priority,
+                        id: $0.id, type: "t", queue: $0.queue, fairnessKey: $0.fairnessKey, priority: $0.priority,
                         enqueuedAt: $0.enqueuedAt)
-                }, isCut: items.count == limit)
+                }, isTruncated: items.count == limit)
         }
 
         /// A worker wants one task.
         mutating func ask(_ book: Int) {
-            let questions = books[book].questions(for: 1, at: time, isExpecting: false) { _ in .milliseconds(50) }
-            for name in questions.asked {
+            let questions = books[book].ownersToPoll(for: 1, at: time, expectsNotices: false) { _ in .milliseconds(50) }
+            for name in questions.polled {
                 guard let owner = names.firstIndex(of: name) else { continue }
                 messages.append(
                     (
@@ -63,16 +63,19 @@ import Testing
                             model.messages.append(
                                 (
                                     model.now + Self.way,
-                                    { $0.books[book].heard(offers, hasAnswered: true, from: name, at: $0.time) }
+                                    {
+                                        $0.books[book].handlePollResult(
+                                            offers, hasResponded: true, from: name, at: $0.time)
+                                    }
                                 ))
                         }
                     ))
             }
             guard questions.awaited.isEmpty else { return }
-            for portion in books[book].choose(1, at: time) { visit(portion, book) }
+            for portion in books[book].selectTasks(1, at: time) { visit(portion, book) }
         }
 
-        private mutating func visit(_ portion: OfferBook.Portion, _ book: Int) {
+        private mutating func visit(_ portion: OfferBook.Selection, _ book: Int) {
             guard let owner = names.firstIndex(of: portion.owner) else { return }
             let chosenAt = now
             messages.append(
@@ -81,25 +84,28 @@ import Testing
                     { model in
                         let item = model.take(portion, owner)
                         if let item { model.judge(item, chosenAt) }
-                        let offers = model.offers(owner, max(portion.offers, 64))
+                        let offers = model.offers(owner, max(portion.offerLimit, 64))
                         model.messages.append(
                             (
                                 model.now + Self.way,
-                                { $0.books[book].visited(portion, given: item == nil ? 0 : 1, offers, at: $0.time) }
+                                {
+                                    $0.books[book].handleLeaseResponse(
+                                        portion, leasedCount: item == nil ? 0 : 1, offers, at: $0.time)
+                                }
                             ))
                     }
                 ))
         }
 
-        private mutating func take(_ portion: OfferBook.Portion, _ owner: Int) -> ReadyQueue.Item? {
-            let choice = owners[owner].choice(of: ["t"])
-            if let item = owners[owner].next(64).first(where: { portion.chosen.contains($0.id) }),
+        private mutating func take(_ portion: OfferBook.Selection, _ owner: Int) -> ReadyQueue.Item? {
+            let choice = owners[owner].makeFilter(of: ["t"])
+            if let item = owners[owner].peek(64).first(where: { portion.preferredTasks.contains($0.id) }),
                 owners[owner].take(item, choice)
             {
                 return item
             }
             guard let next = owners[owner].head,
-                portion.bound.map({ owners[owner].key(of: next) <= $0 + Limits.offerAge * 2 }) ?? true
+                portion.sortKeyLimit.map({ owners[owner].sortKey(of: next) <= $0 + Limits.offerAge * 2 }) ?? true
             else { return nil }
             return owners[owner].popHead()
         }
@@ -111,7 +117,7 @@ import Testing
             let known = Sample.instant(chosenAt - interval - 2 * Self.way)
             for owner in owners.indices.dropLast() {
                 guard let best = owners[owner].head, best.enqueuedAt < known,
-                    owners[owner].key(of: best) + .milliseconds(interval + 200) < owners[owner].key(of: item)
+                    owners[owner].sortKey(of: best) + .milliseconds(interval + 200) < owners[owner].sortKey(of: item)
                 else { continue }
                 faults.append("\(item.enqueuedAt) \(item.priority) before \(best.enqueuedAt) \(best.priority)")
             }

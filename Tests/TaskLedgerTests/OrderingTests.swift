@@ -29,7 +29,7 @@ import Testing
             bench.collect()
         }
         #expect(statuses(bench, 3) == [.completed, .completed, .completed])
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     enum Ending: CaseIterable { case failed, cancelled, expired }
@@ -77,17 +77,17 @@ import Testing
     @Test func aCopyHasTheOrderOfThePrimary() throws {
         let entries = (1...3).map { number in
             LedgerEntry(
-                place: Sample.place(1, number),
+                position: Sample.place(1, number),
                 event: .accepted(Sample.acceptance(number, KeyedSubmissionTests.spec(order: "o"))))
         }
         let primary = LedgerCopyTests.copy(entries)
         var copy = LedgerCopy(id: Sample.ledger, last: Sample.place(1, 2))
-        copy.take(entries[2])
+        copy.apply(entries[2])
         for number in [2, 1] as [UInt64] { copy.insert(try #require(primary.state[Sample.task(number)])) }
         #expect(primary.state.lane(of: "o") == [1, 2, 3].map { Sample.task($0) })
         #expect(copy.state.lane(of: "o") == primary.state.lane(of: "o"))
         for number in 1...3 as ClosedRange<UInt64> {
-            copy.settleLane(of: Sample.task(number))
+            copy.repairLaneOrder(of: Sample.task(number))
             #expect(copy.state[Sample.task(number)]?.status == primary.state[Sample.task(number)]?.status)
         }
     }
@@ -119,7 +119,7 @@ import Testing
         bench.stepDown()
         let old = try #require(
             bench.effects.lazy.compactMap { if case .deposed(let copy) = $0 { copy } else { nil } }.first)
-        var copy = LedgerCopy(id: old.id, last: old.last, seen: old.seen)
+        var copy = LedgerCopy(id: old.id, last: old.last, highestTerm: old.highestTerm)
         for id in old.state.sortedIDs { if let record = old.state[id] { copy.insert(record) } }
         var other = KeyedSubmissionTests.bench()
         other.stepDown()
@@ -127,7 +127,7 @@ import Testing
         #expect(statuses(other, 3) == [.pending, .blocked, .blocked])
 
         // The first one has ended before its record was copied: the second was copied as blocked.
-        var late = LedgerCopy(id: old.id, last: old.last, seen: old.seen)
+        var late = LedgerCopy(id: old.id, last: old.last, highestTerm: old.highestTerm)
         for number: UInt64 in [97, 98] { if let record = old.state[Sample.task(number)] { late.insert(record) } }
         other = KeyedSubmissionTests.bench()
         other.stepDown()

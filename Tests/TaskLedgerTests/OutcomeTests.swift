@@ -55,7 +55,7 @@ import Testing
             if case .stop(current, Sample.thief) = $0 { true } else { false }
         }
         #expect(isOtherStopped == (outcome == 0 && (relation == .earlier || relation == .later)))
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func outcomeIsSettledOnlyOnceItIsCommitted() throws {
@@ -106,10 +106,10 @@ import Testing
 
     @Test func solitaryTaskOfAForgottenLedgerFreesTheNode() throws {
         let bench = OwnerBench()
-        bench.owner.slots.solitary = Sample.task(77)
+        bench.owner.slots.isolatedTask = Sample.task(77)
         let attempt = AttemptID(ledger: LedgerID(9), id: Sample.task(77), token: Sample.token(1))
         bench.report(attempt, .completed([]))
-        #expect(bench.owner.slots.solitary == nil)
+        #expect(bench.owner.slots.isolatedTask == nil)
     }
 }
 
@@ -144,7 +144,7 @@ import Testing
         bench.install(view: 2, term: 2, isHome: false, copy: copy)
         #expect(bench.owner.task(first)?.interruptions == 1)
         #expect(bench.owner.task(second)?.interruptions == 0)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func leasesOfMembersStayInDoubtAndThoseOfOthersAreVoid() {
@@ -152,17 +152,17 @@ import Testing
         #expect(bench.status(Sample.task(2)) == .pending)
         #expect(bench.owner.task(Sample.task(2))?.interruptions == 1)
         #expect(bench.owner.readyCount == 2)
-        let doubts = bench.owner.doubts()
+        let doubts = bench.owner.unverifiedLeasesByHolder()
         #expect(doubts.map(\.holder) == [Sample.thief])
         let attempt = AttemptID(ledger: Sample.ledger, id: Sample.task(1), token: Sample.token(1))
         #expect(doubts.first?.attempts == [attempt])
-        bench.owner.holds([attempt], not: [], at: bench.now, timestamp: Sample.at)
-        #expect(bench.owner.doubts().isEmpty)
+        bench.owner.handleLeaseVerification(confirmed: [attempt], notHeld: [], at: bench.now, timestamp: Sample.at)
+        #expect(bench.owner.unverifiedLeasesByHolder().isEmpty)
         #expect(bench.status(Sample.task(1)) == .processing)
-        bench.owner.holds([], not: [attempt], at: bench.now, timestamp: Sample.at)
+        bench.owner.handleLeaseVerification(confirmed: [], notHeld: [attempt], at: bench.now, timestamp: Sample.at)
         #expect(bench.status(Sample.task(1)) == .pending)
         #expect(bench.owner.task(Sample.task(1))?.interruptions == 0, "nobody is blamed for what never came")
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
         #expect(bench.turn().starts.allSatisfy { $0.token.term == Term(2) })
     }
 
@@ -173,13 +173,13 @@ import Testing
         bench.install(view: 2, term: 2)
         #expect(bench.status(id) == .pending)
         #expect(!bench.effects.contains { if case .deposed = $0 { true } else { false } })
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// A view that is obsolete already: a later one may count on this copy.
     @Test func copyThatHasSeenAHigherTermIsGivenBack() {
         var copy = Self.copy()
-        copy.see(Term(5))
+        copy.observeTerm(Term(5))
         let bench = OwnerBench()
         bench.stepDown()
         bench.effects = []
@@ -194,9 +194,9 @@ import Testing
         let tail = [
             Sample.entry(1, 2),
             LedgerEntry(
-                place: Sample.place(1, 6),
+                position: Sample.place(1, 6),
                 event: .completed(Sample.task(1), Sample.token(1), result: [9], by: Sample.name("x"), at: Sample.at)),
-            LedgerEntry(place: Sample.place(1, 7), event: .accepted(Sample.acceptance(50))),
+            LedgerEntry(position: Sample.place(1, 7), event: .accepted(Sample.acceptance(50))),
         ]
         bench.adopt(tail)
         #expect(bench.status(Sample.task(1)) == .completed)
@@ -225,16 +225,16 @@ import Testing
         bench.archived(id)
         var isDrained = bench.isDrained()
         #expect(!isDrained && bench.status(id) == .cancelled)
-        bench.owner.dropExpiredOutcomes(wallClock: Sample.at)
+        bench.owner.evictExpiredOutcomes(wallClock: Sample.at)
         #expect(bench.status(id) == .cancelled)
         if isReplaced {
             bench.install(view: 2, term: 2, isHome: false)
         } else {
-            bench.owner.dropExpiredOutcomes(wallClock: Timestamp(milliseconds: Int64.max / 2))
+            bench.owner.evictExpiredOutcomes(wallClock: Timestamp(milliseconds: Int64.max / 2))
         }
         isDrained = bench.isDrained()
         #expect(isDrained && bench.status(id) == nil)
-        #expect(bench.owner.outcomes.cut == 0, "the registry has it")
+        #expect(bench.owner.outcomeSummary.evictedEarly == 0, "the registry has it")
     }
 
     @Test func foreignLedgerIsDrainedWhenAllIsArchived() {
@@ -253,7 +253,7 @@ import Testing
         #expect(isDrained)
 
         // The voters may delete it from now on: what it adopted would go with it. In the next view it may take it.
-        let tail = [LedgerEntry(place: Sample.place(1, 90), event: .accepted(Sample.acceptance(90)))]
+        let tail = [LedgerEntry(position: Sample.place(1, 90), event: .accepted(Sample.acceptance(90)))]
         var isAdopted = bench.isAdopted(tail)
         #expect(!isAdopted && bench.status(Sample.task(90)) == nil)
         let copy = bench.stepDown()

@@ -26,14 +26,14 @@ import Testing
     @Test func urgentTasksAreReachedFirst() {
         let bench = Self.taken(perStep: 1)
         var order: [TaskID] = []
-        while bench.owner.isPassing {
+        while bench.owner.isRecovering {
             for start in bench.turn().starts {
                 order.append(start.id)
                 bench.report(start.attempt, .completed([1]))
-                bench.owner.slotsFree(1)
+                bench.owner.setFreeSlots(1)
             }
-            #expect(bench.owner.derivedFault() == nil)
-            bench.owner.pass(at: bench.now)
+            #expect(bench.owner.firstInvariantViolation() == nil)
+            bench.owner.continueRecoveryScan(at: bench.now)
         }
         #expect(order == [9, 8, 1, 4, 5, 6, 7, 10].map(Sample.task))
     }
@@ -45,9 +45,9 @@ import Testing
         #expect(bench.carryOut(.change(priority: .critical, delay: nil), for: Sample.task(6)) == .done)
         #expect(bench.carryOut(.change(priority: .low, delay: nil), for: Sample.task(9)) == .done)
         #expect(bench.carryOut(.change(priority: nil, delay: 0), for: Sample.task(2)) == .done)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
         bench.passAll()
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
         #expect(bench.owner.readyCount == 8)
         bench.collect()
         let ended = bench.effects.compactMap { if case .ended(let record) = $0 { record.id } else { nil } }
@@ -58,19 +58,20 @@ import Testing
     @Test func anEndIsNotToldBeforeItIsReached() throws {
         let bench = Self.taken(perStep: 1)
         let record = try #require(bench.task(Sample.task(3)))
-        #expect(record.status == .cancelled && !bench.owner.isTellable(record))
+        #expect(record.status == .cancelled && !bench.owner.isVisible(record))
         bench.passAll()
         bench.collect()
-        #expect(bench.owner.isTellable(record) == true)
+        #expect(bench.owner.isVisible(record) == true)
     }
 
     @Test func aLedgerMayLeaveInBetween() {
         for steps in 0...10 {
             let bench = Self.taken(perStep: 1, restsUntil: steps % 2 == 0 ? nil : Sample.instant(3000))
-            for _ in 0..<steps { bench.owner.pass(at: bench.now) }
+            for _ in 0..<steps { bench.owner.continueRecoveryScan(at: bench.now) }
             bench.stepDown()
-            #expect(bench.owner.readyCount == 0 && bench.owner.ready.count == 0 && bench.owner.readyOf.isEmpty)
-            #expect(bench.owner.uncommittedEnds.isEmpty)
+            #expect(
+                bench.owner.readyCount == 0 && bench.owner.ready.count == 0 && bench.owner.readyCountByQueue.isEmpty)
+            #expect(bench.owner.uncommittedOutcomes.isEmpty)
         }
     }
 
@@ -86,8 +87,8 @@ import Testing
         bench.stepDown()
         bench.install(view: 2, term: 2, copy: copy)
         var steps = 1
-        while bench.owner.isPassing {
-            bench.owner.pass(at: bench.now)
+        while bench.owner.isRecovering {
+            bench.owner.continueRecoveryScan(at: bench.now)
             steps += 1
         }
         #expect(bench.owner.readyCount == 100 && steps >= 20)
@@ -102,8 +103,8 @@ import Testing
         let bench = OwnerBench(tasksPerStep: 5)
         bench.stepDown()
         for view in 2...9 as ClosedRange<UInt64> { bench.install(view: view, term: 2, copy: copy, isPassed: false) }
-        #expect(bench.owner.isPassing && bench.owner.readyCount == 0)
-        bench.owner.pass(at: bench.now)
+        #expect(bench.owner.isRecovering && bench.owner.readyCount == 0)
+        bench.owner.continueRecoveryScan(at: bench.now)
         #expect(bench.owner.readyCount == 5)
     }
 
@@ -122,15 +123,16 @@ import Testing
         bench.stepDown()
         bench.install(view: 2, term: 2, copy: copy)
         let end = LedgerEvent.completed(
-            ids[1], Token(run: 1, term: Term(1), attempt: 1), result: .inline([1]), by: Sample.thief.name, at: Sample.at
+            ids[1], FencingToken(run: 1, term: Term(1), attempt: 1), result: .inline([1]), by: Sample.thief.name,
+            at: Sample.at
         )
-        let tail = [LedgerEntry(place: Sample.place(1, 9), event: end)]
+        let tail = [LedgerEntry(position: Sample.place(1, 9), event: end)]
         bench.adopt(tail)
-        #expect(bench.owner.isPassing && bench.status(ids[1]) == .pending)
+        #expect(bench.owner.isRecovering && bench.status(ids[1]) == .pending)
         let isAdopted = bench.isAdopted(tail)
         #expect(!isAdopted, "who offers it tries again")
         bench.passAll()
-        bench.owner.lookAfterReplicas(
+        bench.owner.performMaintenance(
             candidates: [], copies: 1, at: bench.now, isLinked: { _ in true }, into: &bench.effects)
         #expect(bench.status(ids[1]) == .completed)
     }

@@ -8,8 +8,8 @@ import Testing
     private static let worker = NodeID(name: Sample.name("w"), generation: Generation(7))
 
     private static func lease(_ bench: OwnerBench) throws -> AttemptID {
-        let visit = WorkerVisit(worker: worker.name, silence: 5000, wanted: 1, taskTypes: ["t"])
-        let given = bench.owner.lease(
+        let visit = WorkerLeaseRequest(worker: worker.name, leaseMilliseconds: 5000, wanted: 1, taskTypes: ["t"])
+        let given = bench.owner.leaseTasks(
             for: visit, as: worker, at: Sample.me.name, bytes: 1 << 20, now: bench.now, timestamp: Sample.at)
         return try #require(given.first).attempt
     }
@@ -17,23 +17,23 @@ import Testing
     private static func note(
         _ bench: OwnerBench, _ attempt: AttemptID, _ fraction: Double? = nil, _ checkpoint: String? = nil,
         by holder: NodeID = worker
-    ) -> AttemptNews.Answer? {
-        let news = AttemptNews(
+    ) -> AttemptUpdate.Response? {
+        let news = AttemptUpdate(
             attempt: attempt, progress: fraction.map { TaskProgress($0, nil, at: Sample.at) },
             checkpoint: checkpoint.map { Array($0.utf8) })
-        return bench.owner.note(news, of: holder, at: bench.now, timestamp: Sample.at)
+        return bench.owner.handleAttemptUpdate(news, from: holder, at: bench.now, timestamp: Sample.at)
     }
 
     @Test func theNextAttemptGoesOnWhereThisOneWas() throws {
         let bench = OwnerBench()
         let id = try bench.submit(TaskSpec(type: "t"))[0]
         let first = try Self.lease(bench)
-        #expect(Self.note(bench, first, 0.5, "[1]") == .noted && Self.note(bench, first, nil, "[2]") == .noted)
+        #expect(Self.note(bench, first, 0.5, "[1]") == .recorded && Self.note(bench, first, nil, "[2]") == .recorded)
         let shown = try #require(bench.task(id).map { bench.owner.withProgress($0) })
         #expect(shown.progress?.thousandths == 500 && shown.checkpoint == Array("[2]".utf8))
         #expect(shown.lease?.isStarted == true)
 
-        bench.owner.neverGiven([first], timestamp: Sample.at)
+        bench.owner.revokeUndeliveredLeases([first], timestamp: Sample.at)
         #expect(bench.owner.leases.progress.isEmpty)
         let second = try Self.lease(bench)
         // The first one is over, and what it says does not count.
@@ -41,7 +41,7 @@ import Testing
         #expect(Self.note(bench, second, nil, nil, by: Sample.me) == .stop(.lost))
         let record = try #require(bench.task(id))
         #expect(record.checkpoint == Array("[2]".utf8) && bench.owner.withProgress(record).progress == nil)
-        #expect(Self.note(bench, second, nil, "") == .noted && bench.owner.task(id)?.checkpoint == [])
+        #expect(Self.note(bench, second, nil, "") == .recorded && bench.owner.task(id)?.checkpoint == [])
     }
 
     @Test func whatIsCompletedNeedsNoCheckpointAndADeadLetterKeepsIts() throws {
@@ -51,7 +51,7 @@ import Testing
             spec.retry.maxRetries = 0
             let id = try bench.submit(spec)[0]
             let attempt = try Self.lease(bench)
-            #expect(Self.note(bench, attempt, nil, "[1]") == .noted)
+            #expect(Self.note(bench, attempt, nil, "[1]") == .recorded)
             let failure = TaskFailure(type: "e", message: "m", isRetryable: true)
             let report = AttemptReport(attempt: attempt, outcome: isCompleted ? .completed([0x31]) : .failed(failure))
             #expect(
@@ -68,7 +68,7 @@ import Testing
         let id = try bench.submit(TaskSpec(type: "t"))[0]
         func cutOff(saving checkpoint: String) throws {
             let attempt = try Self.lease(bench)
-            #expect(Self.note(bench, attempt, nil, checkpoint) == .noted)
+            #expect(Self.note(bench, attempt, nil, checkpoint) == .recorded)
             let record = try #require(bench.task(id))
             let lease = try #require(record.lease)
             bench.owner.interrupt(record, lease, isBlamed: true, in: 0, timestamp: Sample.at)
@@ -77,7 +77,7 @@ import Testing
         #expect(bench.status(id) == .pending)
         #expect(bench.owner.task(id)?.interruptions == 20 && bench.owner.task(id)?.isSuspectedPoison == false)
         // The last one counts, too: nothing new came after it.
-        for _ in 1..<Limits.interruptions {
+        for _ in 1..<Limits.poisonInterruptions {
             #expect(bench.status(id) == .pending)
             try cutOff(saving: "[20]")
         }
@@ -92,7 +92,7 @@ import Testing
         for _ in 1...4 {
             bench.now = bench.now + .milliseconds(4000)
             bench.wake()
-            #expect(Self.note(bench, attempt, 0.5) == .noted)
+            #expect(Self.note(bench, attempt, 0.5) == .recorded)
         }
         #expect(bench.owner.task(id)?.lease?.token == attempt.token)
         bench.now = bench.now + .milliseconds(5100)

@@ -8,7 +8,7 @@ import Testing
     private struct Bench {
         var home = QueueHome()
         var now = Sample.instant(0)
-        var answers: [QueueHome.Answer] = []
+        var answers: [QueueHome.Response] = []
         var numbers: UInt64 = 0
 
         init(rate: UInt32? = nil, concurrency: UInt32? = nil, ledgers: [UInt32] = [1, 2]) {
@@ -29,26 +29,28 @@ import Testing
         /// What is told at once.
         mutating func claim(
             _ owner: String, wanted: UInt32, unused: UInt32 = 0, held: [UInt32: UInt32] = [:], number: UInt64? = nil
-        ) -> [CreditLoan] {
+        ) -> [CreditGrant] {
             numbers += 1
             home.receive(
-                CreditClaim(
+                CreditRequest(
                     queue: "q", view: 1, number: number ?? numbers, wanted: wanted, unused: unused,
-                    held: held.sorted { $0.key < $1.key }.map { .init(ledger: LedgerID($0.key), count: $0.value) }),
+                    leaseCounts: held.sorted { $0.key < $1.key }.map {
+                        .init(ledger: LedgerID($0.key), count: $0.value)
+                    }),
                 by: Sample.node(owner), at: now, into: &answers)
             return take()
         }
 
-        mutating func take() -> [CreditLoan] {
+        mutating func take() -> [CreditGrant] {
             defer { answers = [] }
-            return answers.map(\.loan)
+            return answers.map(\.grant)
         }
 
         mutating func wake(after milliseconds: Int64) -> [(owner: NodeID, credits: UInt32)] {
             now += .milliseconds(milliseconds)
-            home.wake(at: now, into: &answers)
+            home.serveAllWaiters(at: now, into: &answers)
             defer { answers = [] }
-            return answers.map { ($0.owner, $0.loan.credits) }
+            return answers.map { ($0.owner, $0.grant.credits) }
         }
     }
 
@@ -57,29 +59,30 @@ import Testing
     func the_rate_is_kept(rate: UInt32) {
         var bench = Bench(rate: rate)
         var lent: [NodeID: UInt64] = [:]
-        func count(_ answers: [QueueHome.Answer]) -> [QueueHome.Answer] {
-            for answer in answers { lent[answer.owner, default: 0] += UInt64(answer.loan.credits) }
+        func count(_ answers: [QueueHome.Response]) -> [QueueHome.Response] {
+            for answer in answers { lent[answer.owner, default: 0] += UInt64(answer.grant.credits) }
             return answers
         }
         for owner in ["a", "b"] { _ = bench.claim(owner, wanted: 8) }
         let end = Sample.instant(60_000)
         while let next = bench.home.nextDeadline, next < end {
             bench.now = max(next, bench.now + .microseconds(300))
-            bench.home.wake(at: bench.now, into: &bench.answers)
-            let answered = count(bench.answers)
+            bench.home.serveAllWaiters(at: bench.now, into: &bench.answers)
+            let responded = count(bench.answers)
             bench.answers = []
-            for answer in answered {
+            for answer in responded {
                 bench.numbers += 1
                 bench.home.receive(
-                    CreditClaim(queue: "q", view: 1, number: bench.numbers, wanted: 1000, unused: 0, held: []),
+                    CreditRequest(queue: "q", view: 1, number: bench.numbers, wanted: 1000, unused: 0, leaseCounts: []),
                     by: answer.owner, at: bench.now, into: &bench.answers)
-                _ = count(bench.answers.filter { $0.loan.credits > 0 })
+                _ = count(bench.answers.filter { $0.grant.credits > 0 })
                 let more = bench.answers
                 bench.answers = []
                 for again in more {
                     bench.numbers += 1
                     bench.home.receive(
-                        CreditClaim(queue: "q", view: 1, number: bench.numbers, wanted: 1000, unused: 0, held: []),
+                        CreditRequest(
+                            queue: "q", view: 1, number: bench.numbers, wanted: 1000, unused: 0, leaseCounts: []),
                         by: again.owner, at: bench.now, into: &bench.answers)
                 }
             }
@@ -175,47 +178,48 @@ import Testing
 
     @Test func without_credits_nothing_starts_and_each_start_uses_one() throws {
         let bench = OwnerBench(slots: 4)
-        bench.owner.setRules(["q": QueueRules(hasConcurrency: true)])
+        bench.owner.setQueueRules(["q": QueueRules(hasConcurrency: true)])
         for _ in 0..<4 { _ = try bench.submit(Self.spec()) }
         _ = try bench.submit(TaskOwnerTests.spec())
         #expect(bench.owner.readyCount == 1)
-        let claim = try #require(bench.owner.claims(spare: 3, at: bench.now).first)
-        #expect(claim.wanted == 3 && claim.held == [.init(ledger: Sample.ledger, count: 0)])
-        #expect(bench.owner.claims(spare: 3, at: bench.now).isEmpty, "it waits for the answer")
+        let claim = try #require(bench.owner.takeCreditRequests(spare: 3, at: bench.now).first)
+        #expect(claim.wanted == 3 && claim.leaseCounts == [.init(ledger: Sample.ledger, count: 0)])
+        #expect(bench.owner.takeCreditRequests(spare: 3, at: bench.now).isEmpty, "it waits for the answer")
         #expect(bench.turn().starts.count == 1, "the task of the other queue")
         bench.owner.receive(
-            CreditLoan(number: claim.number, credits: 2), of: "q", number: claim.number, sent: bench.now, at: bench.now)
+            CreditGrant(number: claim.number, credits: 2), of: "q", number: claim.number, sent: bench.now, at: bench.now
+        )
         #expect(bench.owner.readyCount == 4)
         let starts = bench.turn().starts
         #expect(starts.count == 2)
         #expect(bench.owner.readyCount == 0)
-        let next = try #require(bench.owner.claims(spare: 1, at: bench.now).first)
-        #expect(next.wanted == 1 && next.held.first?.count == 2 && next.number > claim.number)
+        let next = try #require(bench.owner.takeCreditRequests(spare: 1, at: bench.now).first)
+        #expect(next.wanted == 1 && next.leaseCounts.first?.count == 2 && next.number > claim.number)
         // A lease that ends is told, though the answer to the last claim is still awaited.
         bench.report(starts[0].attempt, .completed([]))
-        let told = try #require(bench.owner.claims(spare: 0, at: bench.now).first)
-        #expect(told.held.first?.count == 1 && told.wanted == 0)
+        let told = try #require(bench.owner.takeCreditRequests(spare: 0, at: bench.now).first)
+        #expect(told.leaseCounts.first?.count == 1 && told.wanted == 0)
         bench.owner.receive(
-            CreditLoan(number: next.number, credits: 1), of: "q", number: next.number, sent: bench.now, at: bench.now)
+            CreditGrant(number: next.number, credits: 1), of: "q", number: next.number, sent: bench.now, at: bench.now)
         #expect(bench.owner.readyCount == 0, "what was lent for an earlier claim is void")
     }
 
     @Test func old_credits_are_given_back_and_a_view_voids_all() throws {
         let bench = OwnerBench(slots: 4)
-        bench.owner.setRules(["q": QueueRules(hasRate: true)])
+        bench.owner.setQueueRules(["q": QueueRules(hasRate: true)])
         _ = try bench.submit(Self.spec())
-        func borrow(_ bench: OwnerBench) throws -> CreditClaim {
-            let claim = try #require(bench.owner.claims(spare: 1, at: bench.now).first)
+        func borrow(_ bench: OwnerBench) throws -> CreditRequest {
+            let claim = try #require(bench.owner.takeCreditRequests(spare: 1, at: bench.now).first)
             bench.owner.receive(
-                CreditLoan(number: claim.number, credits: 1), of: "q", number: claim.number, sent: bench.now,
+                CreditGrant(number: claim.number, credits: 1), of: "q", number: claim.number, sent: bench.now,
                 at: bench.now)
             return claim
         }
         _ = try borrow(bench)
-        bench.now += Limits.creditLife
+        bench.now += Limits.creditLifetime
         #expect(bench.turn().starts.isEmpty)
         #expect(try borrow(bench).unused == 1)
-        bench.owner.setRules(["q": QueueRules(hasRate: true)])
+        bench.owner.setQueueRules(["q": QueueRules(hasRate: true)])
         #expect(bench.turn().starts.isEmpty)
         #expect(try borrow(bench).unused == 0)
         #expect(bench.turn().starts.count == 1)
@@ -223,23 +227,24 @@ import Testing
 
     @Test func a_home_that_does_not_answer_is_asked_again_and_why_says_so() throws {
         let bench = OwnerBench(slots: 4)
-        bench.owner.setRules(["q": QueueRules(hasRate: true)])
+        bench.owner.setQueueRules(["q": QueueRules(hasRate: true)])
         let id = try bench.submit(Self.spec())[0]
-        let claim = try #require(bench.owner.claims(spare: 1, at: bench.now).first)
+        let claim = try #require(bench.owner.takeCreditRequests(spare: 1, at: bench.now).first)
         bench.owner.receive(nil, of: "q", number: claim.number, sent: bench.now, at: bench.now)
         #expect(bench.owner.waitCause(of: try #require(bench.task(id)), at: bench.now) == .queueLimited(.noHome))
-        #expect(bench.owner.claims(spare: 1, at: bench.now).isEmpty)
-        bench.now += Limits.claimPause
-        #expect(bench.owner.claims(spare: 1, at: bench.now).count == 1)
+        #expect(bench.owner.takeCreditRequests(spare: 1, at: bench.now).isEmpty)
+        bench.now += Limits.creditRetryDelay
+        #expect(bench.owner.takeCreditRequests(spare: 1, at: bench.now).count == 1)
     }
 
     @Test func a_task_that_waits_for_the_next_credit_says_so() throws {
         let bench = OwnerBench(slots: 4)
-        bench.owner.setRules(["q": QueueRules(hasRate: true)])
+        bench.owner.setQueueRules(["q": QueueRules(hasRate: true)])
         let ids = try bench.submit(Self.spec()) + bench.submit(Self.spec())
-        let claim = try #require(bench.owner.claims(spare: 2, at: bench.now).first)
+        let claim = try #require(bench.owner.takeCreditRequests(spare: 2, at: bench.now).first)
         bench.owner.receive(
-            CreditLoan(number: claim.number, credits: 1), of: "q", number: claim.number, sent: bench.now, at: bench.now)
+            CreditGrant(number: claim.number, credits: 1), of: "q", number: claim.number, sent: bench.now, at: bench.now
+        )
         #expect(bench.turn().starts.count == 1)
         #expect(
             bench.owner.waitCause(of: try #require(bench.task(ids[1])), at: bench.now) == .queueLimited(.rate))
@@ -247,12 +252,13 @@ import Testing
 
     @Test func thieves_need_credits_too() throws {
         let bench = OwnerBench(slots: 1)
-        bench.owner.setRules(["q": QueueRules(hasRate: true)])
+        bench.owner.setQueueRules(["q": QueueRules(hasRate: true)])
         for _ in 0..<6 { _ = try bench.submit(Self.spec()) }
         #expect(bench.grant(4).isEmpty)
-        let claim = try #require(bench.owner.claims(spare: 4, at: bench.now).first)
+        let claim = try #require(bench.owner.takeCreditRequests(spare: 4, at: bench.now).first)
         bench.owner.receive(
-            CreditLoan(number: claim.number, credits: 2), of: "q", number: claim.number, sent: bench.now, at: bench.now)
+            CreditGrant(number: claim.number, credits: 2), of: "q", number: claim.number, sent: bench.now, at: bench.now
+        )
         #expect(bench.grant(4).count == 2)
         #expect(bench.turn().starts.isEmpty)
     }

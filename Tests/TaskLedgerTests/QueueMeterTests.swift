@@ -6,14 +6,14 @@ import Testing
 @Suite struct QueueMeterTests {
     @Test func what_is_told_is_about_the_last_minute() {
         let begin = Sample.instant(0)
-        var meter = QueueMeter(begin: begin, empty: QueueStatistics())
-        for second in 0..<300 { meter.note(at: begin + .seconds(second)) { $0.arrivals += 1 } }
-        let told = QueueStatistics(meter.told(at: begin + .seconds(299)))
+        var meter = QueueMeter(start: begin, empty: QueueStatistics())
+        for second in 0..<300 { meter.record(at: begin + .seconds(second)) { $0.arrivals += 1 } }
+        let told = QueueStatistics(meter.snapshot(at: begin + .seconds(299)))
         #expect(told.span == .seconds(59))
         #expect((58...61).contains(told.arrivals), "\(told.arrivals)")
-        #expect(QueueStatistics(meter.told(at: begin + .seconds(400))).arrivals == 0)
-        #expect(meter.isOver(at: begin + .seconds(400)))
-        #expect(!meter.isOver(at: begin + .seconds(310)))
+        #expect(QueueStatistics(meter.snapshot(at: begin + .seconds(400))).arrivals == 0)
+        #expect(meter.isExpired(at: begin + .seconds(400)))
+        #expect(!meter.isExpired(at: begin + .seconds(310)))
     }
 
     @Test func an_owner_measures_what_its_tasks_do() throws {
@@ -32,10 +32,10 @@ import Testing
         bench.report(start.attempt, .completed([]))
         bench.now += .milliseconds(1600)
         bench.wake()
-        bench.owner.slotsFree(1)
+        bench.owner.setFreeSlots(1)
         let next = try #require(bench.turn().starts.first)
         bench.report(next.attempt, .failed(Sample.finalFailure))
-        bench.owner.slotsFree(1)
+        bench.owner.setFreeSlots(1)
         _ = bench.turn()
         let told = try #require(bench.statistics(of: "mail", at: bench.now))
         #expect(told.arrivals == 3)
@@ -59,8 +59,8 @@ import Testing
         let attempt = try #require(bench.grant().first).attempt
         #expect(bench.owner.statistics(of: "mail", at: bench.now)?.waits.total == 0)
         bench.now += .milliseconds(700)
-        bench.owner.began([attempt], at: bench.now, timestamp: Sample.at)
-        bench.owner.began([attempt], at: bench.now + .seconds(9), timestamp: Sample.at)
+        bench.owner.handleAttemptsStarted([attempt], at: bench.now, timestamp: Sample.at)
+        bench.owner.handleAttemptsStarted([attempt], at: bench.now + .seconds(9), timestamp: Sample.at)
         let waits = try #require(bench.statistics(of: "mail", at: bench.now)).waits
         #expect(waits.total == 1)
         #expect(abs(try #require(waits.quantile(0.5)).secondsValue - 0.7) < 0.05)
@@ -70,12 +70,12 @@ import Testing
         let bench = OwnerBench(slots: 1)
         var spec = TaskOwnerTests.spec()
         spec.queue = "mail"
-        bench.owner.setRules(["mail": QueueRules(hasRate: true)])
+        bench.owner.setQueueRules(["mail": QueueRules(hasRate: true)])
         _ = try bench.submit(spec)
         #expect(bench.turn().starts.isEmpty)
         bench.now += .milliseconds(500)
         #expect(bench.owner.longestWait(at: bench.now) == .milliseconds(500))
-        bench.owner.setRules(["mail": QueueRules(isPaused: true)])
+        bench.owner.setQueueRules(["mail": QueueRules(isPaused: true)])
         #expect(bench.owner.longestWait(at: bench.now) == .zero)
     }
 
@@ -89,7 +89,7 @@ import Testing
         for number in 0...Limits.meteredQueues { try submit(number) }
         #expect(bench.owner.meters.queues.count == Limits.meteredQueues)
         #expect(bench.owner.statistics(of: "q\(Limits.meteredQueues)", at: bench.now) == nil)
-        bench.now += Limits.meterWindow * 2
+        bench.now += Limits.statsWindow * 2
         try submit(5000)
         #expect(bench.owner.statistics(of: "q5000", at: bench.now)?.arrivals == 1)
         #expect(bench.owner.meters.queues.count == 1)

@@ -11,7 +11,7 @@ import Testing
         ReadyQueue.Item(
             id: Sample.task(id), ledger: Sample.ledger, priority: Priority(priority) ?? .normal,
             enqueuedAt: Sample.instant(Int64(id)), ticket: .init(run: 1, attempts: 0, changes: 0), queue: queue,
-            key: key, type: type)
+            fairnessKey: key, type: type)
     }
 
     private static func queue(_ items: [ReadyQueue.Item]) -> ReadyQueue {
@@ -21,7 +21,7 @@ import Testing
     private static func take(
         _ count: Int, of types: Set<String>, in queues: [String]? = nil, _ queue: inout ReadyQueue
     ) -> [ReadyQueue.Item] {
-        (0..<count).compactMap { _ in queue.popHead(queue.choice(of: types, in: queues)) }
+        (0..<count).compactMap { _ in queue.popHead(queue.makeFilter(of: types, in: queues)) }
     }
 
     @Test func customersTakeTurnsWhateverTheTypesOfTheirTasks() {
@@ -29,8 +29,8 @@ import Testing
             (1...30).map { Self.item($0, $0 % 2 == 0 ? "x" : "y", key: "large") }
                 + (31...33).map { Self.item($0, "z", key: "small") })
         let taken = Self.take(6, of: ["x", "y", "z"], &queue)
-        #expect(taken.map(\.key) == ["large", "small", "large", "small", "large", "small"])
-        #expect(taken.filter { $0.key == "large" }.map(\.id) == (1...3).map(Sample.task))
+        #expect(taken.map(\.fairnessKey) == ["large", "small", "large", "small", "large", "small"])
+        #expect(taken.filter { $0.fairnessKey == "large" }.map(\.id) == (1...3).map(Sample.task))
     }
 
     /// What somebody takes who serves other types neither uses up the turns of those who wait, nor has newcomers wait for them.
@@ -40,7 +40,7 @@ import Testing
                 + (801...1200).map { Self.item($0, "y", key: "b") })
         #expect(Self.take(300, of: ["x"], &queue).count == 300)
         for id in 1201...1203 as ClosedRange<UInt64> { queue.insert(Self.item(id, "y", key: "c")) }
-        let taken = Self.take(9, of: ["y"], &queue).map(\.key)
+        let taken = Self.take(9, of: ["y"], &queue).map(\.fairnessKey)
         #expect(taken.count { $0 == "c" } == 3 && taken.count { $0 == "a" } == 3, "\(taken)")
     }
 
@@ -70,20 +70,20 @@ import Testing
             let expected = waiting.filter { types.contains($0.type) && $0.queue == "a" }.min {
                 ReadyQueueTests.key($0) < ReadyQueueTests.key($1)
             }
-            #expect(queue.popHead(queue.choice(of: types)) == expected)
+            #expect(queue.popHead(queue.makeFilter(of: types)) == expected)
             waiting.removeAll { $0 == expected || $0.queue == "b" }
         }
         queue.setBlocked(false, "b")
-        #expect(queue.next(1000).count == queue.count)
+        #expect(queue.peek(1000).count == queue.count)
     }
 
     @Test func whatIsTakenOutOfItsTurnUsesItUp() {
         var queue = Self.queue(
             (1...4).map { Self.item($0, "x", key: "a") } + (5...8).map { Self.item($0, "x", key: "b") })
-        let choice = queue.choice(of: ["x"])
+        let choice = queue.makeFilter(of: ["x"])
         let isTaken = (1...2).map { _ in queue.take(Self.item(2, "x", key: "a"), choice) }
         #expect(isTaken == [true, false])
-        #expect(Self.take(3, of: ["x"], &queue).map(\.key) == ["b", "a", "b"])
+        #expect(Self.take(3, of: ["x"], &queue).map(\.fairnessKey) == ["b", "a", "b"])
         queue.setBlocked(true, "default")
         let isBlockedTaken = queue.take(Self.item(8, "x", key: "b"), choice)
         #expect(!isBlockedTaken)
@@ -97,7 +97,7 @@ import Testing
         queue.insert(other)
         queue.removeAll(of: Sample.ledger)
         #expect(queue.count == 1 && queue.types["y"] == nil)
-        #expect(queue.popHead(queue.choice(of: ["x", "y"])) == other)
+        #expect(queue.popHead(queue.makeFilter(of: ["x", "y"])) == other)
         #expect(queue.head == nil && queue.types.isEmpty)
     }
 }

@@ -29,24 +29,24 @@ import Testing
     @Test func nothingInheritedStartsOrIsGrantedBeforeItsTime() throws {
         let bench = Self.takeover()
         let end = bench.now + Self.rest
-        #expect(bench.owner.restsUntil(Sample.ledger) == end)
-        #expect(bench.owner.restingCount == 4)
+        #expect(bench.owner.fencedUntil(Sample.ledger) == end)
+        #expect(bench.owner.fencedTaskCount == 4)
         #expect(bench.owner.readyCount == 0)
         #expect(bench.owner.headPriority == nil)
         #expect(bench.turn().starts.isEmpty)
         #expect(bench.grant(4).isEmpty)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
 
         bench.now = end - .nanoseconds(1)
         bench.wake()
         #expect(bench.turn().starts.isEmpty)
 
-        #expect(bench.owner.nextAlarm == end)
+        #expect(bench.owner.nextTimerDeadline == end)
         bench.now = end
         bench.wake()
-        #expect(bench.owner.restingCount == 0)
+        #expect(bench.owner.fencedTaskCount == 0)
         #expect(bench.owner.readyCount == 4)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
         // The thief keeps the one that it has.
         let started = bench.turn().starts.map(\.id)
         #expect(started == [1, 2, 3, 5].map(Sample.task))
@@ -58,7 +58,7 @@ import Testing
             let bench = Self.takeover(rests: rest)
             let started = bench.turn().starts.count
             #expect(started == 4)
-            #expect(bench.owner.restsUntil(Sample.ledger) == nil)
+            #expect(bench.owner.fencedUntil(Sample.ledger) == nil)
         }
     }
 
@@ -70,11 +70,11 @@ import Testing
         #expect(bench.status(Sample.task(5)) == .completed)
         let decision = bench.cancel(Sample.task(1))
         #expect(decision == .cancelled)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
         bench.now += Self.rest
         bench.wake()
         #expect(bench.turn().starts.map(\.id) == [2, 3].map(Sample.task))
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// As long as the former primary may start tasks it also tells that they wait.
@@ -98,12 +98,12 @@ import Testing
         #expect(told(bench.turn().others).isEmpty)
         for id in [Sample.task(1), Sample.task(5)] {
             let record = try #require(bench.task(id))
-            #expect(record.status.isFinal && !bench.owner.isTellable(record))
+            #expect(record.status.isFinal && !bench.owner.isVisible(record))
         }
 
         if isDeposed {
             bench.stepDown()
-            #expect(bench.owner.uncommittedEnds.isEmpty)
+            #expect(bench.owner.uncommittedOutcomes.isEmpty)
             let unconfirmed = bench.effects.count { if case .unconfirmed = $0 { true } else { false } }
             #expect(unconfirmed == 2, "it is somebody else's to tell now")
             return
@@ -113,8 +113,8 @@ import Testing
         bench.wake()
         let all = ["\(Sample.task(5))", "\(Sample.task(1))", "request 2", "request 3"]
         #expect(Set(told(bench.turn().others)) == Set(all))
-        #expect(bench.owner.uncommittedEnds.isEmpty)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.uncommittedOutcomes.isEmpty)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func whatBecomesReadyInTheMeantimeRestsToo() throws {
@@ -124,7 +124,7 @@ import Testing
         let held = AttemptID(ledger: Sample.ledger, id: Sample.task(4), token: Sample.token(1))
         bench.report(held, .released, from: Sample.thief)
         #expect(bench.turn().starts.isEmpty)
-        #expect(bench.owner.restingCount == 6)
+        #expect(bench.owner.fencedTaskCount == 6)
         bench.now += Self.rest
         bench.wake()
         let started = Set(bench.turn().starts.map(\.id))
@@ -145,7 +145,7 @@ import Testing
         bench.now += Self.rest
         bench.wake()
         #expect(bench.turn().starts.isEmpty)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// Another of the node's ledgers is not held up.
@@ -160,7 +160,7 @@ import Testing
             roles: [
                 LedgerRole(ledger: Sample.ledger, term: Term(1), backups: [], isHome: true),
                 LedgerRole(
-                    ledger: other, term: Term(2), backups: [], isHome: false, restsUntil: bench.now + Self.rest),
+                    ledger: other, term: Term(2), backups: [], isHome: false, fencedUntil: bench.now + Self.rest),
             ], members: [Sample.me], at: bench.now, timestamp: Sample.at, copies: { _ in copy }, into: &bench.effects)
         #expect(bench.owner.readyCount == 1)
         #expect(bench.turn().starts.map(\.id) == own)
@@ -169,11 +169,11 @@ import Testing
     @Test func aRestEndsEarlierWhenItIsKnownThatNobodyIsWaitedFor() {
         let bench = Self.takeover()
         let now = bench.now
-        bench.owner.shortenRests({ _ in now + .milliseconds(100) }, at: now)
-        #expect(bench.owner.restsUntil(Sample.ledger) == now + .milliseconds(100))
-        bench.owner.shortenRests({ _ in now + .seconds(9) }, at: now)
-        #expect(bench.owner.restsUntil(Sample.ledger) == now + .milliseconds(100), "a rest is not made longer")
-        bench.owner.shortenRests({ _ in nil }, at: now)
+        bench.owner.shortenFencingDelays({ _ in now + .milliseconds(100) }, at: now)
+        #expect(bench.owner.fencedUntil(Sample.ledger) == now + .milliseconds(100))
+        bench.owner.shortenFencingDelays({ _ in now + .seconds(9) }, at: now)
+        #expect(bench.owner.fencedUntil(Sample.ledger) == now + .milliseconds(100), "a rest is not made longer")
+        bench.owner.shortenFencingDelays({ _ in nil }, at: now)
         #expect(bench.turn().starts.count == 4)
     }
 
@@ -181,11 +181,11 @@ import Testing
     @Test func theNextViewShortensARestAndBeginsNone() {
         let bench = Self.takeover()
         bench.install(view: 3, term: 2, restsUntil: bench.now + .seconds(9))
-        #expect(bench.owner.restsUntil(Sample.ledger) == bench.now + Self.rest)
+        #expect(bench.owner.fencedUntil(Sample.ledger) == bench.now + Self.rest)
         bench.install(view: 4, term: 2)
-        #expect(bench.owner.restsUntil(Sample.ledger) == nil)
+        #expect(bench.owner.fencedUntil(Sample.ledger) == nil)
         bench.install(view: 5, term: 2, restsUntil: bench.now + .seconds(9))
-        #expect(bench.owner.restsUntil(Sample.ledger) == nil)
+        #expect(bench.owner.fencedUntil(Sample.ledger) == nil)
         #expect(bench.turn().starts.count == 4)
     }
 
@@ -193,7 +193,7 @@ import Testing
         let bench = Self.takeover()
         bench.stepDown()
         #expect(bench.owner.readyCount == 0)
-        #expect(bench.owner.restingCount == 0)
+        #expect(bench.owner.fencedTaskCount == 0)
         bench.now += Self.rest
         bench.wake()
         #expect(bench.turn().starts.isEmpty)
@@ -205,7 +205,7 @@ import Testing
         bench.now += Self.rest
         bench.wake()
         #expect(bench.turn().starts.count == 4)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     // MARK: Leases
@@ -219,10 +219,10 @@ import Testing
         _ = bench.turn()
         let until = bench.now + Self.rest
         bench.install(view: 2, members: [Sample.me], leaseRestsUntil: until)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
         #expect(bench.turn().starts.isEmpty)
-        #expect(bench.owner.restingCount == granted.count)
-        #expect(bench.owner.nextAlarm == until)
+        #expect(bench.owner.fencedTaskCount == granted.count)
+        #expect(bench.owner.nextTimerDeadline == until)
         let more = try bench.submit(TaskOwnerTests.spec())
         #expect(bench.turn().starts.map(\.id) == more, "other tasks of the ledger go on")
         bench.now = until
@@ -230,7 +230,7 @@ import Testing
         let started = Set(bench.turn().starts.map(\.id))
         #expect(started == Set(granted.map(\.id)))
         #expect(started.isSubset(of: ids))
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test(arguments: [true, false]) func aRevokedLeaseOfATaskThatIsOverLeavesNothing(isCancelled: Bool) throws {
@@ -240,8 +240,8 @@ import Testing
         if isCancelled { _ = bench.cancel(ids[0]) }
         bench.install(view: 2, members: [Sample.me], leaseRestsUntil: bench.now + Self.rest)
         #expect(bench.status(ids[0]) == (isCancelled ? .cancelled : .failed))
-        #expect(bench.owner.restingCount == 0)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.fencedTaskCount == 0)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// The primary that voided the lease dies before the rest is over: the next one knows of it from the task's history.
@@ -257,15 +257,15 @@ import Testing
         let copy = try #require(deposed)
         bench.install(
             view: 3, term: 2, members: [Sample.me], formerRests: { $0 == Sample.thief.name ? until : nil }, copy: copy)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
         bench.collect()
         if hasEnded { #expect(bench.carryOut(.retry, for: held) == .done) }
         #expect(bench.turn().starts.map(\.id) == [free], "only what somebody else may begin waits")
-        #expect(bench.owner.nextAlarm == until)
+        #expect(bench.owner.nextTimerDeadline == until)
         bench.now = until
         bench.wake()
         #expect(bench.turn().starts.map(\.id) == [held])
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// It expired while it ran, was interrupted, and its rest is over: it has ended, and a new run of it waits for nothing.
@@ -286,10 +286,10 @@ import Testing
         bench.wake()
         #expect(bench.status(id) == .expired)
         #expect(bench.turn().starts.isEmpty)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
         #expect(bench.carryOut(.retry, for: id) == .done)
         #expect(bench.turn().starts.map(\.id) == [id])
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// Both the ledger and the lease: the longer rest holds.
@@ -309,7 +309,7 @@ import Testing
             }
             #expect(started[Sample.task(1)] == ledger)
             #expect(started[Sample.task(5)] == 900)
-            #expect(bench.owner.derivedFault() == nil)
+            #expect(bench.owner.firstInvariantViolation() == nil)
         }
     }
 
@@ -326,12 +326,12 @@ import Testing
                 LedgerRole(ledger: Sample.ledger, term: Term(1), backups: [], isHome: true),
                 LedgerRole(
                     ledger: LedgerID(2), term: Term(2), backups: [], isHome: false,
-                    restsUntil: bench.now + Self.rest),
+                    fencedUntil: bench.now + Self.rest),
             ], members: [Sample.me], at: bench.now, timestamp: Sample.at, copies: { _ in copy }, into: &bench.effects)
-        bench.owner.pass(at: bench.now)
-        #expect(bench.owner.restingCount == Limits.tasksPerStep, "no step goes through more")
+        bench.owner.continueRecoveryScan(at: bench.now)
+        #expect(bench.owner.fencedTaskCount == Limits.tasksPerStep, "no step goes through more")
         bench.passAll()
-        #expect(bench.owner.restingCount == 20_000)
+        #expect(bench.owner.fencedTaskCount == 20_000)
         #expect(bench.owner.ready.head == nil, "nothing of it has a turn")
         bench.now += Self.rest
         bench.wake()

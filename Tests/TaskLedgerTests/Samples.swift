@@ -25,8 +25,8 @@ enum Sample {
     static let finalFailure = TaskFailure(type: "e", message: "m", isRetryable: false)
 
     static func task(_ number: UInt64) -> TaskID { TaskID(high: 1, low: number) }
-    static func token(_ attempt: UInt32, term: UInt64 = 1, run: UInt32 = 1) -> Token {
-        Token(run: run, term: Term(term), attempt: attempt)
+    static func token(_ attempt: UInt32, term: UInt64 = 1, run: UInt32 = 1) -> FencingToken {
+        FencingToken(run: run, term: Term(term), attempt: attempt)
     }
     static func instant(_ milliseconds: Int64) -> Instant { Instant(nanoseconds: milliseconds * 1_000_000) }
 
@@ -35,12 +35,14 @@ enum Sample {
         Acceptance(id: task(number), spec: spec, enqueuedAt: .zero, due: due, expires: nil)
     }
 
-    static func place(_ term: UInt64, _ sequence: UInt64) -> Place { Place(term: Term(term), sequence: sequence) }
+    static func place(_ term: UInt64, _ sequence: UInt64) -> LogPosition {
+        LogPosition(term: Term(term), sequence: sequence)
+    }
 
     /// Entry number `sequence`: the acceptance of task number `sequence`.
     static func entry(_ term: UInt64, _ sequence: UInt64, payload: Int = 0) -> LedgerEntry {
         let spec = TaskSpec(type: "t", payload: Array(repeating: 0, count: payload))
-        return LedgerEntry(place: place(term, sequence), event: .accepted(acceptance(sequence, spec)))
+        return LedgerEntry(position: place(term, sequence), event: .accepted(acceptance(sequence, spec)))
     }
 
     static func lease(_ attempt: UInt32, at holder: NodeID = thief, isStarted: Bool = false) -> Lease {
@@ -48,7 +50,7 @@ enum Sample {
     }
 
     static func append(
-        _ term: UInt64, after previous: Place, _ entries: [LedgerEntry] = [], committed: UInt64 = 0,
+        _ term: UInt64, after previous: LogPosition, _ entries: [LedgerEntry] = [], committed: UInt64 = 0,
         offerAfter: UInt64 = 0
     ) -> AppendRequest {
         AppendRequest(
@@ -59,7 +61,7 @@ enum Sample {
 
 extension LedgerState {
     /// Where it does not matter which entry it is.
-    mutating func apply(_ event: LedgerEvent) { apply(LedgerEntry(place: Sample.place(1, 1), event: event)) }
+    mutating func apply(_ event: LedgerEvent) { apply(LedgerEntry(position: Sample.place(1, 1), event: event)) }
 }
 
 extension Bound {
@@ -68,7 +70,7 @@ extension Bound {
 
 extension KeyBindings {
     func all(of shard: KeyShard) -> [KeyBinding] {
-        var room = Bound.unlimited.room
-        return part(of: shard, after: nil, room: &room).bindings
+        var room = Bound.unlimited.budget
+        return nextBindings(of: shard, after: nil, budget: &room).bindings
     }
 }

@@ -16,7 +16,7 @@ import Testing
     }
 
     private func upkeep(_ bench: OwnerBench) {
-        bench.owner.lookAfterReplicas(
+        bench.owner.performMaintenance(
             candidates: [], copies: 1, at: bench.now, isLinked: { _ in true }, into: &bench.effects)
     }
 
@@ -32,16 +32,16 @@ import Testing
         let bench = KeyedSubmissionTests.bench()
         _ = try bench.submitKeyed(KeyedSubmissionTests.spec(key: "k"), id: Sample.task(1))
         bench.install(view: 3, shards: KeyedSubmissionTests.allShards, moves: Self.moves)
-        #expect(throws: KeyedRefusal.moving) {
+        #expect(throws: KeyedRejection.moving) {
             try bench.submitKeyed(KeyedSubmissionTests.spec(key: "k"), id: Sample.task(2))
         }
         let shipment = try #require(shipments(bench).first)
         #expect(shipment.bindings.map(\.task) == [Sample.task(1)] && shipment.to == LedgerID(2) && shipment.view == 3)
         #expect(!isSaid(bench), "not before the keys are bound")
-        bench.owner.shipped(shipment, isBound: false, into: &bench.effects)
+        bench.owner.handleShipmentResult(shipment, isBound: false, into: &bench.effects)
         let again = try #require(shipments(bench).first)
         #expect(again == shipment)
-        bench.owner.shipped(again, isBound: true, into: &bench.effects)
+        bench.owner.handleShipmentResult(again, isBound: true, into: &bench.effects)
         #expect(isSaid(bench))
         #expect(isSaid(bench), "a voter may have missed it")
 
@@ -51,7 +51,7 @@ import Testing
         let toMine = KeyShipment(from: LedgerID(9), view: 3, to: Sample.ledger, bindings: shipment.bindings)
         let isTaken = other.owner.receive(toMine, request: 5)
         #expect(isTaken)
-        #expect(throws: KeyedRefusal.notHome) {
+        #expect(throws: KeyedRejection.notHome) {
             try other.submitKeyed(KeyedSubmissionTests.spec(key: "k"), id: Sample.task(2))
         }
         other.install(view: 4, shards: [Self.shard])
@@ -78,7 +78,7 @@ import Testing
             try bench.submitKeyed(KeyedSubmissionTests.spec(key: "k"), id: Sample.task(2)) == [
                 .repeated(Sample.task(1))
             ])
-        bench.owner.shipped(shipment, isBound: true, into: &bench.effects)
+        bench.owner.handleShipmentResult(shipment, isBound: true, into: &bench.effects)
         #expect(!isSaid(bench))
     }
 
@@ -105,7 +105,7 @@ import Testing
             bench.collect()
         }
         upkeep(bench)
-        #expect(throws: KeyedRefusal.moving) {
+        #expect(throws: KeyedRejection.moving) {
             try bench.submitKeyed(KeyedSubmissionTests.spec(order: "o"), id: Sample.task(3))
         }
     }
@@ -114,11 +114,12 @@ import Testing
     @Test func aCopyHasTheKeys() throws {
         var source = LedgerPrimary<Int>(LedgerCopy(id: Sample.ledger), term: .first, viewNumber: 1)
         let binding = KeyBinding(
-            name: KeyName(key: "k"), body: BodyDigest(high: 1, low: 2), task: Sample.task(7), until: Sample.instant(9))
-        source.append(.bound([binding]))
+            name: KeyName(key: "k"), body: BodyDigest(high: 1, low: 2), task: Sample.task(7),
+            expiresAt: Sample.instant(9))
+        source.append(.keysBound([binding]))
         for number in 1...20_000 { source.append(.duplicateDiscarded(Sample.task(UInt64(number)))) }
         _ = source.takeUnwritten()
-        source.madeDurable(upTo: .max)
+        source.markDurable(upTo: .max)
         _ = source.takeCommitted()
         source.addLearner(Sample.replica("b"))
         var replica = Replica(id: Sample.ledger)
@@ -148,12 +149,13 @@ import Testing
         #expect(stored.copies.first?.state.keys[binding.name] == binding)
 
         var writer = SnapshotWriter()
-        stored.snapshotBegan()
-        while let records = writer.next(ledgers: [Sample.ledger], within: Bound(bytes: 64), copy: { _ in replica.copy })
+        stored.handleSnapshotStart()
+        while let records = writer.nextRecords(
+            ledgers: [Sample.ledger], within: Bound(bytes: 64), copy: { _ in replica.copy })
         {
             for record in records { try stored.apply(record) }
         }
-        stored.snapshotEnded()
+        stored.handleSnapshotEnd()
         #expect(stored.copies.first?.state.keys[binding.name] == binding)
     }
 }

@@ -5,23 +5,23 @@ import Testing
 
 @Suite struct SlotsTests {
     @Test func aReservedSlotIsNotFreeThoughItIsIdle() {
-        var slots = Slots(count: 2)
+        var slots = SlotCounter(count: 2)
         slots.occupy(isReserved: true)
-        slots.noteIdle(0)
+        slots.setIdleCount(0)
         #expect(slots.free == 0)
-        slots.noteIdle(2)
+        slots.setIdleCount(2)
         #expect(slots.free == 1)
         slots.endReservation()
-        slots.noteIdle(2)
+        slots.setIdleCount(2)
         #expect(slots.areAllFree)
     }
 
     @Test func solitudeEndsWithItsOwnTask() {
-        var slots = Slots(count: 2)
-        slots.solitary = Sample.task(1)
-        slots.endSolitude(of: Sample.task(2))
-        #expect(slots.solitary == Sample.task(1))
-        slots.endSolitude(of: Sample.task(1))
-        #expect(slots.solitary == nil)
+        var slots = SlotCounter(count: 2)
+        slots.isolatedTask = Sample.task(1)
+        slots.endIsolation(of: Sample.task(2))
+        #expect(slots.isolatedTask == Sample.task(1))
+        slots.endIsolation(of: Sample.task(1))
+        #expect(slots.isolatedTask == nil)
     }
 }

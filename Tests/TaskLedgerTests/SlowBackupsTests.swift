@@ -18,18 +18,21 @@ import Testing
         var now = Instant.zero
         for wait in waits {
             now += .seconds(1)
-            slow.answered(name, after: .milliseconds(wait), distance: .milliseconds(distance), at: now)
+            slow.recordResponse(name, after: .milliseconds(wait), roundTripAllowance: .milliseconds(distance), at: now)
         }
         #expect(slow.contains(name, at: now) == isSlow)
-        #expect(!slow.contains(name, at: now + Limits.slowBackupMemory))
+        #expect(!slow.contains(name, at: now + Limits.slowBackupCooldown))
     }
 
     @Test func nobody_is_judged_while_the_own_disk_is_slow() {
         var slow = SlowBackups()
-        slow.lookAtOwn(durable: 7, isWaiting: true, at: .zero)
-        slow.lookAtOwn(durable: 7, isWaiting: true, at: Instant.zero + Limits.slowAnswer + .milliseconds(1))
+        slow.checkLocalDisk(durable: 7, isWaiting: true, at: .zero)
+        slow.checkLocalDisk(
+            durable: 7, isWaiting: true, at: Instant.zero + Limits.slowResponseThreshold + .milliseconds(1))
         func judge(at now: Instant) -> Bool {
-            for _ in 0..<Limits.slowAnswers { slow.answered(name, after: .seconds(1), distance: .zero, at: now) }
+            for _ in 0..<Limits.slowResponseCount {
+                slow.recordResponse(name, after: .seconds(1), roundTripAllowance: .zero, at: now)
+            }
             return slow.contains(name, at: now)
         }
         #expect(!judge(at: Instant.zero + .seconds(5)))
@@ -39,13 +42,13 @@ import Testing
     @Test func another_backup_is_chosen_and_the_slow_one_released() throws {
         let candidates = ["b", "c", "d"].map { Sample.replica($0) }
         let bench = OwnerBench(backups: [candidates[0]])
-        for _ in 0..<Limits.slowAnswers {
-            bench.owner.ledgers[0].primary.slow.answered(
-                candidates[0].name, after: .seconds(1), distance: .zero, at: bench.now)
+        for _ in 0..<Limits.slowResponseCount {
+            bench.owner.ledgers[0].primary.slowBackups.recordResponse(
+                candidates[0].name, after: .seconds(1), roundTripAllowance: .zero, at: bench.now)
         }
         func look() -> [ReplicationEffect] {
             var effects: [OwnerEffect] = []
-            bench.owner.lookAfterReplicas(
+            bench.owner.performMaintenance(
                 candidates: candidates, copies: 2, at: bench.now, isLinked: { _ in true }, into: &effects)
             return effects.compactMap { if case .replicate(let effect) = $0 { effect } else { nil } }
         }

@@ -32,7 +32,7 @@ import Testing
                 #expect(chunks.popFirst() == array.removeFirst())
             } else {
                 let key = Int.random(in: 0..<keys, using: &random)
-                guard let place = chunks.place(after: key) else {
+                guard let place = chunks.position(after: key) else {
                     #expect(!array.contains { $0.key > key })
                     continue
                 }
@@ -48,15 +48,15 @@ import Testing
         let keys = (0..<100).map { 2 * $0 }.shuffled(using: &random).prefix(.random(in: 0...100, using: &random))
         let chunks = Self.chunks(keys.map { Thing(key: $0, name: 0) })
         for key in -1...201 {
-            #expect(chunks.place(of: key).map { chunks[$0].key } == (keys.contains(key) ? key : nil))
-            #expect(chunks.place(after: key).map { chunks[$0].key } == keys.filter { $0 > key }.min())
-            #expect(chunks.place(before: key).map { chunks[$0].key } == keys.filter { $0 < key }.max())
+            #expect(chunks.position(of: key).map { chunks[$0].key } == (keys.contains(key) ? key : nil))
+            #expect(chunks.position(after: key).map { chunks[$0].key } == keys.filter { $0 > key }.min())
+            #expect(chunks.position(before: key).map { chunks[$0].key } == keys.filter { $0 < key }.max())
         }
         var backwards: [Int] = []
-        var place = chunks.place(before: nil)
+        var place = chunks.position(before: nil)
         while let here = place {
             backwards.append(chunks[here].key)
-            place = chunks.place(before: here)
+            place = chunks.position(before: here)
         }
         #expect(backwards == keys.sorted(by: >))
     }

@@ -15,13 +15,13 @@ import Testing
         ) throws -> KeyedDecision {
             sent += 1
             var spec = KeyedSubmissionTests.spec(
-                key: key, order: Uniqueness.lane(BodyDigest(high: 1, low: 2)), delay: delay)
+                key: key, order: Uniqueness.orderingKey(for: BodyDigest(high: 1, low: 2)), delay: delay)
             spec.payload = Array((unique.onRepeat == .append ? "[\(payload)]" : payload).utf8)
             spec.unique = unique
             let decisions = try node.owner.submit(
-                [spec], ids: [Sample.task(id ?? sent)], isAgain: [id != nil], home: Sample.ledger, request: 1,
+                [spec], ids: [Sample.task(id ?? sent)], isResend: [id != nil], home: Sample.ledger, request: 1,
                 at: node.now)
-            #expect(node.owner.derivedFault() == nil)
+            #expect(node.owner.firstInvariantViolation() == nil)
             return decisions[0]
         }
 
@@ -34,12 +34,12 @@ import Testing
                 payloads.append(String(decoding: start.spec.payload, as: UTF8.self))
                 node.report(start.attempt, .completed([0x31]))
             }
-            #expect(node.owner.derivedFault() == nil)
+            #expect(node.owner.firstInvariantViolation() == nil)
             return payloads
         }
 
         func begin() -> Assignment? {
-            node.owner.slotsFree(4)
+            node.owner.setFreeSlots(4)
             return node.turn().starts.first
         }
     }
@@ -49,11 +49,11 @@ import Testing
     private let second = Sample.task(2)
 
     @Test func theLatestWinsUntilItsLimit() throws {
-        let unique = Uniqueness(key: "k", onRepeat: .replace, atMost: 2500)
+        let unique = Uniqueness(key: "k", onRepeat: .replace, maxDelayMilliseconds: 2500)
         #expect(try home.send("1", unique, delay: 1000) == .accepted(first))
         for payload in ["2", "3"] {
             #expect(home.run(after: 900) == [])
-            #expect(try home.send(payload, unique, delay: 1000) == .takenIn(first))
+            #expect(try home.send(payload, unique, delay: 1000) == .coalesced(first))
         }
         #expect(home.run(after: 699) == [])
         #expect(home.run(after: 1) == ["3"])
@@ -82,7 +82,7 @@ import Testing
         _ = try home.send("1", unique, delay: 1000)
         let decision = try home.send(
             String(repeating: "7", count: Limits.payloadBytes - 4 + beyond), unique, delay: 1000)
-        #expect(decision == (beyond == 0 ? .takenIn(first) : .accepted(second)))
+        #expect(decision == (beyond == 0 ? .coalesced(first) : .accepted(second)))
         #expect(home.run().count == beyond, "a full one starts")
         #expect(home.run(after: 1000).map(\.utf8.count) == [Limits.payloadBytes - beyond])
     }
@@ -97,7 +97,7 @@ import Testing
     @Test(arguments: [nil, "key"]) func aRequestThatIsSentAgainAddsNothing(key: String?) throws {
         let unique = Uniqueness(key: "k", onRepeat: .append)
         _ = try home.send("1", unique)
-        #expect(try home.send("2", unique, key: key) == .takenIn(first))
+        #expect(try home.send("2", unique, key: key) == .coalesced(first))
         #expect(home.run() == ["[1,2]"])
         #expect(try home.send("2", unique, key: key, as: 2).task == first)
         #expect(home.run() == [])
@@ -106,7 +106,7 @@ import Testing
     @Test func noKeyNamesATaskThatASuccessorDoesNotAdopt() throws {
         let unique = Uniqueness(key: "k", onRepeat: .keep)
         _ = try home.send("1", unique)
-        #expect(try home.send("2", unique, key: "key") == .takenIn(first))
+        #expect(try home.send("2", unique, key: "key") == .coalesced(first))
         let successor = Home()
         successor.node.adopt(try #require(home.node.copy(of: Sample.ledger)?.entries(after: 0)))
         #expect(try successor.send("2", unique, key: "key", as: 2) == .accepted(second))
@@ -117,7 +117,7 @@ import Testing
         _ = try home.send("1", unique)
         let start = try #require(home.begin())
         #expect(try home.send("2", unique) == .accepted(second))
-        #expect(try home.send("3", unique) == .takenIn(second))
+        #expect(try home.send("3", unique) == .coalesced(second))
         #expect(home.begin() == nil)
         home.node.report(start.attempt, .completed([0x31]))
         #expect(home.run() == ["3"])
@@ -127,9 +127,9 @@ import Testing
     func aKeptKeyCountsAsLongAsItSays(until: Uniqueness.Until, runs: Int) throws {
         let unique = Uniqueness(key: "k", onRepeat: .keep, until: until)
         _ = try home.send("1", unique)
-        #expect(try home.send("2", unique) == .takenIn(first))
+        #expect(try home.send("2", unique) == .coalesced(first))
         let start = try #require(home.begin())
-        #expect((try home.send("3", unique) == .takenIn(first)) == (until != .start))
+        #expect((try home.send("3", unique) == .coalesced(first)) == (until != .start))
         home.node.report(start.attempt, .completed([0x31]))
         _ = try home.send("4", unique)
         #expect(1 + home.run(after: 1000).count == runs)

@@ -20,7 +20,7 @@ import Testing
         var record = TaskRecord(Sample.acceptance(1))
         for event in events {
             record.apply(event)
-            record.becomeDue()
+            record.markDue()
         }
         return record.transitions(acceptedBy: Sample.me.name).map { transition in
             "\(transition.kind.rawValue) \(transition.node?.rawValue ?? "-") \(transition.run)/"
@@ -88,20 +88,20 @@ import Testing
             record.apply(Self.lease(attempt, at: Int64(attempt), isStarted: true))
             record.apply(
                 .rescheduled(Self.id, Sample.token(attempt), Sample.failure, due: .zero, at: Self.at(Int64(attempt))))
-            record.becomeDue()
+            record.markDue()
         }
         #expect(record.history.steps.count == Limits.historySteps)
-        #expect(record.history.cut == 5)
+        #expect(record.history.truncatedCount == 5)
         #expect(record.history.steps.first?.token?.attempt == 6)
     }
 
     @Test func longErrorsAreCutBetweenTwoCharacters() {
         var failure = Sample.failure
         failure.message = String(repeating: "\u{E9}", count: 2000)
-        let short = failure.shortened
+        let short = failure.truncated
         #expect((Limits.historyErrorBytes - 1...Limits.historyErrorBytes).contains(short.message.utf8.count))
         #expect(failure.message.hasPrefix(short.message))
-        #expect(Sample.failure.shortened == Sample.failure)
+        #expect(Sample.failure.truncated == Sample.failure)
     }
 
     @Test func theHistoryCountsAmongTheBytesOfALedger() {
@@ -112,7 +112,7 @@ import Testing
         state.apply(.rescheduled(Self.id, Sample.token(1), Sample.failure, due: .zero, at: Self.at(2)))
         #expect(state.cost > before)
         state.apply(.cancelled(Self.id, at: Self.at(3)))
-        state.apply(.forgotten(Self.id))
+        state.apply(.evicted(Self.id))
         #expect(state.cost == 0)
     }
 }
@@ -137,13 +137,13 @@ import Testing
         #expect(try Self.cause(bench, ids[2]) == .ownerPaused)
         bench.owner.isPaused = false
         let start = try #require(bench.turn().starts.first)
-        #expect(try Self.cause(bench, start.id) == .runs)
+        #expect(try Self.cause(bench, start.id) == .running)
         bench.report(start.attempt, .completed([]))
         #expect(try Self.cause(bench, start.id) == .ended)
         let grant = try #require(bench.grant().first)
         #expect(try Self.cause(bench, grant.id) == .granted)
         bench.report(grant.attempt, .failed(Sample.failure), from: Sample.thief)
-        #expect([.retryRest, .ended].contains(try Self.cause(bench, grant.id)))
+        #expect([.retryBackoff, .ended].contains(try Self.cause(bench, grant.id)))
         #expect(bench.owner.readyCount == 1)
     }
 

@@ -32,18 +32,19 @@ final class OwnerBench {
             roles: [
                 LedgerRole(
                     ledger: Sample.ledger, term: Term(term), backups: backups, isHome: isHome,
-                    isRemembered: isRemembered, restsUntil: restsUntil, shards: shards, moves: moves)
+                    retainsOutcomes: isRemembered, fencedUntil: restsUntil, shards: shards, moves: moves)
             ],
-            members: Set(members), leaseRests: { _ in leaseRestsUntil }, formerRests: formerRests, at: now,
+            members: Set(members), removedHolderDeadline: { _ in leaseRestsUntil }, formerHolderDeadline: formerRests,
+            at: now,
             timestamp: Sample.at,
             copies: { copy ?? LedgerCopy(id: $0) }, into: &effects)
-        if isPassed { owner.pass(at: now) }
+        if isPassed { owner.continueRecoveryScan(at: now) }
     }
 
-    func wake() { owner.wake(at: now, timestamp: Sample.at) }
+    func wake() { owner.fireDueTimers(at: now, timestamp: Sample.at) }
 
     /// In so many steps, each of which a turn would do.
-    func passAll() { while owner.isPassing { owner.pass(at: now) } }
+    func passAll() { while owner.isRecovering { owner.continueRecoveryScan(at: now) } }
 
     func submit(_ specs: TaskSpec...) throws -> [TaskID] {
         try owner.submit(specs, request: 1, at: now, microseconds: 1)
@@ -51,7 +52,7 @@ final class OwnerBench {
 
     /// Starts what can be started. Returns what was started by now, and everything else that was wanted.
     func turn() -> (starts: [Assignment], others: [OwnerEffect]) {
-        owner.startReady(at: now, timestamp: Sample.at, into: &effects)
+        owner.startReadyTasks(at: now, timestamp: Sample.at, into: &effects)
         owner.collectAtOnce(into: &effects)
         defer { effects = [] }
         var result: (starts: [Assignment], others: [OwnerEffect]) = ([], [])
@@ -73,7 +74,7 @@ final class OwnerBench {
 
     /// Grants up to `limit` tasks to the thief.
     func grant(_ limit: Int = 1, minimum: Priority = .low, bytes: Int = 1 << 20) -> [Assignment] {
-        _ = owner.grant(
+        _ = owner.grantTasks(
             to: Sample.thief, slots: 64, limit: limit, minimumPriority: minimum, bytes: bytes, at: now,
             timestamp: Sample.at)
         owner.collectAtOnce(into: &effects)
@@ -99,17 +100,17 @@ final class OwnerBench {
     }
 
     func archived(_ id: TaskID) {
-        if let token = owner.task(id)?.resultToken { owner.archived(id, under: token) }
+        if let token = owner.task(id)?.resultToken { owner.handleOutcomeStored(id, under: token) }
     }
 
     func carryOut(_ wish: TaskChange, for id: TaskID) -> TaskChangeDecision {
-        owner.carryOut(wish, for: id, request: 3, at: now, timestamp: Sample.at)
+        owner.applyChange(wish, for: id, request: 3, at: now, timestamp: Sample.at)
     }
 
     /// Whether a look after the replicas finds that the ledger has drained.
     func isDrained() -> Bool {
         effects = []
-        owner.lookAfterReplicas(candidates: [], copies: 2, at: now, isLinked: { _ in true }, into: &effects)
+        owner.performMaintenance(candidates: [], copies: 2, at: now, isLinked: { _ in true }, into: &effects)
         return effects.contains { if case .drained(Sample.ledger, Term(2), view: 2) = $0 { true } else { false } }
     }
 
@@ -124,9 +125,9 @@ final class OwnerBench {
     // `#require` copies what a function is called on, and an owner cannot be copied.
     func task(_ id: TaskID) -> TaskRecord? { owner.task(id) }
     func copy(of ledger: LedgerID) -> LedgerCopy? { owner.copy(of: ledger) }
-    func workflow(_ root: TaskID) -> [TaskRecord]? { owner.workflow(root) }
+    func workflow(_ root: TaskID) -> [TaskRecord]? { owner.workflowRecords(root) }
     func statistics(of queue: String, at now: Instant) -> QueueStatistics? { owner.statistics(of: queue, at: now) }
-    var nextAlarm: Instant? { owner.nextAlarm }
+    var nextAlarm: Instant? { owner.nextTimerDeadline }
 
     func status(_ id: TaskID) -> TaskStatus? { owner.task(id)?.status }
 }
@@ -142,12 +143,12 @@ final class OwnerBench {
 
     @Test func submissionIsAllOrNothingAndRefusedWhenFull() throws {
         let bench = OwnerBench(maxQueued: 2)
-        #expect(throws: OwnerRefusal.full) { try bench.submit(Self.spec(), Self.spec(), Self.spec()) }
-        #expect(bench.owner.openCount == 0)
+        #expect(throws: OwnerRejection.full) { try bench.submit(Self.spec(), Self.spec(), Self.spec()) }
+        #expect(bench.owner.unfinishedCount == 0)
         #expect(try bench.submit(Self.spec(), Self.spec()).count == 2)
-        #expect(throws: OwnerRefusal.full) { try bench.submit(Self.spec()) }
+        #expect(throws: OwnerRejection.full) { try bench.submit(Self.spec()) }
         bench.stepDown()
-        #expect(throws: OwnerRefusal.notAnOwner) { try bench.submit(Self.spec()) }
+        #expect(throws: OwnerRejection.notAnOwner) { try bench.submit(Self.spec()) }
     }
 
     @Test func acceptedIsSaidOnlyWhenBackupsHoldIt() throws {
@@ -167,11 +168,11 @@ final class OwnerBench {
         let bench = OwnerBench()
         for next in candidates + candidates.prefix(2) {
             let now = bench.now
-            bench.owner.lookAfterReplicas(
+            bench.owner.performMaintenance(
                 candidates: candidates, copies: 2, at: now, isLinked: { _ in true }, into: &bench.effects)
             #expect(bench.owner.ledgers[0].primary.learner == next)
-            bench.owner.linkDown(next.name, at: now)
-            bench.now = now + Limits.backupPatience + .milliseconds(1)
+            bench.owner.handleLinkDown(next.name, at: now)
+            bench.now = now + Limits.replicaTimeout + .milliseconds(1)
         }
     }
 
@@ -179,9 +180,9 @@ final class OwnerBench {
         let bench = OwnerBench(slots: 2)
         let ids = try bench.submit(Self.spec(1), Self.spec(10), Self.spec(5))
         #expect(bench.turn().starts.map(\.id) == [ids[1], ids[2]])
-        bench.owner.slotsFree(1)
+        bench.owner.setFreeSlots(1)
         #expect(bench.turn().starts.map(\.id) == [ids[0]])
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func startThatMustNotBeRepeatedWaitsForItsCommit() throws {
@@ -223,7 +224,7 @@ final class OwnerBench {
             Self.spec(2))
         #expect(bench.grant(9, minimum: .high, bytes: 1000).map(\.id) == [ids[1]])
         #expect(bench.grant(9, bytes: 1).count == 1, "one task is granted however large")
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func failedAttemptRestsWithinTheBoundsOfItsBackoff() throws {
@@ -235,11 +236,11 @@ final class OwnerBench {
             let due = try #require(bench.task(id)?.due)
             #expect(((due - bench.now).milliseconds) >= 800 << (retry - 1))
             #expect(((due - bench.now).milliseconds) <= 1200 << (retry - 1))
-            #expect(bench.owner.nextAlarm == due)
-            bench.owner.slotsFree(1)
+            #expect(bench.owner.nextTimerDeadline == due)
+            bench.owner.setFreeSlots(1)
             #expect(bench.turn().starts.isEmpty)
             bench.now = due
-            bench.owner.wake(at: due, timestamp: Sample.at)
+            bench.owner.fireDueTimers(at: due, timestamp: Sample.at)
         }
         let last = try #require(bench.turn().starts.first)
         #expect(last.token == Sample.token(3))
@@ -263,7 +264,7 @@ final class OwnerBench {
         let ids = try bench.submit(spec, spec)
         #expect(bench.turn().starts.map(\.id) == [ids[0]])
         bench.now = bench.now + .milliseconds(100)
-        bench.owner.wake(at: bench.now, timestamp: Sample.at)
+        bench.owner.fireDueTimers(at: bench.now, timestamp: Sample.at)
         #expect(bench.status(ids[1]) == .expired)
         #expect(bench.status(ids[0]) == .processing, "what was started goes on")
     }
@@ -277,7 +278,7 @@ final class OwnerBench {
         bench.now = bench.now + .milliseconds(100)
         bench.wake()
         #expect(bench.status(id) == .processing)
-        bench.owner.holds([], not: [attempt], at: bench.now, timestamp: Sample.at)
+        bench.owner.handleLeaseVerification(confirmed: [], notHeld: [attempt], at: bench.now, timestamp: Sample.at)
         #expect(bench.status(id) == .pending)
         bench.wake()
         #expect(bench.status(id) == .expired)
@@ -290,7 +291,7 @@ final class OwnerBench {
         let id = try #require(try bench.submit(spec).first)
         #expect(bench.turn().starts.isEmpty)
         bench.now = bench.now + .milliseconds(50)
-        bench.owner.wake(at: bench.now, timestamp: Sample.at)
+        bench.owner.fireDueTimers(at: bench.now, timestamp: Sample.at)
         #expect(bench.turn().starts.map(\.id) == [id])
     }
 
@@ -312,29 +313,29 @@ final class OwnerBench {
         #expect(isStopped)
         bench.report(start.attempt, .stopped)
         #expect(bench.status(ids[0]) == .cancelled)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func suspectedPoisonRunsAloneAndIsGivenUpInTheEnd() throws {
         let bench = OwnerBench(slots: 2)
         let id = try #require(try bench.submit(Self.spec(10)).first)
-        for round in 0..<Limits.interruptions {
-            bench.owner.slotsFree(2)
-            let isAlone = round >= Limits.neighbourlyInterruptions
+        for round in 0..<Limits.poisonInterruptions {
+            bench.owner.setFreeSlots(2)
+            let isAlone = round >= Limits.interruptionsBeforeIsolation
             if isAlone {
-                bench.owner.slotsFree(1)
+                bench.owner.setFreeSlots(1)
                 #expect(bench.turn().starts.isEmpty, "it waits until nothing else runs")
-                bench.owner.slotsFree(2)
+                bench.owner.setFreeSlots(2)
             }
             let start = try #require(bench.turn().starts.first)
-            #expect(start.isSolitary == isAlone)
+            #expect(start.isIsolated == isAlone)
             let record = try #require(bench.task(id))
             let lease = try #require(record.lease)
             bench.owner.interrupt(record, lease, isBlamed: true, in: 0, timestamp: Sample.at)
         }
         #expect(bench.status(id) == .failed)
         #expect(bench.owner.task(id)?.failure?.type == "poison")
-        #expect(bench.owner.slots.solitary == nil)
+        #expect(bench.owner.slots.isolatedTask == nil)
     }
 
     /// The start of what was inherited waits until it is committed: it might be what took the process down.
@@ -344,9 +345,9 @@ final class OwnerBench {
             let old = try bench.submit(Self.spec(10))
             bench.install(view: 2, term: 2, backups: backups)
             let new = try bench.submit(Self.spec(5))
-            bench.owner.slotsFree(2)
+            bench.owner.setFreeSlots(2)
             bench.effects = []
-            bench.owner.startReady(at: bench.now, timestamp: Sample.at, into: &bench.effects)
+            bench.owner.startReadyTasks(at: bench.now, timestamp: Sample.at, into: &bench.effects)
             let starts = bench.effects.compactMap { effect -> TaskID? in
                 if case .start(let assignment) = effect { assignment.id } else { nil }
             }

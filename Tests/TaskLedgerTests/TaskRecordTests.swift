@@ -13,7 +13,7 @@ import Testing
         .rescheduled(id, Sample.token(1), Sample.failure, due: Sample.instant(5), at: Sample.at),
         .interrupted(id, Sample.token(1), isBlamed: true, at: Sample.at), .cancelRequested(id, at: Sample.at),
         .cancelled(id, at: Sample.at),
-        .expired(id, at: Sample.at), .duplicateDiscarded(id), .forgotten(id),
+        .expired(id, at: Sample.at), .duplicateDiscarded(id), .evicted(id),
         .changed(id, .high, due: Sample.instant(9), at: Sample.at), .changed(id, .low, due: nil, at: Sample.at),
         .retried(id, run: 2, enqueuedAt: Sample.instant(8), at: Sample.at),
     ]
@@ -75,7 +75,7 @@ import Testing
                 #expect(record.run == 2)
                 #expect(record.attempts == 0 && record.failures == 0 && record.finishedAt == nil)
                 #expect(record.enqueuedAt == Sample.instant(8))
-                #expect(record.resultToken == Token(run: 2, term: Term(0), attempt: 0))
+                #expect(record.resultToken == FencingToken(run: 2, term: Term(0), attempt: 0))
             } else {
                 #expect(record == before)
             }
@@ -100,7 +100,7 @@ import Testing
         var record = Self.record(.pending)
         record.apply(.leased(Self.id, Sample.lease(1)))
         record.apply(.rescheduled(Self.id, Sample.token(1), Sample.failure, due: .zero, at: Sample.at))
-        record.becomeDue()
+        record.markDue()
         record.apply(.leased(Self.id, Sample.lease(2)))
         record.apply(.interrupted(Self.id, Sample.token(2), isBlamed: false, at: Sample.at))
         record.apply(.leased(Self.id, Sample.lease(3)))
@@ -117,23 +117,23 @@ import Testing
         state.apply(.accepted(Sample.acceptance(1)))
         state.apply(.accepted(Sample.acceptance(1)))
         state.apply(.accepted(Sample.acceptance(2, due: .zero)))
-        #expect(state.openCount == 2)
-        #expect(state.depth["default"] == [1, 0, 1, 0, 0, 0, 0, 0])
-        state.becomeDue(Sample.task(2))
+        #expect(state.unfinishedCount == 2)
+        #expect(state.statusCountsByQueue["default"] == [1, 0, 1, 0, 0, 0, 0, 0])
+        state.markDue(Sample.task(2))
         state.apply(.leased(Sample.task(1), Sample.lease(1)))
         #expect(state.leased == [Sample.task(1)])
-        #expect(state.depth["default"] == [0, 0, 1, 1, 0, 0, 0, 0])
+        #expect(state.statusCountsByQueue["default"] == [0, 0, 1, 1, 0, 0, 0, 0])
         state.apply(.completed(Sample.task(1), Sample.token(1), result: [1, 2], by: Sample.name("x"), at: Sample.at))
         #expect(state.leased.isEmpty)
-        #expect(state.openCount == 1)
-        state.apply(.forgotten(Sample.task(2)))
+        #expect(state.unfinishedCount == 1)
+        state.apply(.evicted(Sample.task(2)))
         #expect(state[Sample.task(2)] != nil, "an open task is not forgotten")
-        state.apply(.forgotten(Sample.task(1)))
+        state.apply(.evicted(Sample.task(1)))
         state.apply(.expired(Sample.task(2), at: Sample.at))
-        state.apply(.forgotten(Sample.task(2)))
-        #expect(state.depth.isEmpty)
+        state.apply(.evicted(Sample.task(2)))
+        #expect(state.statusCountsByQueue.isEmpty)
         #expect(state.cost == 0)
-        #expect(state.openCount == 0)
+        #expect(state.unfinishedCount == 0)
     }
 
     @Test func recordOfASnapshotReplacesWhatWasKnown() {
@@ -142,8 +142,8 @@ import Testing
         var record = TaskRecord(Sample.acceptance(1))
         record.apply(.leased(Sample.task(1), Sample.lease(1)))
         state.insert(record)
-        #expect(state.depth["default"]?[Int(TaskStatus.pending.rawValue)] == 0)
+        #expect(state.statusCountsByQueue["default"]?[Int(TaskStatus.pending.rawValue)] == 0)
         #expect(state.leased == [Sample.task(1)])
-        #expect(state.openCount == 1)
+        #expect(state.unfinishedCount == 1)
     }
 }

@@ -19,8 +19,8 @@ import Testing
             type: "send-invoice", payload: Array(#""secret""#.utf8), queue: "mail.eu",
             metadata: [.init(key: "customer", value: "7"), .init(key: "name", value: "Frau Müller")],
             orderingKey: "the-lane")
-        #expect(TextSearch(text).isIn(try Self.record(spec)) == isFound)
-        #expect(TextSearch(text).isIn(try Self.record(spec), andPayload: true) == (isFound || text == "secret"))
+        #expect(TextSearch(text).matches(try Self.record(spec)) == isFound)
+        #expect(TextSearch(text).matches(try Self.record(spec), andPayload: true) == (isFound || text == "secret"))
     }
 
     @Test func itFindsWhatAPlainComparisonFinds() {
@@ -35,7 +35,8 @@ import Testing
         for _ in 0..<2000 {
             let (needle, hay) = (text(4), text(24))
             #expect(
-                TextSearch(needle).isIn(hay) == hay.lowercased().contains(needle.lowercased()), "\(needle) in \(hay)")
+                TextSearch(needle).matches(hay) == hay.lowercased().contains(needle.lowercased()), "\(needle) in \(hay)"
+            )
         }
     }
 }

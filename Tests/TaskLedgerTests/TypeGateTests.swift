@@ -5,7 +5,7 @@ import Testing
 
 /// Limits and circuit breakers of types of tasks.
 @Suite struct TypeGateTests {
-    private static let breaker = TypeRules(breaker: TypeRules.Breaker(failures: 3, rest: .seconds(30)))
+    private static let breaker = TypeRules(breaker: TypeRules.Breaker(failures: 3, cooldown: .seconds(30)))
 
     private static func bench(slots: Int = 8, _ rules: TypeRules, served: Set<String> = ["t", "u"]) -> OwnerBench {
         var settings = TaskOwner.Settings(slots: slots)
@@ -38,28 +38,28 @@ import Testing
     @Test func soManyRunAtTheSameTimeWhoeverRunsThem() throws {
         let bench = Self.bench(TypeRules(concurrency: 2))
         let ids = try Self.submit(bench, "t", "t", "t", "u")
-        bench.owner.slotsFree(8)
+        bench.owner.setFreeSlots(8)
         let started = bench.turn().starts
         // The others are not held up.
         #expect(started.map(\.id) == [ids[0], ids[1], ids[3]])
         #expect(bench.owner.task(ids[2]).map { bench.owner.waitCause(of: $0, at: bench.now) } == .typeLimited)
-        #expect(!bench.owner.mayHaveReady(["t"]) && bench.owner.derivedFault() == nil)
+        #expect(!bench.owner.mayHaveReadyTasks(["t"]) && bench.owner.firstInvariantViolation() == nil)
         Self.end(bench, started[0].attempt, hasFailed: false)
-        bench.owner.slotsFree(6)
+        bench.owner.setFreeSlots(6)
         #expect(bench.turn().starts.map(\.id) == [ids[2]])
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func whatRunsInALedgerThatIsTakenOverCounts() throws {
         let bench = Self.bench(TypeRules(concurrency: 2))
         let ids = try Self.submit(bench, "t", "t", "t")
-        bench.owner.slotsFree(8)
+        bench.owner.setFreeSlots(8)
         #expect(bench.turn().starts.count == 2)
         bench.install(view: 2, term: 2)
         bench.passAll()
-        bench.owner.slotsFree(6)
+        bench.owner.setFreeSlots(6)
         #expect(bench.turn().starts.isEmpty && bench.status(ids[2]) == .pending)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func afterFailuresInARowNothingStartsForAWhileAndThenOne() throws {
@@ -67,7 +67,7 @@ import Testing
         let ids = try bench.submit(
             Self.spec(), Self.spec(), Self.spec(), Self.spec(), Self.spec(), Self.spec(), Self.spec())
         func start(_ slots: Int) -> [Assignment] {
-            bench.owner.slotsFree(slots)
+            bench.owner.setFreeSlots(slots)
             return bench.turn().starts
         }
         // One success between them begins the count anew, and what is wrong with a task does not count.
@@ -89,7 +89,7 @@ import Testing
         #expect(bench.owner.openBreakers.first?.queues == ["default"])
         #expect(start(8).isEmpty)
         let until = bench.now + .seconds(30)
-        #expect(bench.owner.nextAlarm == until)
+        #expect(bench.owner.nextTimerDeadline == until)
         let waiting = try #require(bench.task(more[0]))
         #expect(bench.owner.waitCause(of: waiting, at: bench.now) == .breakerOpen(.open(until: until)))
 
@@ -107,7 +107,7 @@ import Testing
         _ = try bench.submit(Self.spec(), Self.spec(), Self.spec())
         #expect(start(7).isEmpty)
         Self.end(bench, again[0].attempt, hasFailed: false)
-        #expect(start(8).count == 3 && bench.owner.openBreakers.isEmpty && bench.owner.derivedFault() == nil)
+        #expect(start(8).count == 3 && bench.owner.openBreakers.isEmpty && bench.owner.firstInvariantViolation() == nil)
     }
 
     /// Whose turn it is within a type says nothing about the age of the others.
@@ -124,10 +124,10 @@ import Testing
         let old = try submit("t", 7, key: "a", after: .milliseconds(1))
         let newer = try submit("t", 7, key: "b", after: .seconds(20))
         let other = try submit("u", 8, key: nil, after: .seconds(25))
-        bench.owner.slotsFree(1)
+        bench.owner.setFreeSlots(1)
         #expect(bench.turn().starts.map(\.id) == [first])
         // It is the turn of `b`, and `old` counts: it is better than `other` by more than a priority's worth.
-        bench.owner.slotsFree(3)
+        bench.owner.setFreeSlots(3)
         #expect(bench.turn().starts.map(\.id) == [newer, old, other])
     }
 
@@ -137,42 +137,44 @@ import Testing
         bench.owner.setTypeRules([:])
         let ids = try Self.submit(bench, "t", "u", "t", "u", "t")
         bench.owner.setTypeRules(["t": TypeRules(concurrency: 1)])
-        bench.owner.slotsFree(2)
+        bench.owner.setFreeSlots(2)
         #expect(bench.turn().starts.map(\.id) == [ids[0], ids[1]])
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
         _ = bench.owner.cancel(ids[2], request: 7, timestamp: Sample.at, into: &bench.effects)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
         let more = try Self.submit(bench, "t")
         bench.owner.setTypeRules([:])
-        #expect(bench.owner.derivedFault() == nil)
-        bench.owner.slotsFree(8)
+        #expect(bench.owner.firstInvariantViolation() == nil)
+        bench.owner.setFreeSlots(8)
         #expect(bench.turn().starts.map(\.id) == [ids[3], ids[4], more[0]])
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func thievesAndWorkersKeepToTheLimits() throws {
         let bench = Self.bench(TypeRules(concurrency: 2), served: [])
         _ = try bench.submit(Self.spec(), Self.spec(), Self.spec())
-        let visit = WorkerVisit(worker: Sample.name("w"), silence: 5000, wanted: 5, taskTypes: ["t"])
+        let visit = WorkerLeaseRequest(worker: Sample.name("w"), leaseMilliseconds: 5000, wanted: 5, taskTypes: ["t"])
         let worker = NodeID(name: Sample.name("w"), generation: Generation(7))
         #expect(
-            bench.owner.lease(
+            bench.owner.leaseTasks(
                 for: visit, as: worker, at: Sample.me.name, bytes: 1 << 20, now: bench.now, timestamp: Sample.at
             ).count == 2)
         #expect(
-            bench.owner.grant(
+            bench.owner.grantTasks(
                 to: Sample.thief, slots: 4, limit: 4, minimumPriority: .low, bytes: 1 << 20, at: bench.now,
                 timestamp: Sample.at) == 0)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func aFailureDuringTheRestDoesNotProlongIt() {
-        var (gates, ready) = (TypeGates(), ReadyQueues(serving: nil))
-        let breaker = TypeRules.Breaker(failures: 2, rest: .seconds(1))
+        var (gates, ready) = (TypeGates(), FilteredReadyQueue(serving: nil))
+        let breaker = TypeRules.Breaker(failures: 2, cooldown: .seconds(1))
         gates.setRules(["t": TypeRules(breaker: breaker)], running: [:], ready: &ready)
-        for time: Int64 in 1...3 { gates.noteEnd(of: "t", hasFailed: true, at: Sample.instant(time), ready: &ready) }
+        for time: Int64 in 1...3 {
+            gates.recordAttemptResult(of: "t", hasFailed: true, at: Sample.instant(time), ready: &ready)
+        }
         #expect(gates.waitCause(of: "t") == .breakerOpen(.open(until: Sample.instant(1002))))
         gates.setRules(["t": TypeRules()], running: [:], ready: &ready)
-        #expect(gates.waitCause(of: "t") == nil && gates.nextAlarm == nil)
+        #expect(gates.waitCause(of: "t") == nil && gates.nextCooldownEnd == nil)
     }
 }

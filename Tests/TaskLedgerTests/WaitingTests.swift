@@ -6,7 +6,7 @@ import Testing
 /// Tasks that a client completes, and attempts that end by waiting.
 @Suite struct WaitingTests {
     private let node = KeyedSubmissionTests.bench()
-    private let value = TaskChange.answer(.value([0x37]), Sample.token(5, term: 0))
+    private let value = TaskChange.completeExternally(.value([0x37]), Sample.token(5, term: 0))
 
     /// What starts so many milliseconds later.
     @discardableResult
@@ -15,11 +15,11 @@ import Testing
         var started: [Assignment] = []
         for _ in 0..<4 {
             node.wake()
-            _ = node.owner.parentsToAsk(at: node.now, timestamp: Sample.at)
-            node.owner.slotsFree(4)
+            _ = node.owner.takeParentsToPoll(at: node.now, timestamp: Sample.at)
+            node.owner.setFreeSlots(4)
             started += node.turn().starts
         }
-        #expect(node.owner.derivedFault() == nil)
+        #expect(node.owner.firstInvariantViolation() == nil)
         return started
     }
 
@@ -32,7 +32,8 @@ import Testing
     private func signal(_ number: UInt64, for time: UInt64? = nil) throws -> TaskID {
         let spec = TaskSpec.signal("paid", awaitedFor: time)
         return try node.owner.submit(
-            [spec], ids: [Sample.task(number)], isAgain: [false], home: Sample.ledger, request: 1, at: node.now)[0].task
+            [spec], ids: [Sample.task(number)], isResend: [false], home: Sample.ledger, request: 1, at: node.now)[0]
+            .task
     }
 
     @Test(arguments: [false, true]) func theTimeToAnswerBeginsAtItsTurn(isTakenOver: Bool) throws {
@@ -40,11 +41,11 @@ import Testing
         let dependencies = TaskDependencies(parents: [before])
         let approval = try node.submit(TaskSpec(type: TaskSpec.waitType, expiry: 1000, dependencies: dependencies))[0]
         let start = try #require(starts(after: 5000).first)
-        #expect(node.carryOut(value, for: approval) == .early)
-        #expect(node.carryOut(value, for: before) == .needsNoAnswer)
+        #expect(node.carryOut(value, for: approval) == .dependenciesPending)
+        #expect(node.carryOut(value, for: before) == .notExternallyCompletable)
         node.report(start.attempt, .completed([0x31]))
         node.collect()
-        _ = node.owner.parentsToAsk(at: node.now, timestamp: Sample.at)
+        _ = node.owner.takeParentsToPoll(at: node.now, timestamp: Sample.at)
         if isTakenOver { try takeOver() }
         #expect(starts().isEmpty && starts(after: 999).isEmpty && node.status(approval) == .blocked)
         starts(after: 1)
@@ -57,9 +58,9 @@ import Testing
         starts(after: 3_600_000)
         #expect(node.carryOut(value, for: id) == .done)
         starts()
-        #expect(node.carryOut(.answer(.value([0x38]), Sample.token(6, term: 0)), for: id) == .ended)
+        #expect(node.carryOut(.completeExternally(.value([0x38]), Sample.token(6, term: 0)), for: id) == .ended)
         try takeOver()
-        starts(after: Int64(Limits.signalMemory) - 1)
+        starts(after: Int64(Limits.defaultSignalTTLMilliseconds) - 1)
         #expect(try signal(3) == id && node.task(id)?.result == [0x37])
         starts(after: 1)
         #expect(try signal(4) == Sample.task(4))
@@ -69,7 +70,7 @@ import Testing
         let id = try node.submit(TaskSpec(type: "t", retry: RetryPolicy(maxRetries: 0)))[0]
         var start = try #require(starts().first)
         for page in UInt8(0x31)...0x33 {
-            node.report(start.attempt, .waits(Suspension(delay: 500, checkpoint: [page])))
+            node.report(start.attempt, .suspended(Suspension(delay: 500, checkpoint: [page])))
             #expect(node.status(id) == .scheduled && starts(after: 499).isEmpty)
             start = try #require(starts(after: 1).first)
             #expect(start.checkpoint == [page] && node.task(id)?.failures == 0)
@@ -79,7 +80,8 @@ import Testing
     @Test(arguments: [false, true]) func itGoesOnWithAllOrAny(isAny: Bool) throws {
         let others = try node.submit(TaskSpec(type: TaskSpec.waitType), TaskSpec(type: TaskSpec.waitType))
         _ = try node.submit(TaskSpec(type: "t"))
-        node.report(try #require(starts().first).attempt, .waits(Suspension(delay: 9000, tasks: others, isAny: isAny)))
+        node.report(
+            try #require(starts().first).attempt, .suspended(Suspension(delay: 9000, tasks: others, isAny: isAny)))
         try takeOver()
         #expect(starts().isEmpty)
         #expect(node.carryOut(value, for: others[1]) == .done)
@@ -93,21 +95,21 @@ import Testing
         let id = try node.submit(TaskSpec(type: "t"))[0]
         for numbers in [0..<60, 50..<UInt64(Limits.awaited) + beyond] {
             let wait = Suspension(delay: 1, tasks: numbers.map(Sample.task))
-            node.report(try #require(starts(after: 1).first).attempt, .waits(wait))
+            node.report(try #require(starts(after: 1).first).attempt, .suspended(wait))
         }
         #expect(node.status(id) == (beyond == 0 ? .blocked : .failed))
     }
 
     @Test func whatMayStartOnceCannotWait() throws {
         let id = try node.submit(TaskSpec(type: "t", delivery: .atMostOnce))[0]
-        node.report(try #require(starts().first).attempt, .waits(Suspension(delay: 1)))
+        node.report(try #require(starts().first).attempt, .suspended(Suspension(delay: 1)))
         #expect(node.task(id)?.failure?.type == "cannot_wait" && node.status(id) == .failed)
     }
 
     @Test func aClientEndsAWaitByItsTime() throws {
         let other = try node.submit(TaskSpec(type: TaskSpec.waitType))[0]
         let id = try node.submit(TaskSpec(type: "t"))[0]
-        node.report(try #require(starts().first).attempt, .waits(Suspension(tasks: [other])))
+        node.report(try #require(starts().first).attempt, .suspended(Suspension(tasks: [other])))
         #expect(node.carryOut(.change(priority: .high, delay: nil), for: id) == .done && starts().isEmpty)
         #expect(node.carryOut(.change(priority: nil, delay: 0), for: id) == .done)
         #expect(starts().map(\.id) == [id])

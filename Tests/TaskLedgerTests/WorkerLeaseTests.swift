@@ -17,25 +17,26 @@ import Testing
     private static func visit(
         _ held: [WorkerLease] = [], wanted: UInt32 = 0, types: [String] = ["t"], silence: UInt32 = silence,
         isAll: Bool = false
-    ) -> WorkerVisit {
-        WorkerVisit(
-            worker: worker, silence: silence, wanted: wanted, taskTypes: types, held: held, isAll: isAll)
+    ) -> WorkerLeaseRequest {
+        WorkerLeaseRequest(
+            worker: worker, leaseMilliseconds: silence, wanted: wanted, taskTypes: types, held: held,
+            listsAllLeases: isAll)
     }
 
     /// Asks for tasks, at a node.
     private static func lease(
-        _ bench: OwnerBench, _ visit: WorkerVisit, secret: UInt64 = 77, at desk: NodeName = Sample.me.name
+        _ bench: OwnerBench, _ visit: WorkerLeaseRequest, secret: UInt64 = 77, at contactNode: NodeName = Sample.me.name
     ) -> [WorkerLease] {
         let holder = NodeID(name: worker, generation: Generation(secret))
-        return bench.owner.lease(
-            for: visit, as: holder, at: desk, bytes: 1 << 20, now: bench.now, timestamp: Sample.at
+        return bench.owner.leaseTasks(
+            for: visit, as: holder, at: contactNode, bytes: 1 << 20, now: bench.now, timestamp: Sample.at
         ).map { WorkerLease(attempt: $0.attempt, holder: holder) }
     }
 
     private static func heard(
-        _ bench: OwnerBench, _ visit: WorkerVisit, at desk: NodeName = Sample.me.name
+        _ bench: OwnerBench, _ visit: WorkerLeaseRequest, at contactNode: NodeName = Sample.me.name
     ) -> [StoppedLease] {
-        bench.owner.heard(of: visit, at: desk, now: bench.now, timestamp: Sample.at)
+        bench.owner.renewLeases(for: visit, at: contactNode, now: bench.now, timestamp: Sample.at)
     }
 
     /// A task that the worker has.
@@ -63,13 +64,13 @@ import Testing
         var urgent = Self.spec("a")
         urgent.priority = .high
         let ids = try bench.submit(Self.spec("a"), Self.spec("b"), urgent, Self.spec("own"), Self.spec("a"))
-        #expect(!bench.owner.mayHaveReady(["c"]) && bench.owner.mayHaveReady(["c", "b"]))
+        #expect(!bench.owner.mayHaveReadyTasks(["c"]) && bench.owner.mayHaveReadyTasks(["c", "b"]))
         let first = Self.lease(bench, Self.visit(wanted: 2, types: ["a", "own"]))
         #expect(first.map(\.attempt.id) == [ids[2], ids[0]])
         let second = Self.lease(bench, Self.visit(wanted: 9, types: ["a", "own"]))
         #expect(second.map(\.attempt.id) == [ids[3], ids[4]])
         #expect(bench.status(ids[1]) == .pending)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func onlyTheQueuesThatItNames() throws {
@@ -98,7 +99,7 @@ import Testing
         visit.queues = ["none", "mail"]
         #expect(Self.lease(bench, visit).map(\.attempt.id) == Array(ids.prefix(2)))
         #expect(Self.lease(bench, Self.visit(wanted: 1000, types: types)).count >= 301)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// What has expired is no answer, and holds up nothing.
@@ -110,7 +111,7 @@ import Testing
         let id = try bench.submit(Self.spec())[0]
         bench.now = bench.now + .seconds(2)
         #expect(Self.lease(bench, Self.visit(wanted: 1)).map(\.attempt.id) == [id])
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     @Test func silenceEndsALeaseAndASignOfLifeKeepsIt() throws {
@@ -127,14 +128,14 @@ import Testing
         let record = try #require(bench.task(lease.attempt.id))
         #expect(record.status == .pending && record.interruptions == 1 && record.failures == 0)
         #expect(Self.heard(bench, Self.visit([lease])) == [StoppedLease(lease, .lost)])
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// A closed connection: the worker has less time from then on.
     @Test func silenceCanBeShortened() throws {
         let (bench, lease) = try Self.bench()
         _ = Self.heard(bench, Self.visit([lease], silence: 5000))
-        #expect(bench.owner.nextAlarm == bench.now + .seconds(5))
+        #expect(bench.owner.nextTimerDeadline == bench.now + .seconds(5))
     }
 
     /// The answer with the lease was lost: nobody ever had it.
@@ -142,24 +143,26 @@ import Testing
         let (bench, lease) = try Self.bench()
         _ = Self.heard(bench, Self.visit([], isAll: true))
         let record = try #require(bench.task(lease.attempt.id))
-        #expect(record.status == .pending && record.interruptions == 0 && record.begunAttempts == 0)
+        #expect(record.status == .pending && record.interruptions == 0 && record.startedAttempts == 0)
     }
 
     /// The answer may be under way, and the visit may have been so for longer: by whichever node.
-    @Test(arguments: [Sample.me.name, Sample.name("other")]) func whatMayStartOnlyOnceWaits(desk: NodeName) throws {
+    @Test(arguments: [Sample.me.name, Sample.name("other")]) func whatMayStartOnlyOnceWaits(contactNode: NodeName)
+        throws
+    {
         var spec = Self.spec()
         spec.delivery = .atMostOnce
         let (bench, lease) = try Self.bench(spec)
-        _ = Self.heard(bench, Self.visit([], isAll: true), at: desk)
+        _ = Self.heard(bench, Self.visit([], isAll: true), at: contactNode)
         #expect(bench.status(lease.attempt.id) == .processing)
         // The worker has it, after all.
-        #expect(Self.heard(bench, Self.visit([lease], isAll: true), at: desk).isEmpty)
+        #expect(Self.heard(bench, Self.visit([lease], isAll: true), at: contactNode).isEmpty)
     }
 
     @Test func whatAWorkerHadAndGaveUpWasInterrupted() throws {
         let (bench, lease) = try Self.bench()
         _ = Self.heard(bench, Self.visit([lease], isAll: true))
-        #expect(bench.owner.task(lease.attempt.id)?.begunAttempts == 1)
+        #expect(bench.owner.task(lease.attempt.id)?.startedAttempts == 1)
         _ = Self.heard(bench, Self.visit([], isAll: true))
         let record = try #require(bench.task(lease.attempt.id))
         #expect(record.status == .pending && record.interruptions == 1)
@@ -174,20 +177,20 @@ import Testing
         #expect(record.status == .scheduled && record.failure?.type == "timeout" && record.failures == 1)
         #expect(Self.heard(bench, Self.visit([lease])) == [StoppedLease(lease, .timeout)])
         // It has to hear of it.
-        #expect(bench.owner.takeCalledWorkers().map(\.workers) == [[Self.worker]])
+        #expect(bench.owner.takeWorkersToNotify().map(\.workers) == [[Self.worker]])
     }
 
     @Test func outcomesCountAsThoseOfNodes() throws {
         let (bench, lease) = try Self.bench()
         #expect(Self.finish(bench, lease, .completed([1])))
-        #expect(bench.status(lease.attempt.id) == .completed && bench.owner.hasRecorded(lease.attempt))
+        #expect(bench.status(lease.attempt.id) == .completed && bench.owner.hasRecordedOutcome(lease.attempt))
         #expect(bench.effects.contains { if case .accepted(request: 9) = $0 { true } else { false } })
         let record = try #require(bench.task(lease.attempt.id))
-        #expect(record.begunAttempts == 1 && record.startedAt != nil && record.worker == Self.worker)
+        #expect(record.startedAttempts == 1 && record.startedAt != nil && record.worker == Self.worker)
         // Nobody is called for what it has said itself.
-        #expect(bench.owner.takeCalledWorkers().isEmpty)
+        #expect(bench.owner.takeWorkersToNotify().isEmpty)
         #expect(Self.finish(bench, lease, .completed([1])))
-        #expect(bench.owner.hasRecorded(lease.attempt) && bench.owner.counters.duplicatesDiscarded == 0)
+        #expect(bench.owner.hasRecordedOutcome(lease.attempt) && bench.owner.counters.duplicatesDiscarded == 0)
     }
 
     @Test func aLateSuccessCountsAndTheOtherWorkerIsCalled() throws {
@@ -198,10 +201,10 @@ import Testing
         _ = Self.heard(bench, Self.visit([present]))
         #expect(Self.finish(bench, late, .completed([1])))
         #expect(bench.status(late.attempt.id) == .completed)
-        #expect(bench.owner.takeCalledWorkers().count == 1)
+        #expect(bench.owner.takeWorkersToNotify().count == 1)
         #expect(Self.heard(bench, Self.visit([present])) == [StoppedLease(present, .lost)])
         #expect(Self.finish(bench, present, .completed([2])))
-        #expect(!bench.owner.hasRecorded(present.attempt) && bench.owner.counters.duplicatesDiscarded == 1)
+        #expect(!bench.owner.hasRecordedOutcome(present.attempt) && bench.owner.counters.duplicatesDiscarded == 1)
     }
 
     /// The token alone proves nothing: another generation was given the lease.
@@ -210,15 +213,15 @@ import Testing
         let other = WorkerLease(
             attempt: lease.attempt, holder: NodeID(name: Self.worker, generation: Generation(78)))
         #expect(Self.finish(bench, other, .completed([1])))
-        #expect(bench.status(lease.attempt.id) == .processing && !bench.owner.hasRecorded(lease.attempt))
+        #expect(bench.status(lease.attempt.id) == .processing && !bench.owner.hasRecordedOutcome(lease.attempt))
         #expect(Self.heard(bench, Self.visit([other])) == [StoppedLease(other, .lost)])
     }
 
     @Test func aWorkerHearsThatItsTaskIsToBeCancelled() throws {
         let (bench, lease) = try Self.bench()
         #expect(bench.cancel(lease.attempt.id) == .requested)
-        let called = bench.owner.takeCalledWorkers()
-        #expect(called.map(\.desk) == [Sample.me.name] && called.map(\.workers) == [[Self.worker]])
+        let called = bench.owner.takeWorkersToNotify()
+        #expect(called.map(\.contactNode) == [Sample.me.name] && called.map(\.workers) == [[Self.worker]])
         #expect(Self.heard(bench, Self.visit([lease])) == [StoppedLease(lease, .cancelled)])
         #expect(Self.finish(bench, lease, .released))
         #expect(bench.status(lease.attempt.id) == .cancelled)
@@ -232,14 +235,14 @@ import Testing
         bench.effects = []
         bench.install(view: 2, term: 2, members: [Sample.me], isHome: false, copy: copy)
         bench.passAll()
-        #expect(bench.status(lease.attempt.id) == .processing && bench.owner.doubts().isEmpty)
+        #expect(bench.status(lease.attempt.id) == .processing && bench.owner.unverifiedLeasesByHolder().isEmpty)
         bench.now = bench.now + .seconds(29)
         bench.wake()
         #expect(bench.status(lease.attempt.id) == .processing)
         #expect(Self.heard(bench, Self.visit([lease])).isEmpty)
         #expect(Self.finish(bench, lease, .completed([1])))
         #expect(bench.status(lease.attempt.id) == .completed)
-        #expect(bench.owner.derivedFault() == nil)
+        #expect(bench.owner.firstInvariantViolation() == nil)
     }
 
     /// A node without a permit may be the one that is cut off.
@@ -249,9 +252,9 @@ import Testing
         bench.now = bench.now + .seconds(60)
         bench.wake()
         #expect(bench.status(lease.attempt.id) == .processing)
-        #expect(bench.owner.nextAlarm.map { $0 > bench.now } == true)
+        #expect(bench.owner.nextTimerDeadline.map { $0 > bench.now } == true)
         bench.owner.isPaused = false
-        bench.owner.renewWorkers(at: bench.now)
+        bench.owner.renewAllWorkerLeases(at: bench.now)
         bench.now = bench.now + .seconds(29)
         bench.wake()
         #expect(bench.status(lease.attempt.id) == .processing)

@@ -41,9 +41,9 @@ struct WorkflowTests {
         func settle() -> [Assignment] {
             var started: [Assignment] = []
             for _ in 0..<20 {
-                _ = node.owner.parentsToAsk(at: node.now, timestamp: Sample.at)
+                _ = node.owner.takeParentsToPoll(at: node.now, timestamp: Sample.at)
                 node.owner.advanceWorkflows(at: node.now, timestamp: Sample.at, microseconds: microseconds)
-                node.owner.slotsFree(8)
+                node.owner.setFreeSlots(8)
                 started += node.turn().starts
             }
             return started
@@ -92,7 +92,7 @@ struct WorkflowTests {
         try bench.complete(callbacks["well"])
         _ = bench.settle()
         #expect(bench.status == .completed)
-        #expect(bench.node.owner.derivedFault() == nil)
+        #expect(bench.node.owner.firstInvariantViolation() == nil)
         #expect(bench.node.owner.counters.completed == 5)
     }
 
@@ -107,8 +107,8 @@ struct WorkflowTests {
         _ = bench.settle()
         for (days, kept) in [(2, 3), (8, 0)] {
             let time = Timestamp(milliseconds: Sample.at.milliseconds + Int64(days) * 86_400_000)
-            for _ in 0..<2 { bench.node.owner.dropExpiredOutcomes(wallClock: time) }
-            let count = bench.node.owner.outcomes.count
+            for _ in 0..<2 { bench.node.owner.evictExpiredOutcomes(wallClock: time) }
+            let count = bench.node.owner.outcomeSummary.count
             #expect(count == kept)
         }
     }
@@ -139,8 +139,8 @@ struct WorkflowTests {
         #expect(root.failure?.type == "step_failed")
         #expect(root.failedBy == bench.refs["d"])
         // It is no dead letter; its step is.
-        #expect(bench.node.owner.letters.count == 1)
-        #expect(bench.node.owner.derivedFault() == nil)
+        #expect(bench.node.owner.deadLetterSummary.count == 1)
+        #expect(bench.node.owner.firstInvariantViolation() == nil)
     }
 
     @Test func aCompensationThatFailsIsNamedAndStopsNoOther() throws {
@@ -251,7 +251,7 @@ struct WorkflowTests {
         var spec = TaskSpec(type: "undo-a")
         let step = try #require(bench.refs["a"])
         spec.workflow = WorkflowPart(workflow: bench.root, ref: "a", role: .compensation(step))
-        let entry = LedgerEntry(place: Sample.place(1, 99), event: .accepted(Sample.acceptance(77, spec)))
+        let entry = LedgerEntry(position: Sample.place(1, 99), event: .accepted(Sample.acceptance(77, spec)))
         bench.node.owner.adopt([entry], into: Sample.ledger, at: bench.node.now, effects: &bench.node.effects)
         #expect(bench.node.owner.task(Sample.task(77)) == nil)
     }
@@ -263,11 +263,11 @@ struct WorkflowTests {
         try bench.complete(bench.starts()["a"])
         let ended = try #require(bench.node.task(a))
         _ = bench.settle()
-        bench.node.owner.archived(a, under: ended.resultToken)
+        bench.node.owner.handleOutcomeStored(a, under: ended.resultToken)
         #expect(bench.node.owner.task(a) != nil)
         let root = try #require(bench.node.task(bench.root))
         #expect(root.status == .completed)
-        bench.node.owner.archived(bench.root, under: root.resultToken)
+        bench.node.owner.handleOutcomeStored(bench.root, under: root.resultToken)
         _ = bench.settle()
         #expect(bench.node.owner.task(a) == nil)
         #expect(bench.node.owner.task(bench.root) == nil)
@@ -288,7 +288,7 @@ struct WorkflowTests {
                 bench.root, refs.map(spec), ids: ids, request: 3, at: bench.node.now, timestamp: Sample.at)
         }
         #expect(extend("b", "c") == .done)
-        #expect(extend("d", "b") == .taken)
+        #expect(extend("d", "b") == .duplicateRef)
         #expect(bench.node.owner.task(try #require(bench.refs["d"])) == nil)
         try bench.complete(running["a"])
         let more = bench.starts()
@@ -298,11 +298,11 @@ struct WorkflowTests {
         try bench.fail(more["c"])
         let undo = bench.starts()
         #expect(Array(undo.keys) == ["undo-a"])
-        #expect(extend("e") == .over)
+        #expect(extend("e") == .closed)
         try bench.complete(undo["undo-a"])
         _ = bench.settle()
         #expect(bench.status == .failed)
-        #expect(extend("f") == .over)
+        #expect(extend("f") == .closed)
         #expect(
             bench.node.owner.extendWorkflow(Sample.task(7), [], ids: [], request: 4, at: .zero, timestamp: Sample.at)
                 == .unknown)
@@ -342,7 +342,7 @@ struct WorkflowTests {
         _ = bench.settle()
         let step = try #require(bench.refs["a"])
         for id in [bench.root, step] {
-            let decision = bench.node.owner.carryOut(
+            let decision = bench.node.owner.applyChange(
                 .retry, for: id, request: 5, at: bench.node.now, timestamp: Sample.at)
             #expect(decision == .inWorkflow)
         }

@@ -17,8 +17,8 @@ import Testing
     private static func at(_ milliseconds: Int64) -> Timestamp {
         Timestamp(milliseconds: 1_800_000_000_000 + milliseconds)
     }
-    private static func token(_ attempt: UInt32, run: UInt32 = 1) -> Token {
-        Token(run: run, term: Term(1), attempt: attempt)
+    private static func token(_ attempt: UInt32, run: UInt32 = 1) -> FencingToken {
+        FencingToken(run: run, term: Term(1), attempt: attempt)
     }
 
     /// Accepted at 0, and completed at 900 by its second attempt.
@@ -50,7 +50,7 @@ import Testing
         spans.map { span in
             let node = span.attributes.first { $0.name == "apus.node" }.map { "\($0.value)" } ?? ""
             let times = [span.start, span.end].map { String($0.milliseconds - at(0).milliseconds) }
-            return "\(span.name) \(times.joined(separator: "-")) \(node)" + (span.problem.map { " \($0)" } ?? "")
+            return "\(span.name) \(times.joined(separator: "-")) \(node)" + (span.errorMessage.map { " \($0)" } ?? "")
         }
     }
 
@@ -67,12 +67,12 @@ import Testing
         let first = try #require(spans.first)
         #expect(first.parent == 0x00f0_67aa_0ba9_02b7)
         #expect(spans.dropFirst().allSatisfy { $0.parent == first.id })
-        #expect(spans.map(\.kind) == [.producer, .inside, .consumer, .inside, .consumer])
+        #expect(spans.map(\.kind) == [.producer, .internalOperation, .consumer, .internalOperation, .consumer])
     }
 
     @Test func whoMakesThemAgainMakesTheSame() {
         let first = Self.spans(of: Self.task())
-        let other = TaskSpans.spans(of: Self.task().outline, owner: Self.name("node-2"))
+        let other = TaskSpans.spans(of: Self.task().summaryWithHistory, owner: Self.name("node-2"))
         #expect(first.map(\.id) == other.map(\.id))
         let another = Self.spans(of: Self.task(2))
         #expect(Set(first.map(\.id)).isDisjoint(with: another.map(\.id)))

@@ -14,22 +14,22 @@ import Testing
 @Suite struct TraceExporterTests {
     /// A receiver that answers as it is told, and then well.
     private final class Receiver: Sendable {
-        let state: Mutex<(questions: [Question], answers: [Result<Answer, NoAnswer>])>
+        let state: Mutex<(questions: [OutboundRequest], answers: [Result<OutboundResponse, TransferError>])>
 
         /// The exporter's pauses between attempts.
         let delays = Mutex<[Duration]>([])
 
-        init(_ answers: [Result<Answer, NoAnswer>] = []) { state = Mutex(([], answers)) }
+        init(_ answers: [Result<OutboundResponse, TransferError>] = []) { state = Mutex(([], answers)) }
 
-        func ask(_ question: Question) throws(NoAnswer) -> Answer {
+        func ask(_ question: OutboundRequest) throws(TransferError) -> OutboundResponse {
             let answer = state.withLock { state in
                 state.questions.append(question)
-                return state.answers.isEmpty ? .success(answered(200)) : state.answers.removeFirst()
+                return state.answers.isEmpty ? .success(responded(200)) : state.answers.removeFirst()
             }
             return try answer.get()
         }
 
-        var questions: [Question] { state.withLock { $0.questions } }
+        var questions: [OutboundRequest] { state.withLock { $0.questions } }
 
         /// Of each request. Thousands take long to decode.
         var spanCounts: [Int] {
@@ -63,7 +63,7 @@ import Testing
         let settings = try #require(said)
         let logger = Logger(label: "test") { _ in log }
         return TraceExporter(settings, node: TaskSpansTests.name("node-1"), logger: logger) {
-            question throws(NoAnswer) in
+            question throws(TransferError) in
             try receiver.ask(question)
         } sleep: { delay in
             receiver.delays.withLock { $0.append(delay) }
@@ -76,7 +76,7 @@ import Testing
         async throws
     {
         let exporter = try exporter(receiver, log)
-        for task in tasks { exporter.take(task, at: time) }
+        for task in tasks { exporter.enqueue(task, at: time) }
         exporter.start()
         await exporter.finish(within: .seconds(20))
     }
@@ -114,11 +114,12 @@ import Testing
     }
 
     @Test(arguments: [
-        [Result<Answer, NoAnswer>.success(answered(503, retryAfter: "0"))], [.success(answered(429, retryAfter: "0"))],
+        [Result<OutboundResponse, TransferError>.success(responded(503, retryAfter: "0"))],
+        [.success(responded(429, retryAfter: "0"))],
         [.failure(.timedOut(sent: true))],
-        [.success(answered(502, retryAfter: "0")), .success(answered(504, retryAfter: "0"))],
+        [.success(responded(502, retryAfter: "0")), .success(responded(504, retryAfter: "0"))],
     ])
-    func whatMayHelpIsRepeatedAsItWas(answers: [Result<Answer, NoAnswer>]) async throws {
+    func whatMayHelpIsRepeatedAsItWas(answers: [Result<OutboundResponse, TransferError>]) async throws {
         let receiver = Receiver(answers)
         try await Self.send([TaskSpansTests.task()], to: receiver)
         let bodies = receiver.questions.map(\.body)
@@ -129,7 +130,7 @@ import Testing
     @Test func retryAfterOnlyLengthensTheBackoff() async throws {
         let inAMinute = (RetryAfter.now + .seconds(60)).httpDate
         let headers = ["0", "0", "10", "soon", "100000", inAMinute]
-        let receiver = Receiver(headers.map { .success(answered(503, retryAfter: $0)) })
+        let receiver = Receiver(headers.map { .success(responded(503, retryAfter: $0)) })
         try await Self.send([TaskSpansTests.task()], to: receiver)
         let seconds = receiver.delays.withLock { $0.map(\.components.seconds) }
         #expect(seconds.dropLast() == [1, 2, 10, 8, 300])
@@ -145,7 +146,7 @@ import Testing
                 "OTEL_SERVICE_NAME": serviceVariable,
                 "OTEL_RESOURCE_ATTRIBUTES": "service.name=billing, team = a%2Cb",
             ])
-        exporter.take(TaskSpansTests.task(), at: Self.now)
+        exporter.enqueue(TaskSpansTests.task(), at: Self.now)
         exporter.start()
         await exporter.finish(within: .seconds(20))
         let attributes = [("service.name", service), ("service.instance.id", "node-1"), ("team", "a,b")]
@@ -155,10 +156,10 @@ import Testing
     }
 
     @Test(arguments: [
-        answered(400), answered(401), answered(500),
-        answered(200, #"{"partialSuccess":{"rejectedSpans":"2","errorMessage":"too old"}}"#),
+        responded(400), responded(401), responded(500),
+        responded(200, #"{"partialSuccess":{"rejectedSpans":"2","errorMessage":"too old"}}"#),
     ])
-    func whatWasRefusedOrTakenInPartIsNotRepeated(answer: Answer) async throws {
+    func whatWasRefusedOrTakenInPartIsNotRepeated(answer: OutboundResponse) async throws {
         let receiver = Receiver([.success(answer)])
         try await Self.send([TaskSpansTests.task()], to: receiver)
         #expect(receiver.questions.count == 1)
@@ -184,7 +185,7 @@ import Testing
 
     /// One that refuses everything must not fill the log.
     @Test func whatIsLostIsToldOnceAMinuteAndAtTheEnd() async throws {
-        let receiver = Receiver(Array(repeating: .success(answered(400)), count: 100))
+        let receiver = Receiver(Array(repeating: .success(responded(400)), count: 100))
         let log = Log()
         try await Self.send((1...4000).map { TaskSpansTests.task($0) }, to: receiver, log)
         #expect(receiver.questions.count > 10)
@@ -250,7 +251,7 @@ import Testing
             ], warnings: &warnings)
         let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-0"
         let tasks = [nil, trace + "1", trace + "0"].map { TaskSpansTests.task(context: $0) }
-        #expect(settings.map { settings in tasks.map { TaskSpans.isWanted($0, settings.sampler) } } == sent)
+        #expect(settings.map { settings in tasks.map { TaskSpans.isSampled($0, settings.sampler) } } == sent)
         #expect(warnings == [])
     }
 
@@ -300,8 +301,8 @@ private final class Log: LogHandler {
     }
 }
 
-private func answered(_ status: Int, retryAfter: String? = nil, _ body: String = "{}") -> Answer {
-    var answer = Answer()
+private func responded(_ status: Int, retryAfter: String? = nil, _ body: String = "{}") -> OutboundResponse {
+    var answer = OutboundResponse()
     answer.status = status
     answer.headers[.retryAfter] = retryAfter
     answer.body = Array(body.utf8)

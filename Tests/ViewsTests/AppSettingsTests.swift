@@ -88,7 +88,7 @@ import Testing
         for number in 0..<Limits.apps {
             settings = try settings.applying(.app(AppDeclaration(name: "a\(number)")), in: 2)
         }
-        #expect(throws: SettingsRefusal.tooManyApps) {
+        #expect(throws: SettingsRejection.tooManyApps) {
             try settings.applying(.app(AppDeclaration(name: "one-more")), in: 3)
         }
         #expect(try settings.applying(.app(AppDeclaration(name: "a7")), in: 3) == settings)

@@ -11,7 +11,7 @@ import Testing
     }
 
     private func answer(_ letter: String, isRunning: Bool) -> ViewAgreement.Event {
-        .received(message(letter, 5, .current(asked: Generation(9), isRunning: isRunning)))
+        .received(message(letter, 5, .current(requester: Generation(9), isRunning: isRunning)))
     }
 
     private func peer(_ letter: String, disk: UInt64? = nil) -> ViewAgreement.Peer {
@@ -23,14 +23,14 @@ import Testing
     @Test func whoMeetsARunningVoterDoesNotWait() {
         var bench = bench()
         #expect(bench.handle(answer("b", isRunning: true)).summary == "confirmed")
-        #expect(bench.machine.coldUntil == nil)
+        #expect(bench.machine.coldStartUntil == nil)
         #expect(bench.handleAndWrite(.desired(Example.next)).summary.contains("prepare"))
     }
 
     @Test func afterAColdStartWishesWaitForAllVoters() throws {
         var bench = bench()
         #expect(bench.handle(answer("b", isRunning: false)).summary == "confirmed")
-        let end = try #require(bench.machine.coldUntil)
+        let end = try #require(bench.machine.coldStartUntil)
         #expect(end == bench.now + .seconds(30) && bench.machine.isConfirmed)
         #expect(!bench.handleAndWrite(.desired(Example.next)).summary.contains("prepare"))
         bench.now = end - .nanoseconds(1)
@@ -85,6 +85,6 @@ import Testing
         bench.handle(answer("b", isRunning: false))
         bench.now += .milliseconds(400)
         #expect(bench.handleAndWrite(.tick).summary.contains("prepare 2.a"))
-        #expect(bench.machine.coldUntil != nil)
+        #expect(bench.machine.coldStartUntil != nil)
     }
 }

@@ -11,7 +11,7 @@ import Testing
     static func gone(_ letter: String, proven: Bool = true, isEndSeen: Bool? = nil) -> ObservedNode {
         var node = observed(member(letter), .gone)
         node.isExitProven = proven
-        node.isEndSeen = isEndSeen ?? proven
+        node.hasLocalExitProof = isEndSeen ?? proven
         return node
     }
 
@@ -34,7 +34,7 @@ import Testing
 
     @Test func survivorsKeepWhatMayComeBack() throws {
         let seen = observations(alive: "a", Self.gone("b"), Self.gone("c"))
-        let forced = try #require(ViewPlanner.forced(after: Self.view, seen, salt: 2))
+        let forced = try #require(ViewPlanner.forcedView(after: Self.view, seen, salt: 2))
         let jump: UInt64 = 1_000_002
         #expect(forced.number == 5 + jump)
         #expect(forced.ledgerSummary == "L1.\(4 + jump) a L2.\(1 + jump) b+c L3.\(1 + jump) c+b L4.\(1 + jump) a")
@@ -46,7 +46,7 @@ import Testing
     @Test func anOperatorGivesUpWhatNobodyHas() throws {
         // b is only suspected: it is missing all the same.
         let seen = observations(alive: "a", observed(member("b"), .suspect))
-        let forced = try #require(ViewPlanner.recovered(after: Self.view, seen, salt: 0))
+        let forced = try #require(ViewPlanner.recoveryView(after: Self.view, seen, salt: 0))
         #expect(forced.ledgerSummary == "L1.1000004 a L4.1000001 a")
         #expect(forced.losses.map(\.ledger) == [LedgerID(2), LedgerID(3)])
         #expect(forced.losses.allSatisfy { $0.view == forced.number })
@@ -57,7 +57,7 @@ import Testing
 
     /// What a lost ledger has started, a new one may start again: under a token that is the later one.
     @Test func newLedgersBeginAboveAllThatWereLost() throws {
-        var view = try #require(ViewPlanner.recovered(after: Self.view, observations(alive: "a"), salt: 0))
+        var view = try #require(ViewPlanner.recoveryView(after: Self.view, observations(alive: "a"), salt: 0))
         for _ in 0..<3 where !view.ledgers.contains(where: { $0.founder == member("c").replica }) {
             view = try #require(ViewPlanner.next(after: view, observations(alive: "ac")))
         }
@@ -71,10 +71,10 @@ import Testing
             ReplicaPosition(ledger: LedgerID(2), replica: member("c").replica, term: Term(1), sequence: 9),
             ReplicaPosition(ledger: LedgerID(2), replica: member("b").replica, term: Term(1), sequence: 8),
         ]
-        let forced = try #require(ViewPlanner.recovered(after: Self.view, seen, salt: 0))
+        let forced = try #require(ViewPlanner.recoveryView(after: Self.view, seen, salt: 0))
         let places = forced.ledgers.map { "\($0.id) \($0.primary.name)" }
         #expect(places.prefix(2) == ["L1 b", "L2 c"])
-        let wanted = ViewPlanner.positionsWantedToForce(Self.view, seen)
+        let wanted = ViewPlanner.replicasToQueryBeforeForcing(Self.view, seen)
         #expect(Set(wanted.map(\.ledger)) == [LedgerID(2), LedgerID(3)])
         try forced.validate(after: Self.view)
     }
@@ -84,14 +84,14 @@ import Testing
         seen.positions = [
             ReplicaPosition(ledger: LedgerID(1), replica: member("b").replica, term: Term(9), sequence: 9)
         ]
-        let forced = try #require(ViewPlanner.recovered(after: Self.view, seen, salt: 0))
+        let forced = try #require(ViewPlanner.recoveryView(after: Self.view, seen, salt: 0))
         #expect(forced.ledgers[0].primary == member("a").replica && forced.ledgers[0].term == Term(1_000_004))
     }
 
     @Test func numbersOfTwoForcedViewsDiffer() throws {
         let seen = observations(alive: "a")
         let numbers = try [0, 1, 499_999, 500_000].map {
-            try #require(ViewPlanner.recovered(after: Self.view, seen, salt: $0)).number
+            try #require(ViewPlanner.recoveryView(after: Self.view, seen, salt: $0)).number
         }
         #expect(numbers == [1_000_005, 1_000_006, 1_500_004, 1_000_005])
     }
@@ -107,7 +107,7 @@ import Testing
     ]
 
     @Test(arguments: illegal.indices) func forcedViewIsCheckedAsWell(index: Int) throws {
-        var view = try #require(ViewPlanner.recovered(after: Self.view, observations(alive: "ac"), salt: 0))
+        var view = try #require(ViewPlanner.recoveryView(after: Self.view, observations(alive: "ac"), salt: 0))
         view.members.append(member("d"))
         try view.validate(after: Self.view)
         Self.illegal[index].1(&view)
@@ -135,20 +135,20 @@ import Testing
         let two = makeView("ab", voters: "ab", ledgers: [ledger(1, "a"), ledger(2, "b")])
         var seen = observations(alive: "ab")
         #expect(ViewPlanner.next(after: two, seen) == nil)
-        seen.tieMark = 7
+        seen.tieMarker = 7
         let marked = try #require(ViewPlanner.next(after: two, seen))
-        #expect(marked.tieMark == 7)
-        seen.tieMark = 8
+        #expect(marked.tieMarker == 7)
+        seen.tieMarker = 8
         #expect(ViewPlanner.next(after: marked, seen) == nil, "the one that is there is good enough")
-        seen.isTieMarkLost = true
-        #expect(try #require(ViewPlanner.next(after: marked, seen)).tieMark == 8)
-        seen.tieMark = nil
+        seen.isTieMarkerLost = true
+        #expect(try #require(ViewPlanner.next(after: marked, seen)).tieMarker == 8)
+        seen.tieMarker = nil
         let bare = try #require(ViewPlanner.next(after: marked, seen))
-        #expect(bare.tieMark == nil)
+        #expect(bare.tieMarker == nil)
         #expect(ViewPlanner.next(after: bare, seen) == nil)
         seen = observations(alive: "abc")
-        seen.tieMark = 8
-        #expect(try #require(ViewPlanner.next(after: marked, seen)).tieMark == nil, "three need none")
+        seen.tieMarker = 8
+        #expect(try #require(ViewPlanner.next(after: marked, seen)).tieMarker == nil, "three need none")
         for view in [marked, bare] { try view.validate() }
     }
 

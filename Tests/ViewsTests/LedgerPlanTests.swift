@@ -17,9 +17,9 @@ import Testing
     static let own = [ledger(1, "a", "b"), ledger(2, "b", "c"), ledger(3, "c", "d"), ledger(4, "d", "a")]
 
     static func ask(_ letter: String, ledger: UInt32 = 1, view: UInt64 = 5, term: UInt64 = 1, store: UInt64? = nil)
-        -> LearnerAsk
+        -> LearnerPromotion
     {
-        LearnerAsk(
+        LearnerPromotion(
             ledger: LedgerID(ledger), view: view, term: Term(term), learner: member(letter, store: store).replica)
     }
 
@@ -68,21 +68,21 @@ import Testing
             title: "nobody hands over to one that drains, or is out of reach", before: own,
             observed: with(observations(alive: "cd", observed(a, draining: true), observed(b, draining: true))) {
                 $0.unreachableBackups = [
-                    BackupComplaint(ledger: LedgerID(2), view: 5, term: Term(1), backup: c.replica)
+                    UnreachableBackup(ledger: LedgerID(2), view: 5, term: Term(1), backup: c.replica)
                 ]
             }, expected: "L1.1 a+b L2.1 b L3.1 c+d L4.1 d+a"),
         Case(
             title: "who cannot read its copy passes the ledger on", before: own,
             observed: with(observations(alive: "abcd")) {
                 $0.unreachableBackups = [
-                    BackupComplaint(ledger: LedgerID(1), view: 5, term: Term(1), backup: a.replica)
+                    UnreachableBackup(ledger: LedgerID(1), view: 5, term: Term(1), backup: a.replica)
                 ]
             }, expected: "L1.2 b L2.1 b+c L3.1 c+d L4.1 d+a L5.1 a"),
         Case(
             title: "who cannot read its copy keeps the ledger if nobody has another one", before: own,
             observed: with(observations(alive: "acd", observed(b, .suspect))) {
                 $0.unreachableBackups = [
-                    BackupComplaint(ledger: LedgerID(1), view: 5, term: Term(1), backup: a.replica)
+                    UnreachableBackup(ledger: LedgerID(1), view: 5, term: Term(1), backup: a.replica)
                 ]
             }, expected: nil),
         Case(
@@ -104,35 +104,36 @@ import Testing
     static let backups: [Case] = [
         Case(
             title: "a learner enters by an ask", before: [ledger(1, "a")] + own.dropFirst(),
-            observed: with(observations(alive: "abcd")) { $0.asks = [ask("c")] },
+            observed: with(observations(alive: "abcd")) { $0.promotions = [ask("c")] },
             expected: "L1.1 a+c L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
             title: "an ask for another view is void", before: own,
-            observed: with(observations(alive: "abcd")) { $0.asks = [ask("c", view: 4), ask("c", view: 6)] },
+            observed: with(observations(alive: "abcd")) { $0.promotions = [ask("c", view: 4), ask("c", view: 6)] },
             expected: nil),
         Case(
             title: "an ask of another term is void", before: own,
-            observed: with(observations(alive: "abcd")) { $0.asks = [ask("c", term: 2)] }, expected: nil),
+            observed: with(observations(alive: "abcd")) { $0.promotions = [ask("c", term: 2)] }, expected: nil),
         Case(
             title: "an ask does not outlive its primary", before: own,
-            observed: with(observations(alive: "bcd", observed(a, .gone))) { $0.asks = [ask("c")] },
+            observed: with(observations(alive: "bcd", observed(a, .gone))) { $0.promotions = [ask("c")] },
             expected: "L1.2 b L2.1 b+c L3.1 c+d L4.1 d"),
         Case(
             title: "a suspect learner is waited for", before: own,
-            observed: with(observations(alive: "abd", observed(c, .suspect))) { $0.asks = [ask("c")] }, expected: nil),
+            observed: with(observations(alive: "abd", observed(c, .suspect))) { $0.promotions = [ask("c")] },
+            expected: nil),
         Case(
             title: "a learner with another store ends in a view like the last", before: own,
-            observed: with(observations(alive: "abcd")) { $0.asks = [ask("c", store: 5)] },
+            observed: with(observations(alive: "abcd")) { $0.promotions = [ask("c", store: 5)] },
             expected: "L1.1 a+b L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
             title: "a failed learner ends in a view like the last", before: own,
             observed: with(observations(alive: "abcd")) {
-                $0.asks = [ask("c")]; $0.failedAsks = [ask("c")]
+                $0.promotions = [ask("c")]; $0.failedPromotions = [ask("c")]
             },
             expected: "L1.1 a+b L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
             title: "an old failure changes nothing", before: own,
-            observed: with(observations(alive: "abcd")) { $0.failedAsks = [ask("c", view: 4)] }, expected: nil),
+            observed: with(observations(alive: "abcd")) { $0.failedPromotions = [ask("c", view: 4)] }, expected: nil),
         Case(
             title: "a dead backup leaves", before: own, observed: observations(alive: "acd", observed(b, .gone)),
             expected: "L1.1 a L2.2 c L3.1 c+d L4.1 d+a"),
@@ -144,13 +145,13 @@ import Testing
             title: "an unreachable backup leaves", before: own,
             observed: with(observations(alive: "abcd")) {
                 $0.unreachableBackups = [
-                    BackupComplaint(ledger: LedgerID(1), view: 5, term: Term(1), backup: b.replica),
-                    BackupComplaint(ledger: LedgerID(2), view: 4, term: Term(1), backup: c.replica),
+                    UnreachableBackup(ledger: LedgerID(1), view: 5, term: Term(1), backup: b.replica),
+                    UnreachableBackup(ledger: LedgerID(2), view: 4, term: Term(1), backup: c.replica),
                 ]
             }, expected: "L1.1 a L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
             title: "a draining backup leaves when its successor is there", before: own,
-            observed: with(observations(alive: "acd", observed(b, draining: true))) { $0.asks = [ask("c")] },
+            observed: with(observations(alive: "acd", observed(b, draining: true))) { $0.promotions = [ask("c")] },
             expected: "L1.1 a+c L2.2 c+b L3.1 c+d L4.1 d+a"),
     ]
 
@@ -224,9 +225,9 @@ import Testing
     @Test func positionsAreWantedWhereThereIsAChoice() {
         let view = makeView(
             "abcd", voters: "bcd", ledgers: [ledger(1, "a", "bc"), ledger(2, "a", "d"), ledger(3, "d", "b")])
-        let wanted = ViewPlanner.positionsWanted(view, observations(alive: "bcd", observed(Self.a, .gone)))
+        let wanted = ViewPlanner.replicasToQuery(view, observations(alive: "bcd", observed(Self.a, .gone)))
         #expect(wanted.map(\.ledger) == [LedgerID(1), LedgerID(1)])
         #expect(wanted.map(\.replica) == [Self.b.replica, Self.c.replica])
-        #expect(ViewPlanner.positionsWanted(view, observations(alive: "abcd")).isEmpty)
+        #expect(ViewPlanner.replicasToQuery(view, observations(alive: "abcd")).isEmpty)
     }
 }

@@ -22,7 +22,7 @@ import Testing
     }
 
     private static func verdict(_ asker: NodeID, in view: UInt64 = 5, _ record: VoterRecord) -> PermitVerdict {
-        PermitDuty.verdict(on: PermitRequest(asker: asker, view: view, number: 1), by: record)
+        PermitPolicy.verdict(on: PermitRequest(requester: asker, view: view, number: 1), by: record)
     }
 
     struct Case: CustomTestStringConvertible, Sendable {
@@ -110,8 +110,8 @@ import Testing
         let deposing = Self.next { $0.ledgers[0] = ledger(1, "b", "a", term: 2, founder: "a") }
         var agreement = ViewAgreement(
             myself: member("b"), record: VoterRecord(generation: Generation(1), view: Self.base), seed: 1)
-        let request = PermitRequest(asker: member("a").id, view: 5, number: 7)
-        let before = agreement.answer(request)
+        let request = PermitRequest(requester: member("a").id, view: 5, number: 7)
+        let before = agreement.permitReply(to: request)
         #expect(before == PermitReply(number: 7, disk: member("b").profile.disk, verdict: .granted))
         let proposer = member("c")
         let sender = ViewMessage.Sender(
@@ -122,10 +122,10 @@ import Testing
             .received(
                 ViewMessage(cluster: Self.base.cluster, sender: sender, number: 6, body: .propose(ballot, deposing))),
             at: .zero, into: &effects)
-        #expect(agreement.answer(request).verdict == .withheld)
+        #expect(agreement.permitReply(to: request).verdict == .withheld)
         // And after a restart with what was written.
         let restarted = ViewAgreement(
             myself: member("b", generation: 2), record: agreement.record, seed: 1)
-        #expect(restarted.answer(request).verdict == .withheld)
+        #expect(restarted.permitReply(to: request).verdict == .withheld)
     }
 }

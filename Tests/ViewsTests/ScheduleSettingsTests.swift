@@ -21,7 +21,7 @@ import Testing
         return try #require(ViewPlanner.next(after: view, observed))
     }
 
-    private func refusals(_ view: View) -> [SettingsRefusal?] { view.settings.applied.map(\.refusal) }
+    private func refusals(_ view: View) -> [SettingsRejection?] { view.settings.applied.map(\.rejection) }
 
     @Test func aChangeIsAVersionAndKeepsTheTimeOfCreation() throws {
         let made = try next(after: view, .schedule(schedule("s")))
@@ -63,12 +63,12 @@ import Testing
         for number in 0..<Limits.schedules {
             settings = try settings.applying(.schedule(schedule("s\(number)")), in: 7)
         }
-        #expect(throws: SettingsRefusal.tooManySchedules) { try settings.applying(.schedule(schedule("t")), in: 7) }
+        #expect(throws: SettingsRejection.tooManySchedules) { try settings.applying(.schedule(schedule("t")), in: 7) }
         #expect(try settings.applying(.schedule(schedule("s5", 60)), in: 8).schedules.count == Limits.schedules)
         var large = ClusterSettings()
         while true {
             let name = "s\(large.schedules.count)"
-            do throws(SettingsRefusal) {
+            do throws(SettingsRejection) {
                 large = try large.applying(.schedule(schedule(name, bytes: Limits.scheduledTaskBytes)), in: 7)
             } catch {
                 #expect(error == .schedulesTooLarge)

@@ -82,7 +82,7 @@ import Testing
         let made = try #require(
             next(after: view, [SettingsChange(id: 1, view: 5, operation: .queue("mail", fields))]))
         #expect(made.settings.queues == [])
-        #expect(made.settings.applied == [AppliedChange(id: 1, refusal: .invalid)])
+        #expect(made.settings.applied == [AppliedChange(id: 1, rejection: .invalid)])
     }
 
     @Test func only_so_many_queues_have_settings_and_only_so_many_changes_are_told_of() throws {
@@ -96,7 +96,7 @@ import Testing
         }
         #expect(latest.settings.queues.count == Limits.configuredQueues)
         #expect(latest.settings.applied.count == Limits.appliedChanges)
-        #expect(latest.settings.applied.last == AppliedChange(id: 1000, refusal: .tooManyQueues))
+        #expect(latest.settings.applied.last == AppliedChange(id: 1000, rejection: .tooManyQueues))
         let known = try #require(next(after: latest, [change(5000, view: latest.number, "q7", .isPaused(false))]))
         #expect(known.settings.queues.count == Limits.configuredQueues - 1)
     }
@@ -111,9 +111,9 @@ import Testing
     @Test func a_forced_view_keeps_the_settings() throws {
         let paused = try #require(next(after: view, [change(1, "mail", .isPaused(true))]))
         var observed = observations(alive: "a", observed(member("b"), .gone), observed(member("c"), .gone))
-        for index in observed.nodes.indices { observed.nodes[index].isEndSeen = index > 0 }
+        for index in observed.nodes.indices { observed.nodes[index].hasLocalExitProof = index > 0 }
         #expect(ViewPlanner.mayForce(after: paused, observed))
-        let forced = try #require(ViewPlanner.forced(after: paused, observed, salt: 3))
+        let forced = try #require(ViewPlanner.forcedView(after: paused, observed, salt: 3))
         #expect(forced.settings == paused.settings)
     }
 
@@ -169,7 +169,7 @@ import Testing
             settings = try settings.applying(.subscribe(subscription("s\(number)")), in: 7)
         }
         let full = settings
-        #expect(throws: SettingsRefusal.tooManySubscriptions) {
+        #expect(throws: SettingsRejection.tooManySubscriptions) {
             try full.applying(.subscribe(subscription("another")), in: 7)
         }
         #expect(
@@ -180,10 +180,10 @@ import Testing
             large = try large.applying(.subscribe(subscription("s\(number)", bytes: Limits.subscribedTaskBytes)), in: 7)
         }
         let most = large
-        #expect(throws: SettingsRefusal.tooManySubscriptions) {
+        #expect(throws: SettingsRejection.tooManySubscriptions) {
             try most.applying(.subscribe(subscription("another", bytes: Limits.subscribedTaskBytes)), in: 7)
         }
-        #expect(throws: SettingsRefusal.invalid) {
+        #expect(throws: SettingsRejection.invalid) {
             try ClusterSettings().applying(
                 .subscribe(subscription("big", bytes: Limits.subscribedTaskBytes + 1)), in: 7)
         }

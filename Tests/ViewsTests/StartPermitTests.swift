@@ -5,7 +5,7 @@ import Testing
 /// The member's side of the fence: whose answers count, and for how long.
 @Suite struct StartPermitTests {
     private static let me = member("a")
-    private let f = Limits.fence
+    private let f = Limits.permitLifetime
 
     private static func at(_ milliseconds: Int64) -> Instant { Instant(nanoseconds: milliseconds * 1_000_000) }
 
@@ -24,21 +24,21 @@ import Testing
     ])
     func aMajorityOfTheVotersIsNeeded(voters: String, answers: String, isValid: Bool) {
         var permit = Self.permit("abcde", voters: voters)
-        let number = permit.ask(at: .zero)
-        for letter in answers { permit.granted(number, by: member(String(letter)).voter) }
+        let number = permit.registerRequest(at: .zero)
+        for letter in answers { permit.recordGrant(number, by: member(String(letter)).voter) }
         #expect(permit.isValid(at: Self.at(1)) == isValid)
         let end: Instant? = isValid ? Instant.zero + f : nil
         #expect(permit.expiresAt == end)
-        let needed = permit.standing(at: Self.at(1)).needed
+        let needed = permit.quorumProgress(at: Self.at(1)).needed
         #expect(needed == voters.count / 2 + 1)
     }
 
     /// The request counts, however late the answer.
     @Test func anAnswerCountsFromWhenItsRequestWasSent() {
         var permit = Self.permit("ab", voters: "b")
-        let first = permit.ask(at: Self.at(100))
-        _ = permit.ask(at: Self.at(1600))
-        permit.granted(first, by: member("b").voter)
+        let first = permit.registerRequest(at: Self.at(100))
+        _ = permit.registerRequest(at: Self.at(1600))
+        permit.recordGrant(first, by: member("b").voter)
         #expect(permit.expiresAt == Self.at(100) + f)
         #expect(permit.isValid(at: Self.at(100) + f - .nanoseconds(1)))
         #expect(!permit.isValid(at: Self.at(100) + f))
@@ -46,50 +46,50 @@ import Testing
 
     @Test func theOldestOfTheMajoritysNewestRequestsDecides() {
         var permit = Self.permit("abcde", voters: "abcde")
-        let numbers = [0, 300, 500, 700].map { permit.ask(at: Self.at($0)) }
-        permit.granted(numbers[0], by: member("a").voter)
-        permit.granted(numbers[1], by: member("b").voter)
-        permit.granted(numbers[3], by: member("c").voter)
+        let numbers = [0, 300, 500, 700].map { permit.registerRequest(at: Self.at($0)) }
+        permit.recordGrant(numbers[0], by: member("a").voter)
+        permit.recordGrant(numbers[1], by: member("b").voter)
+        permit.recordGrant(numbers[3], by: member("c").voter)
         #expect(permit.expiresAt == Self.at(0) + f)
-        permit.granted(numbers[2], by: member("d").voter)
+        permit.recordGrant(numbers[2], by: member("d").voter)
         #expect(permit.expiresAt == Self.at(300) + f)
         // An older answer that comes late takes nothing back.
-        permit.granted(numbers[0], by: member("d").voter)
+        permit.recordGrant(numbers[0], by: member("d").voter)
         #expect(permit.expiresAt == Self.at(300) + f)
-        let answered = permit.standing(at: Self.at(0) + f).answered
-        #expect(answered == 3)
+        let responded = permit.quorumProgress(at: Self.at(0) + f).responded
+        #expect(responded == 3)
     }
 
     @Test func answersToUnknownOrOldRequestsDoNotCount() {
         var permit = Self.permit("ab", voters: "b")
-        permit.granted(1, by: member("b").voter)
-        let first = permit.ask(at: .zero)
-        permit.granted(first + 1, by: member("b").voter)
+        permit.recordGrant(1, by: member("b").voter)
+        let first = permit.registerRequest(at: .zero)
+        permit.recordGrant(first + 1, by: member("b").voter)
         #expect(permit.expiresAt == nil)
         // Forgotten after F, and beyond the limit of what is remembered.
-        _ = permit.ask(at: .zero + f)
-        permit.granted(first, by: member("b").voter)
+        _ = permit.registerRequest(at: .zero + f)
+        permit.recordGrant(first, by: member("b").voter)
         #expect(permit.expiresAt == nil)
-        let early = permit.ask(at: Self.at(3000))
-        for _ in 0..<Limits.permitRequests { _ = permit.ask(at: Self.at(3000)) }
-        permit.granted(early, by: member("b").voter)
+        let early = permit.registerRequest(at: Self.at(3000))
+        for _ in 0..<Limits.permitRequests { _ = permit.registerRequest(at: Self.at(3000)) }
+        permit.recordGrant(early, by: member("b").voter)
         #expect(permit.expiresAt == nil)
-        permit.granted(early + 1, by: member("b").voter)
+        permit.recordGrant(early + 1, by: member("b").voter)
         #expect(permit.expiresAt == Self.at(3000) + f)
     }
 
     @Test func aVoterWithAnotherDiskDoesNotCount() {
         var permit = Self.permit("ab", voters: "b")
-        let number = permit.ask(at: .zero)
-        permit.granted(number, by: member("b", disk: 77).voter)
+        let number = permit.registerRequest(at: .zero)
+        permit.recordGrant(number, by: member("b", disk: 77).voter)
         #expect(permit.expiresAt == nil)
     }
 
     @Test func whoIsNoMemberHasNoPermit() {
         for id in [member("f").id, member("a", generation: 2).id] {
             var permit = Self.permit("abc", voters: "abc", as: id)
-            let number = permit.ask(at: .zero)
-            for letter in ["a", "b", "c"] { permit.granted(number, by: member(letter).voter) }
+            let number = permit.registerRequest(at: .zero)
+            for letter in ["a", "b", "c"] { permit.recordGrant(number, by: member(letter).voter) }
             #expect(permit.expiresAt == nil)
         }
         #expect(StartPermit().expiresAt == nil)
@@ -103,8 +103,8 @@ import Testing
 
     @Test func answersOfVotersWhoStillVoteStay() {
         var permit = Self.permit("abcde", voters: "abc")
-        let number = permit.ask(at: .zero)
-        for letter in ["b", "c"] { permit.granted(number, by: member(letter).voter) }
+        let number = permit.registerRequest(at: .zero)
+        for letter in ["b", "c"] { permit.recordGrant(number, by: member(letter).voter) }
         #expect(permit.isValid(at: Self.at(1)))
         permit.install(Self.view("abcde", voters: "bcd", number: 6), as: Self.me.id)
         #expect(permit.isValid(at: Self.at(1)))
@@ -113,14 +113,14 @@ import Testing
         // Who votes again has to answer again.
         permit.install(Self.view("abcde", voters: "abc", number: 8), as: Self.me.id)
         #expect(!permit.isValid(at: Self.at(1)))
-        permit.granted(number, by: member("a").voter)
+        permit.recordGrant(number, by: member("a").voter)
         #expect(permit.isValid(at: Self.at(1)))
     }
 
     @Test func theLastOfTwoVotersNeedsOnlyItself() {
         var permit = Self.permit("ab", voters: "ab")
-        let number = permit.ask(at: .zero)
-        permit.granted(number, by: Self.me.voter)
+        let number = permit.registerRequest(at: .zero)
+        permit.recordGrant(number, by: Self.me.voter)
         #expect(!permit.isValid(at: Self.at(1)))
         permit.install(Self.view("a", voters: "a", number: 6), as: Self.me.id)
         #expect(permit.isValid(at: Self.at(1)))
@@ -128,15 +128,15 @@ import Testing
 
     @Test func whoIsRemovedAsksAnew() {
         var permit = Self.permit("ab", voters: "b")
-        let number = permit.ask(at: .zero)
-        permit.granted(number, by: member("b").voter)
+        let number = permit.registerRequest(at: .zero)
+        permit.recordGrant(number, by: member("b").voter)
         permit.install(Self.view("b", voters: "b", number: 6), as: Self.me.id)
         #expect(permit.expiresAt == nil)
         permit.install(Self.view("ab", voters: "b", number: 7), as: Self.me.id)
         #expect(permit.expiresAt == nil)
-        permit.granted(number, by: member("b").voter)
+        permit.recordGrant(number, by: member("b").voter)
         #expect(permit.expiresAt == nil, "a request of before")
-        permit.granted(permit.ask(at: Self.at(5)), by: member("b").voter)
+        permit.recordGrant(permit.registerRequest(at: Self.at(5)), by: member("b").voter)
         #expect(permit.expiresAt == Self.at(5) + f)
     }
 
@@ -144,34 +144,34 @@ import Testing
 
     @Test func aPauseMakesAllVoidThatWasSentBefore() {
         var permit = Self.permit("abc", voters: "abc")
-        let first = permit.ask(at: .zero)
-        for letter in ["a", "b", "c"] { permit.granted(first, by: member(letter).voter) }
-        let late = permit.ask(at: Self.at(500))
-        permit.paused()
+        let first = permit.registerRequest(at: .zero)
+        for letter in ["a", "b", "c"] { permit.recordGrant(first, by: member(letter).voter) }
+        let late = permit.registerRequest(at: Self.at(500))
+        permit.handlePause()
         #expect(!permit.isValid(at: Self.at(1700)))
         // The answers to what was on its way come now.
-        for letter in ["a", "b", "c"] { permit.granted(late, by: member(letter).voter) }
+        for letter in ["a", "b", "c"] { permit.recordGrant(late, by: member(letter).voter) }
         #expect(!permit.isValid(at: Self.at(1700)))
-        let next = permit.ask(at: Self.at(1700))
-        permit.granted(next, by: member("b").voter)
+        let next = permit.registerRequest(at: Self.at(1700))
+        permit.recordGrant(next, by: member("b").voter)
         #expect(!permit.isValid(at: Self.at(1700)), "one of three")
-        permit.granted(next, by: member("c").voter)
+        permit.recordGrant(next, by: member("c").voter)
         #expect(permit.expiresAt == Self.at(1700) + f)
     }
 
     @Test func revokingIsAsIfNobodyHadBeenAsked() {
         var permit = Self.permit("ab", voters: "b")
-        let number = permit.ask(at: .zero)
-        permit.granted(number, by: member("b").voter)
+        let number = permit.registerRequest(at: .zero)
+        permit.recordGrant(number, by: member("b").voter)
         permit.revoke()
-        permit.granted(number, by: member("b").voter)
+        permit.recordGrant(number, by: member("b").voter)
         #expect(permit.expiresAt == nil)
     }
 
     @Test func theLimitsFitTheRule() {
-        #expect(Limits.fence == .seconds(2))
-        #expect(Limits.fencePeriod == .milliseconds(500))
-        #expect(Limits.fencePause == .seconds(1))
-        #expect(Limits.fenceRest == .milliseconds(2040))
+        #expect(Limits.permitLifetime == .seconds(2))
+        #expect(Limits.permitRenewalInterval == .milliseconds(500))
+        #expect(Limits.permitPauseThreshold == .seconds(1))
+        #expect(Limits.fencingDelay == .milliseconds(2040))
     }
 }

@@ -9,7 +9,7 @@ import Testing
     private static let left = [ledger(1, "a", "b", founder: "x"), ledger(2, "b", "a", term: 4, founder: "y")]
     private static let own = [ledger(3, "a", "b"), ledger(4, "b", "a")]
 
-    private static func observed(_ alive: String, spare: Int = 1, _ knowledge: SuccessionKnowledge = .known)
+    private static func observed(_ alive: String, spare: Int = 1, _ knowledge: SuccessionSupport = .supported)
         -> Observations
     {
         var observed = observations(alive: alive)
@@ -29,14 +29,14 @@ import Testing
         let joined = try Self.plan(view, Self.observed("abc"))
         #expect(joined.ledgerSummary == "L1.1 a+b L2.4 b+a L3.1 a+b L4.1 b+a")
         #expect(joined.successions.map(\.ledger) == [LedgerID(1)])
-        #expect(joined.successions.map(\.heir) == [member("c").replica])
+        #expect(joined.successions.map(\.successor) == [member("c").replica])
         #expect(ViewPlanner.next(after: joined, Self.observed("abc")) == nil, "it waits for the copy")
 
-        var asked = Self.observed("abc")
-        asked.asks = [
-            LearnerAsk(ledger: LedgerID(1), view: joined.number, term: Term(1), learner: member("c").replica)
+        var polled = Self.observed("abc")
+        polled.promotions = [
+            LearnerPromotion(ledger: LedgerID(1), view: joined.number, term: Term(1), learner: member("c").replica)
         ]
-        let listed = try Self.plan(joined, asked)
+        let listed = try Self.plan(joined, polled)
         #expect(listed.ledgerSummary == "L1.1 a+bc L2.4 b+a L3.1 a+b L4.1 b+a")
         let passedOn = try Self.plan(listed, Self.observed("abc"))
         #expect(passedOn.ledgerSummary == "L1.2 c+a L2.4 b+a L3.1 a+b L4.1 b+a")
@@ -66,11 +66,11 @@ import Testing
     /// They would refuse that view, and any other that this node wants, for ever.
     @Test func votersOfAnEarlierVersionAreNotAsked() throws {
         let view = makeView("ab", voters: "ab", ledgers: Self.left + Self.own)
-        let next = try Self.plan(view, Self.observed("abc", .refused))
+        let next = try Self.plan(view, Self.observed("abc", .unsupported))
         #expect(next.ledgerSummary.hasSuffix("L5.1 c"))
-        let waiting = try Self.plan(view, Self.observed("abc", .unsure))
+        let waiting = try Self.plan(view, Self.observed("abc", .unknown))
         #expect(waiting.ledgers.count == 4)
-        let later = try Self.plan(waiting, Self.observed("abc", .refused))
+        let later = try Self.plan(waiting, Self.observed("abc", .unsupported))
         #expect(later.ledgerSummary.hasSuffix("L5.1 c"), "who waits gets one of its own, then")
     }
 

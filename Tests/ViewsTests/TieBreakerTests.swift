@@ -16,146 +16,146 @@ import Testing
 
         /// Answers the only question among `effects`.
         mutating func answer(_ effects: [TieBreaker.Effect], _ text: String?) throws -> [TieBreaker.Effect] {
-            try handle(.answered(#require(effects.queries.first), text.flatMap { NodeName($0) }))
+            try handle(.queryCompleted(#require(effects.queries.first), text.flatMap { NodeName($0) }))
         }
     }
 
     static func view(mark: UInt64?, voters: String = "ab", number: UInt64 = 5) -> View {
         var view = makeView("abcde", voters: voters, ledgers: [ledger(1, "a")], number: number)
-        view.tieMark = mark
+        view.tieMarker = mark
         return view
     }
 
     /// In a view that carries a mark of this node's.
     private func armed() throws -> (Desk, mark: UInt64) {
-        var desk = Desk()
-        _ = desk.handle(.installed(Self.view(mark: nil, voters: "abc", number: 4), isVoter: true))
-        let effects = desk.handle(.connected(isFresh: false))
-        #expect(try desk.answer(effects, "mark") == [.changed])
-        let mark = try #require(desk.tie.mark(at: desk.now))
-        let looks = desk.handle(.installed(Self.view(mark: mark), isVoter: true))
+        var contactNode = Desk()
+        _ = contactNode.handle(.installed(Self.view(mark: nil, voters: "abc", number: 4), isVoter: true))
+        let effects = contactNode.handle(.connected(isFresh: false))
+        #expect(try contactNode.answer(effects, "mark") == [.changed])
+        let mark = try #require(contactNode.tie.availableMarker(at: contactNode.now))
+        let looks = contactNode.handle(.installed(Self.view(mark: mark), isVoter: true))
         #expect(looks.queries.map(\.name) == [name("mark"), name("missing")], "another one, and a look at this")
-        for query in looks.queries { #expect(try desk.handle(.answered(query, name("mark"))).count <= 1) }
-        #expect(!desk.tie.isLost)
-        return (desk, mark)
+        for query in looks.queries { #expect(try contactNode.handle(.queryCompleted(query, name("mark"))).count <= 1) }
+        #expect(!contactNode.tie.isMarkerLost)
+        return (contactNode, mark)
     }
 
     @Test func markIsWrittenOnceAndNeverAgain() throws {
-        var desk = Desk()
-        _ = desk.handle(.installed(Self.view(mark: nil), isVoter: true))
-        #expect(desk.tie.nextDeadline == nil && desk.tie.mark(at: desk.now) == nil)
-        let first = desk.handle(.connected(isFresh: false))
+        var contactNode = Desk()
+        _ = contactNode.handle(.installed(Self.view(mark: nil), isVoter: true))
+        #expect(contactNode.tie.nextDeadline == nil && contactNode.tie.availableMarker(at: contactNode.now) == nil)
+        let first = contactNode.handle(.connected(isFresh: false))
         let query = try #require(first.queries.first)
         #expect(query.key >= 1 << 63 && query.name == name("mark"))
-        #expect(desk.handle(.tick).isEmpty, "one at a time")
+        #expect(contactNode.handle(.tick).isEmpty, "one at a time")
         // Failed: it may have been written, or be written later. Another one is drawn.
-        #expect(desk.handle(.answered(query, nil)).isEmpty)
-        desk.now = try #require(desk.tie.nextDeadline)
-        let second = try #require(desk.handle(.tick).queries.first)
+        #expect(contactNode.handle(.queryCompleted(query, nil)).isEmpty)
+        contactNode.now = try #require(contactNode.tie.nextDeadline)
+        let second = try #require(contactNode.handle(.tick).queries.first)
         #expect(second.key != query.key)
-        #expect(desk.handle(.answered(second, name("mark"))) == [.changed])
-        #expect(desk.tie.mark(at: desk.now) == second.key)
-        #expect(desk.handle(.answered(query, name("mark"))).isEmpty)
+        #expect(contactNode.handle(.queryCompleted(second, name("mark"))) == [.changed])
+        #expect(contactNode.tie.availableMarker(at: contactNode.now) == second.key)
+        #expect(contactNode.handle(.queryCompleted(query, name("mark"))).isEmpty)
     }
 
     @Test(arguments: [("abcde", true), ("ab", false)])
     func nothingIsWrittenWhereThereWillBeNoTie(voters: String, isVoter: Bool) {
-        var desk = Desk()
-        _ = desk.handle(.connected(isFresh: false))
-        #expect(desk.handle(.installed(Self.view(mark: nil, voters: voters), isVoter: isVoter)).isEmpty)
-        #expect(desk.tie.nextDeadline == nil)
+        var contactNode = Desk()
+        _ = contactNode.handle(.connected(isFresh: false))
+        #expect(contactNode.handle(.installed(Self.view(mark: nil, voters: voters), isVoter: isVoter)).isEmpty)
+        #expect(contactNode.tie.nextDeadline == nil)
     }
 
     @Test func claimCountsAfterALookAtTheMark() throws {
-        var (desk, mark) = try armed()
-        let claim = desk.handle(.claim(number: 6, mark: mark))
+        var (contactNode, mark) = try armed()
+        let claim = contactNode.handle(.claim(number: 6, marker: mark))
         let query = try #require(claim.queries.first)
         #expect(query.key == 6 && query.name == name("a") && query.ttl == Limits.claimTTL)
-        #expect(desk.handle(.claim(number: 6, mark: mark)).isEmpty, "it is being asked")
-        let look = desk.handle(.answered(query, name("a")))
+        #expect(contactNode.handle(.claim(number: 6, marker: mark)).isEmpty, "it is being asked")
+        let look = contactNode.handle(.queryCompleted(query, name("a")))
         #expect(look.queries.map(\.key) == [mark] && look.queries.map(\.name) == [name("missing")])
-        #expect(try desk.answer(look, "mark") == [.granted(number: 6)])
-        #expect(Limits.claimTTL > Limits.tieMarkTTL)
+        #expect(try contactNode.answer(look, "mark") == [.granted(number: 6)])
+        #expect(Limits.claimTTL > Limits.tieMarkerTTL)
     }
 
     @Test func claimOfAnotherIsToldAndAskedForAgain() throws {
-        var (desk, mark) = try armed()
-        let claim = desk.handle(.claim(number: 6, mark: mark))
-        #expect(try desk.answer(claim, "b") == [.taken(number: 6, by: name("b"))])
-        #expect(desk.handle(.claim(number: 6, mark: mark)).queries.count == 1)
+        var (contactNode, mark) = try armed()
+        let claim = contactNode.handle(.claim(number: 6, marker: mark))
+        #expect(try contactNode.answer(claim, "b") == [.taken(number: 6, by: name("b"))])
+        #expect(contactNode.handle(.claim(number: 6, marker: mark)).queries.count == 1)
     }
 
     @Test func claimWithoutItsMarkDoesNotCount() throws {
-        var (desk, mark) = try armed()
-        let look = try desk.answer(desk.handle(.claim(number: 6, mark: mark)), "a")
-        #expect(try desk.answer(look, "missing") == [.changed])
-        #expect(desk.tie.isLost)
-        #expect(desk.handle(.claim(number: 6, mark: mark)).isEmpty, "it would not count")
+        var (contactNode, mark) = try armed()
+        let look = try contactNode.answer(contactNode.handle(.claim(number: 6, marker: mark)), "a")
+        #expect(try contactNode.answer(look, "missing") == [.changed])
+        #expect(contactNode.tie.isMarkerLost)
+        #expect(contactNode.handle(.claim(number: 6, marker: mark)).isEmpty, "it would not count")
     }
 
     /// A look that was put before the claim says nothing about what happened in between.
     @Test func earlierLookDoesNotConfirmAClaim() throws {
-        var (desk, mark) = try armed()
-        desk.now += Limits.tieMarkInterval
-        let early = try #require(desk.handle(.tick).queries.first)
-        let look = try desk.answer(desk.handle(.claim(number: 6, mark: mark)), "a")
-        #expect(desk.handle(.answered(early, name("mark"))).isEmpty)
-        #expect(try desk.answer(look, nil).isEmpty, "nobody knows")
-        #expect(!desk.tie.isLost)
+        var (contactNode, mark) = try armed()
+        contactNode.now += Limits.tieMarkerCheckInterval
+        let early = try #require(contactNode.handle(.tick).queries.first)
+        let look = try contactNode.answer(contactNode.handle(.claim(number: 6, marker: mark)), "a")
+        #expect(contactNode.handle(.queryCompleted(early, name("mark"))).isEmpty)
+        #expect(try contactNode.answer(look, nil).isEmpty, "nobody knows")
+        #expect(!contactNode.tie.isMarkerLost)
     }
 
     @Test func claimsOfOtherViewsAreNotMade() throws {
-        var (desk, mark) = try armed()
-        #expect(desk.handle(.claim(number: 7, mark: mark)).isEmpty)
-        #expect(desk.handle(.claim(number: 6, mark: mark ^ 1)).isEmpty)
+        var (contactNode, mark) = try armed()
+        #expect(contactNode.handle(.claim(number: 7, marker: mark)).isEmpty)
+        #expect(contactNode.handle(.claim(number: 6, marker: mark ^ 1)).isEmpty)
     }
 
     @Test func missingMarkIsNoticedWithoutAClaim() throws {
-        var (desk, _) = try armed()
-        desk.now = try #require(desk.tie.nextDeadline)
-        let look = desk.handle(.tick)
-        #expect(try desk.answer(look, "missing") == [.changed])
-        #expect(desk.tie.isLost && desk.tie.mark(at: desk.now) != nil)
+        var (contactNode, _) = try armed()
+        contactNode.now = try #require(contactNode.tie.nextDeadline)
+        let look = contactNode.handle(.tick)
+        #expect(try contactNode.answer(look, "missing") == [.changed])
+        #expect(contactNode.tie.isMarkerLost && contactNode.tie.availableMarker(at: contactNode.now) != nil)
     }
 
     @Test func answersOfAStoreThatWasEmptiedAreVoid() throws {
-        var (desk, mark) = try armed()
-        let look = try desk.answer(desk.handle(.claim(number: 6, mark: mark)), "a")
-        let fresh = desk.handle(.connected(isFresh: true))
-        #expect(fresh.contains(.changed) && desk.tie.isLost)
-        #expect(desk.tie.mark(at: desk.now) == nil, "what was written is gone")
-        #expect(try desk.answer(look, "mark").isEmpty)
-        #expect(try desk.answer(fresh, "mark") == [.changed])
-        #expect(desk.tie.mark(at: desk.now) != nil)
+        var (contactNode, mark) = try armed()
+        let look = try contactNode.answer(contactNode.handle(.claim(number: 6, marker: mark)), "a")
+        let fresh = contactNode.handle(.connected(isFresh: true))
+        #expect(fresh.contains(.changed) && contactNode.tie.isMarkerLost)
+        #expect(contactNode.tie.availableMarker(at: contactNode.now) == nil, "what was written is gone")
+        #expect(try contactNode.answer(look, "mark").isEmpty)
+        #expect(try contactNode.answer(fresh, "mark") == [.changed])
+        #expect(contactNode.tie.availableMarker(at: contactNode.now) != nil)
     }
 
     @Test func registryThatWasAwayIsTrustedAfterAWhileThatGrows() throws {
-        var (desk, _) = try armed()
+        var (contactNode, _) = try armed()
         for wait in [5, 10, 20] {
-            #expect(desk.handle(.disconnected) == [.changed])
-            #expect(desk.tie.isLost && desk.tie.mark(at: desk.now) == nil)
-            desk.now += .seconds(1)
-            let back = desk.handle(.connected(isFresh: false))
-            for query in back.queries { _ = desk.handle(.answered(query, name("mark"))) }
-            #expect(!desk.tie.isLost && desk.tie.mark(at: desk.now) == nil)
-            desk.now += .seconds(wait) - .nanoseconds(1)
-            #expect(desk.tie.mark(at: desk.now) == nil)
-            desk.now += .nanoseconds(1)
-            #expect(desk.handle(.tick).contains(.changed))
-            #expect(desk.tie.mark(at: desk.now) != nil)
+            #expect(contactNode.handle(.disconnected) == [.changed])
+            #expect(contactNode.tie.isMarkerLost && contactNode.tie.availableMarker(at: contactNode.now) == nil)
+            contactNode.now += .seconds(1)
+            let back = contactNode.handle(.connected(isFresh: false))
+            for query in back.queries { _ = contactNode.handle(.queryCompleted(query, name("mark"))) }
+            #expect(!contactNode.tie.isMarkerLost && contactNode.tie.availableMarker(at: contactNode.now) == nil)
+            contactNode.now += .seconds(wait) - .nanoseconds(1)
+            #expect(contactNode.tie.availableMarker(at: contactNode.now) == nil)
+            contactNode.now += .nanoseconds(1)
+            #expect(contactNode.handle(.tick).contains(.changed))
+            #expect(contactNode.tie.availableMarker(at: contactNode.now) != nil)
         }
     }
 
     @Test func markThatOthersDropIsNotForcedOnThem() throws {
-        var (desk, _) = try armed()
-        _ = desk.handle(.installed(Self.view(mark: nil, number: 6), isVoter: true))
-        #expect(desk.tie.mark(at: desk.now) == nil)
-        #expect(desk.tie.mark(at: desk.now + Limits.tieCalm) != nil)
+        var (contactNode, _) = try armed()
+        _ = contactNode.handle(.installed(Self.view(mark: nil, number: 6), isVoter: true))
+        #expect(contactNode.tie.availableMarker(at: contactNode.now) == nil)
+        #expect(contactNode.tie.availableMarker(at: contactNode.now + Limits.tieCooldown) != nil)
     }
 }
 
 extension [TieBreaker.Effect] {
     fileprivate var queries: [TieBreaker.Query] {
-        compactMap { if case .ask(let query) = $0 { query } else { nil } }
+        compactMap { if case .query(let query) = $0 { query } else { nil } }
     }
 }

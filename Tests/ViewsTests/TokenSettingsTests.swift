@@ -5,8 +5,8 @@ import Testing
 
 /// The tokens of a cluster, as a part of its settings.
 @Suite struct TokenSettingsTests {
-    private func token(_ name: String, at time: Int64 = 0, until end: Int64? = nil) -> TokenSettings {
-        var token = TokenSettings(
+    private func token(_ name: String, at time: Int64 = 0, until end: Int64? = nil) -> APITokenSettings {
+        var token = APITokenSettings(
             name: name, digest: Array(repeating: 1, count: 32), scopes: .read, createdAt: Timestamp(milliseconds: time))
         token.expiresAt = end.map { Timestamp(milliseconds: $0) }
         return token
@@ -15,13 +15,15 @@ import Testing
     @Test func theyAreBoundedAndThoseThatHaveExpiredMakeRoom() throws {
         var settings = ClusterSettings()
         for number in 0..<Limits.tokens { try settings.add(token("t\(number)", until: number == 7 ? 100 : nil)) }
-        #expect(throws: SettingsRefusal.tooManyTokens) { try settings.applying(.addToken(token("new", at: 99)), in: 2) }
+        #expect(throws: SettingsRejection.tooManyTokens) {
+            try settings.applying(.addToken(token("new", at: 99)), in: 2)
+        }
         let next = try settings.applying(.addToken(token("new", at: 100)), in: 2)
         #expect(next.tokens.count == Limits.tokens && next.token("t7") == nil && next.token("new") != nil)
     }
 
     @Test func theirBytesAreBounded() throws {
-        func large(_ number: Int) -> TokenSettings {
+        func large(_ number: Int) -> APITokenSettings {
             var token = token("t\(100 + number)")
             token.types = Array(repeating: String(repeating: "x", count: Limits.nameBytes), count: Limits.tokenPatterns)
             return token
@@ -29,14 +31,14 @@ import Testing
         var settings = ClusterSettings()
         let count = Limits.tokensBytes / large(0).cost
         for number in 0..<count { try settings.add(large(number)) }
-        #expect(throws: SettingsRefusal.tooManyTokens) { try settings.add(large(count)) }
+        #expect(throws: SettingsRejection.tooManyTokens) { try settings.add(large(count)) }
     }
 
     @Test func aPeerCannotAddOneThatBreaksARule() {
         var (admin, short) = (token("a"), token("b"))
         (admin.scopes, admin.queues, short.digest) = (.admin, ["mail"], [1])
         for wrong in [admin, short] {
-            #expect(throws: SettingsRefusal.invalid) { try ClusterSettings().applying(.addToken(wrong), in: 2) }
+            #expect(throws: SettingsRejection.invalid) { try ClusterSettings().applying(.addToken(wrong), in: 2) }
         }
     }
 }

@@ -18,7 +18,7 @@ struct Bench {
     mutating func confirm() {
         handle(.tick)
         for letter in ["b", "c"] {
-            handle(.received(message(letter, 5, .current(asked: machine.myself.id.generation, isRunning: true))))
+            handle(.received(message(letter, 5, .current(requester: machine.myself.id.generation, isRunning: true))))
         }
     }
 
@@ -76,16 +76,16 @@ extension [ViewAgreement.Effect] {
                         + (accepted.map { "(\($0.ballot.round).\($0.ballot.name))" } ?? "")
                 case .propose(let x, _): "\(name):propose \(x.round).\(x.name)"
                 case .accepted(let x): "\(name):accepted \(x.round).\(x.name)"
-                case .refuse(let x, let y): "\(name):refuse \(x.round).\(x.name)<\(y.round).\(y.name)"
+                case .reject(let x, let y): "\(name):refuse \(x.round).\(x.name)<\(y.round).\(y.name)"
                 case .decided(let view): "\(name):decided \(view.number)"
                 case .wantView: "\(name):want \(message.number)"
                 case .current: "\(name):current \(message.number)"
                 }
             case .install(let view): "install \(view.number)"
             case .confirmed: "confirmed"
-            case .warm: "warm"
+            case .coldStartEnded: "warm"
             case .claim(let number, _): "claim \(number)"
-            case .refused(let refusal, let name):
+            case .rejected(let refusal, let name):
                 switch refusal {
                 case .foreignCluster: "\(name) foreign"
                 case .invalidView: "\(name) invalid"
@@ -188,7 +188,7 @@ enum Example {
         Case(title: "late acceptance", number: 5, body: .accepted(one), says: ""),
         Case(title: "promise to nobody", body: .promise(one, accepted: nil), says: ""),
         Case(title: "acceptance of nothing", body: .accepted(one), says: ""),
-        Case(title: "refusal of nothing", body: .refuse(one, promised: two), says: ""),
+        Case(title: "refusal of nothing", body: .reject(one, promised: two), says: ""),
         Case(title: "want of an older view", number: 4, body: .wantView, says: "b:decided 5"),
         Case(title: "want of what there is", number: 5, body: .wantView, says: "b:current 5"),
         Case(title: "want of more than there is", number: 6, body: .wantView, says: "b:current 5"),

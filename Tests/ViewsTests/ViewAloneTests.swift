@@ -8,7 +8,7 @@ import Testing
         var view = makeView(
             letters, voters: letters, ledgers: letters.enumerated().map { ledger(UInt32($0 + 1), "\($1)") })
         view.members[0] = member("a", generation: 9)
-        view.tieMark = mark
+        view.tieMarker = mark
         return view
     }
 
@@ -16,7 +16,7 @@ import Testing
         Example.following(view) { next in
             next.members.removeAll { letters.contains($0.id.name.rawValue) }
             next.voters.removeAll { letters.contains($0.name.rawValue) }
-            next.tieMark = nil
+            next.tieMarker = nil
         }
     }
 
@@ -26,7 +26,7 @@ import Testing
         let member = member(letter, generation: generation, disk: disk)
         return ViewAgreement.Peer(
             id: member.id, disk: member.profile.disk, address: member.profile.peer, isAlive: alive,
-            isExitProven: proven)
+            hasLocalExitProof: proven)
     }
 
     /// - Parameter isConfirmed: by a majority that was running.
@@ -38,10 +38,11 @@ import Testing
             generation: Generation(generation), view: view, promised: accepted?.0,
             accepted: accepted.map { AcceptedView(ballot: $0.0, view: $0.1) })
         var bench = Bench(
-            record, myself: member("a", generation: generation), settings: ViewAgreement.Settings(survives: survives))
+            record, myself: member("a", generation: generation),
+            settings: ViewAgreement.Settings(allowsLocalProof: survives))
         bench.handleAndWrite(.tick)
         for voter in view.voters where isConfirmed && voter.name != name("a") {
-            let answer = ViewMessage.Body.current(asked: Generation(generation), isRunning: true)
+            let answer = ViewMessage.Body.current(requester: Generation(generation), isRunning: true)
             bench.handle(.received(message(voter.name.rawValue, view.number, answer)))
         }
         #expect(bench.machine.isConfirmed == isConfirmed)
@@ -55,7 +56,7 @@ import Testing
         var bench = bench(view)
         bench.handle(.peers([Self.peer("b")]))
         let first = bench.handleAndWrite(.desired(Self.without("b", view)))
-        #expect(first.contains(.claim(number: 6, mark: 77)))
+        #expect(first.contains(.claim(number: 6, marker: 77)))
         #expect(!first.summary.contains("install"))
         #expect(!bench.machine.mayDecideAlone)
         let end = bench.handleAndWrite(.claimGranted(number: 6)).summary
@@ -219,7 +220,7 @@ import Testing
         let seen = Observations(nodes: [
             observed(member("a", generation: 9)), gone("b"), gone("c"),
         ])
-        let forced = try #require(ViewPlanner.forced(after: view, seen, salt: 5))
+        let forced = try #require(ViewPlanner.forcedView(after: view, seen, salt: 5))
         #expect(bench.handleAndWrite(.desired(forced)).summary.contains("b:decided 1000010 c:decided 1000010 install"))
         #expect(bench.machine.installed == forced)
     }
@@ -233,7 +234,7 @@ import Testing
     @Test func oneVoterOfWhomNothingIsProvenIsEnoughToWait() throws {
         let view = Self.view("abc")
         let seen = Observations(nodes: [observed(member("a", generation: 9)), gone("b"), gone("c")])
-        let forced = try #require(ViewPlanner.forced(after: view, seen, salt: 5))
+        let forced = try #require(ViewPlanner.forcedView(after: view, seen, salt: 5))
         for (survives, isConfirmed, isProven) in [(true, true, false), (false, true, true), (true, false, true)] {
             var bench = bench(view, isConfirmed: isConfirmed, survives: survives)
             bench.handle(.peers([Self.peer("b", proven: true), Self.peer("c", proven: isProven)]))
@@ -245,7 +246,7 @@ import Testing
         let view = Self.view("abcde")
         let seen = Observations(
             nodes: [observed(member("a", generation: 9)), observed(member("b")), gone("c"), gone("d"), gone("e")])
-        let forced = try #require(ViewPlanner.forced(after: view, seen, salt: 5))
+        let forced = try #require(ViewPlanner.forcedView(after: view, seen, salt: 5))
         var bench = bench(view)
         bench.handle(
             .peers([Self.peer("b", alive: true)] + ["c", "d", "e"].map { Self.peer($0, proven: true) }))
@@ -261,8 +262,8 @@ import Testing
         let view = Self.view("abcde")
         let seen = Observations(
             nodes: [observed(member("a", generation: 9)), observed(member("b")), gone("c"), gone("d"), gone("e")])
-        let mine = try #require(ViewPlanner.forced(after: view, seen, salt: 5))
-        let other = try #require(ViewPlanner.forced(after: view, seen, salt: 6))
+        let mine = try #require(ViewPlanner.forcedView(after: view, seen, salt: 5))
+        let other = try #require(ViewPlanner.forcedView(after: view, seen, salt: 6))
         var bench = bench(view)
         bench.handle(
             .peers([Self.peer("b", alive: true)] + ["c", "d", "e"].map { Self.peer($0, proven: true) }))
@@ -276,7 +277,7 @@ import Testing
     @Test func whereAMajorityAnswersNothingIsForced() throws {
         let view = Self.view("abc")
         let seen = Observations(nodes: [observed(member("a", generation: 9)), gone("b"), gone("c")])
-        let forced = try #require(ViewPlanner.forced(after: view, seen, salt: 5))
+        let forced = try #require(ViewPlanner.forcedView(after: view, seen, salt: 5))
         var bench = bench(view)
         bench.handle(.peers([Self.peer("b", proven: true), Self.peer("c")]))
         bench.handleAndWrite(.desired(forced))
@@ -290,7 +291,7 @@ import Testing
         var bench = Bench(VoterRecord(generation: Generation(8), view: view), myself: member(letter, generation: 9))
         bench.handleAndWrite(.tick)
         let seen = Observations(nodes: [observed(member("a", generation: 9)), observed(member("d", generation: 9))])
-        let forced = try #require(ViewPlanner.recovered(after: view, seen, salt: 1))
+        let forced = try #require(ViewPlanner.recoveryView(after: view, seen, salt: 1))
         let end = bench.handleAndWrite(.force(forced)).summary
         #expect(end.contains("decided \(forced.number)") && end.hasSuffix("install \(forced.number) confirmed"))
         #expect(bench.machine.installed == forced)
@@ -301,7 +302,7 @@ import Testing
         var bench = bench(view)
         #expect(bench.handleAndWrite(.force(Self.without("bc", view))).summary == "a invalid")
         let seen = Observations(nodes: [observed(member("a", generation: 9))])
-        var forced = try #require(ViewPlanner.recovered(after: view, seen, salt: 1))
+        var forced = try #require(ViewPlanner.recoveryView(after: view, seen, salt: 1))
         forced.ledgers[0].term = Term(2)
         #expect(bench.handleAndWrite(.force(forced)).summary == "a invalid")
         #expect(bench.machine.installed == view)

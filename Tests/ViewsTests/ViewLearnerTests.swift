@@ -27,7 +27,7 @@ import Testing
     }
 
     @Test(arguments: [true, false]) func nodeWithoutAViewInstallsWhatItMay(joins: Bool) {
-        let settings = ViewAgreement.Settings(joins: joins)
+        let settings = ViewAgreement.Settings(joinsFirstView: joins)
         var stranger = Bench(VoterRecord(generation: Generation(9)), myself: member("z"), settings: settings)
         #expect(stranger.receive("b", 5, .decided(Example.view)).summary.hasSuffix("install 5") == joins)
         #expect(!stranger.machine.isConfirmed)
@@ -40,7 +40,8 @@ import Testing
 
     @Test func nodeWithoutAViewAsksWhenItHearsOfOne() {
         var bench = Bench(VoterRecord(generation: Generation(9)))
-        let heard = ViewAgreement.Event.heard(viewNumber: 5, from: name("b"), address: Address(host: "x", port: 1))
+        let heard = ViewAgreement.Event.viewNumberSeen(
+            viewNumber: 5, from: name("b"), address: Address(host: "x", port: 1))
         #expect(bench.handle(heard).summary == "b:want 0")
     }
 
@@ -48,7 +49,7 @@ import Testing
         var bench = Bench(Example.record())
         bench.handle(.tick)
         func heard(_ number: UInt64) -> ViewAgreement.Event {
-            .heard(viewNumber: number, from: name("d"), address: Address(host: "d", port: 1))
+            .viewNumberSeen(viewNumber: number, from: name("d"), address: Address(host: "d", port: 1))
         }
         #expect(bench.handle(heard(5)).isEmpty)
         #expect(bench.handle(heard(7)).summary == "d:want 5")
@@ -90,9 +91,9 @@ import Testing
     // MARK: Restart
 
     private func answer(
-        _ letter: String, _ number: UInt64, asked: UInt64 = 9, disk: UInt64? = nil, isRunning: Bool = true
+        _ letter: String, _ number: UInt64, polled: UInt64 = 9, disk: UInt64? = nil, isRunning: Bool = true
     ) -> ViewAgreement.Event {
-        .received(message(letter, number, .current(asked: Generation(asked), isRunning: isRunning), disk: disk))
+        .received(message(letter, number, .current(requester: Generation(polled), isRunning: isRunning), disk: disk))
     }
 
     @Test func restartedNodeIsConfirmedByAMajority() throws {
@@ -101,7 +102,7 @@ import Testing
         #expect(bench.handle(.tick).summary == "b:want 5 c:want 5")
         bench.now = try #require(bench.machine.nextDeadline)
         #expect(bench.handle(.tick).summary == "b:want 5 c:want 5")
-        #expect(bench.handle(answer("b", 5, asked: 8)).isEmpty)  // to the process before
+        #expect(bench.handle(answer("b", 5, polled: 8)).isEmpty)  // to the process before
         #expect(bench.handle(answer("b", 5, disk: 1)).isEmpty)  // from a wiped disk
         #expect(bench.handle(answer("b", 0)).isEmpty)
         #expect(bench.handle(answer("d", 5)).isEmpty)  // not a voter

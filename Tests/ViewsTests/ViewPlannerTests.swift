@@ -129,14 +129,14 @@ import Testing
         let view = makeView(
             "abc", voters: "abc", ledgers: [ledger(1, "a", "b"), ledger(2, "b", "c"), ledger(3, "c", "a")])
         var observed = observations(alive: "bcdef", observed(member("a"), .gone))
-        observed.asks = ["d", "e"].map {
-            LearnerAsk(ledger: LedgerID(2), view: 5, term: Term(1), learner: member($0).replica)
+        observed.promotions = ["d", "e"].map {
+            LearnerPromotion(ledger: LedgerID(2), view: 5, term: Term(1), learner: member($0).replica)
         }
         let expected = ViewPlanner.next(after: view, observed)
         var random = SeededGenerator(seed: 3)
         for _ in 0..<20 {
             observed.nodes.shuffle(using: &random)
-            observed.asks.shuffle(using: &random)
+            observed.promotions.shuffle(using: &random)
             #expect(ViewPlanner.next(after: view, observed) == expected)
         }
     }

@@ -131,7 +131,7 @@ import Testing
     @Test func refusedBallotBacksOffAndGoesHigher() throws {
         var bench = bench()
         bench.handleAndWrite(.desired(Example.next))
-        _ = bench.receive("b", 6, .refuse(ballot(1, "a"), promised: ballot(7, "b")))
+        _ = bench.receive("b", 6, .reject(ballot(1, "a"), promised: ballot(7, "b")))
         var pauses: [Duration] = []
         for _ in 0..<12 {
             let due = try #require(bench.machine.nextDeadline)
@@ -149,7 +149,7 @@ import Testing
     @Test func lowerBallotsRefusalDoesNotDisturb() {
         var bench = bench()
         bench.handleAndWrite(.desired(Example.next))
-        _ = bench.receive("b", 6, .refuse(ballot(0, "a"), promised: ballot(7, "b")))
+        _ = bench.receive("b", 6, .reject(ballot(0, "a"), promised: ballot(7, "b")))
         #expect(bench.receive("b", 6, .promise(ballot(1, "a"), accepted: nil)).summary == "b:propose 1.a c:propose 1.a")
     }
 

@@ -15,7 +15,7 @@ import Testing
         Case(title: "members out of order") { $0.members.swapAt(0, 1) },
         Case(title: "a member twice") { $0.members.append(member("d", generation: 2)) },
         Case(title: "no voters") { $0.voters = [] },
-        Case(title: "a mark of the tie-breaker for three voters") { $0.tieMark = 1 },
+        Case(title: "a mark of the tie-breaker for three voters") { $0.tieMarker = 1 },
         Case(title: "exits out of order") { $0.exits = [member("z").id, member("y").id] },
         Case(title: "an exit twice") { $0.exits = [member("z").id, member("z").id] },
         Case(title: "a member's exit") { $0.exits = [member("a").id] },

@@ -21,7 +21,7 @@ import Testing
                     body = .promise(ballot, accepted: nil)
                 case .propose(let ballot, _):
                     guard let last = promised[name] else { continue }
-                    body = ballot < last ? .refuse(ballot, promised: last) : .accepted(ballot)
+                    body = ballot < last ? .reject(ballot, promised: last) : .accepted(ballot)
                 default: continue
                 }
                 answers.append((now + delay, message(name.rawValue, sent.number, body)))

@@ -16,42 +16,42 @@ private func second(_ seconds: Double) -> Instant { Instant(nanoseconds: Int64(1
     var clock = ConnectionClock(settings(), at: second(0))
 
     @Test func aSilentConnectionIsIdle() {
-        #expect(clock.verdict(at: second(74)) == nil)
-        #expect(clock.verdict(at: second(75)) == .idle)
+        #expect(clock.expiredTimeout(at: second(74)) == nil)
+        #expect(clock.expiredTimeout(at: second(75)) == .idle)
         #expect(clock.deadline == second(75))
     }
 
     @Test mutating func aHeaderHasItsTimeFromTheFirstByte() {
         clock.enter(.head, at: second(70))
-        #expect(clock.verdict(at: second(79.9)) == nil)
-        #expect(clock.verdict(at: second(80)) == .slowHead)
+        #expect(clock.expiredTimeout(at: second(79.9)) == nil)
+        #expect(clock.expiredTimeout(at: second(80)) == .slowHead)
     }
 
     @Test mutating func aBodyHasItsGraceAndItsRate() {
         clock.enter(.body(0), at: second(0))
-        #expect(clock.verdict(at: second(29)) == nil)
-        #expect(clock.verdict(at: second(30)) == .slowBody)
-        clock.progressed(to: 10_000)
-        #expect(clock.verdict(at: second(39)) == nil)
-        #expect(clock.verdict(at: second(40)) == .slowBody)
+        #expect(clock.expiredTimeout(at: second(29)) == nil)
+        #expect(clock.expiredTimeout(at: second(30)) == .slowBody)
+        clock.recordBodyProgress(to: 10_000)
+        #expect(clock.expiredTimeout(at: second(39)) == nil)
+        #expect(clock.expiredTimeout(at: second(40)) == .slowBody)
     }
 
     @Test mutating func aRequestBeingAnsweredIsNeverLateButQuiet() {
-        clock.enter(.answering, at: second(1))
-        #expect(clock.verdict(at: second(15)) == nil)
-        #expect(clock.verdict(at: second(16)) == .quiet)
-        #expect(clock.verdict(at: second(1_000_000)) == .quiet)
+        clock.enter(.handling, at: second(1))
+        #expect(clock.expiredTimeout(at: second(15)) == nil)
+        #expect(clock.expiredTimeout(at: second(16)) == .keepAliveDue)
+        #expect(clock.expiredTimeout(at: second(1_000_000)) == .keepAliveDue)
     }
 
     @Test mutating func aStreamHasNoDeadline() {
         clock.enter(.streaming, at: second(1))
         #expect(clock.deadline == nil)
-        #expect(clock.verdict(at: second(1_000_000)) == nil)
+        #expect(clock.expiredTimeout(at: second(1_000_000)) == nil)
     }
 
     @Test mutating func aResponseThatIsNotReadIsCutOff() {
         clock.enter(.writing(5000), at: second(10))
-        #expect(clock.verdict(at: second(44)) == nil)
-        #expect(clock.verdict(at: second(45)) == .slowReader)
+        #expect(clock.expiredTimeout(at: second(44)) == nil)
+        #expect(clock.expiredTimeout(at: second(45)) == .slowReader)
     }
 }

@@ -29,8 +29,8 @@ import Testing
 
     @Test func theyAreThoseOfTheManual() {
         #expect([limits.headerBytes, limits.headerFields, limits.targetBytes] == [16 << 10, 100, 8 << 10])
-        #expect([limits.bodyBytes, limits.bodiesBytes, limits.smallBodyBytes] == [16 << 20, 256 << 20, 64 << 10])
-        #expect([limits.answersBytes, limits.mostAnswersBytes] == [64 << 20, 256 << 20])
+        #expect([limits.bodyBytes, limits.totalBodyBytes, limits.smallBodyBytes] == [16 << 20, 256 << 20, 64 << 10])
+        #expect([limits.responseBudgetBytes, limits.maxBufferedResponseBytes] == [64 << 20, 256 << 20])
         #expect(ServerSettings().connections == 4096)
     }
 
@@ -74,9 +74,9 @@ import Testing
         var queuedBytes: Int { isReading ? 0 : heard.count }
 
         func setDelegate(_ delegate: any ByteStreamDelegate) { self.delegate = delegate }
-        func read(_ isWanted: Bool) {}
+        func setReading(_ isWanted: Bool) {}
         func write(_ bytes: [UInt8]) { heard += bytes }
-        func finish() { isEnded = true }
+        func finishWriting() { isEnded = true }
         func close() { isEnded = true }
     }
 
@@ -117,7 +117,7 @@ import Testing
         }
 
         func send(_ text: String, by client: Client) async {
-            await onLoop { Array(text.utf8).withUnsafeBytes { client.delegate?.received($0) } }
+            await onLoop { Array(text.utf8).withUnsafeBytes { client.delegate?.didReceive($0) } }
         }
 
         func status(of client: Client) async throws -> Int? {
@@ -131,25 +131,27 @@ import Testing
     /// `/wait` is a long poll, and `/N` answers with N bytes.
     private func withSite(_ change: (inout ServerSettings) -> Void, _ body: (Site) async throws -> Void) async throws {
         var settings = ServerSettings()
-        settings.crowdInterval = .zero
+        settings.evictionScanInterval = .zero
         settings.limits.smallBodyBytes = 10
         change(&settings)
         let site = Site(try EventLoop(name: "test"))
         site.loop.start()
         let server = HTTPServer(
-            on: site, scheduler: site.loop, settings: settings, isQuick: { _ in true },
-            describe: { _ in Response(status: .serviceUnavailable) },
+            on: site, scheduler: site.loop, settings: settings, runsInline: { _ in true },
+            faultResponse: { _ in Response(status: .serviceUnavailable) },
             handler: { request in
                 if request.head.path == "/wait" {
-                    await withCheckedContinuation { continuation in request.client.onLeaving { continuation.resume() } }
+                    await withCheckedContinuation { continuation in
+                        request.client.onDisconnect { continuation.resume() }
+                    }
                 }
                 return Response(status: .ok, body: Array(repeating: 0, count: Int(request.head.path.dropFirst()) ?? 0))
             })
         _ = try await server.start(at: site.localAddress) { _ in }
         await #expect(throws: Never.self) { try await body(site) }
         await site.onLoop {
-            for client in site.clients { client.delegate?.remoteFinished() }
-            for client in site.clients where !client.isReading { client.delegate?.drained() }
+            for client in site.clients { client.delegate?.remoteDidFinish() }
+            for client in site.clients where !client.isReading { client.delegate?.didDrain() }
         }
         await server.shutdown()
         await site.loop.shutdown()
@@ -163,7 +165,7 @@ import Testing
     }
 
     @Test func theConnectionThatIsIdleForLongestGivesWay() async throws {
-        try await withSite({ ($0.connections, $0.idlePatience) = (3, .zero) }) { site throws in
+        try await withSite({ ($0.connections, $0.minIdleBeforeEviction) = (3, .zero) }) { site throws in
             let busy = await site.client("a", Self.wait)
             let old = await site.client("a")
             // The loop's clock moves in steps.
@@ -180,7 +182,7 @@ import Testing
     }
 
     @Test func aConnectionThatHasJustComeDoesNot() async throws {
-        try await withSite({ ($0.connections, $0.idlePatience) = (1, .seconds(3600)) }) { site throws in
+        try await withSite({ ($0.connections, $0.minIdleBeforeEviction) = (1, .seconds(3600)) }) { site throws in
             let first = await site.client("a")
             #expect(try await site.status(of: site.client("a")) == 503)
             #expect(await site.ended(first) == [false])
@@ -198,14 +200,14 @@ import Testing
             #expect(await site.ended(others[0], others[1]) == [false, false])
             let all = polls
             while await site.onLoop({ all.count { $0.isEnded } < 2 }) { try await Task.sleep(for: .milliseconds(1)) }
-            let answered = await site.onLoop { all.filter(\.isEnded) }
-            #expect(answered.count == 2)
-            for poll in answered { #expect(try await site.status(of: poll) == 200) }
+            let responded = await site.onLoop { all.filter(\.isEnded) }
+            #expect(responded.count == 2)
+            for poll in responded { #expect(try await site.status(of: poll) == 200) }
         }
     }
 
     @Test func bodiesCountAsTheyHaveArrived() async throws {
-        try await withSite({ $0.limits.bodiesBytes = 400 }) { site throws in
+        try await withSite({ $0.limits.totalBodyBytes = 400 }) { site throws in
             await site.client("a", Self.post(0, of: 1 << 20))
             let slow = await site.client("a", Self.post(300, of: 301))
             #expect(try await site.status(of: site.client("a", Self.post(100))) == 200)
@@ -221,7 +223,7 @@ import Testing
     }
 
     @Test func anAddressHasAllRoomForBodiesUntilAnotherNeedsItsQuarter() async throws {
-        try await withSite({ $0.limits.bodiesBytes = 400 }) { site throws in
+        try await withSite({ $0.limits.totalBodyBytes = 400 }) { site throws in
             let (large, small) = (
                 await site.client("a", Self.post(350, of: 351)), await site.client("a", Self.post(50, of: 51))
             )
@@ -234,7 +236,7 @@ import Testing
     }
 
     @Test func answersThatAreNotReadHaveABound() async throws {
-        try await withSite({ $0.limits.mostAnswersBytes = 400 }) { site throws in
+        try await withSite({ $0.limits.maxBufferedResponseBytes = 400 }) { site throws in
             let silent = await site.client("a", "GET /300 HTTP/1.1\r\n\r\n", isReading: false)
             #expect(try await site.status(of: silent) == 200)
             #expect(try await site.status(of: site.client("b", "GET /100 HTTP/1.1\r\n\r\n")) == 200)

@@ -24,7 +24,7 @@ struct RequestReader {
             }
             guard let (head, begun) = open else { return }
             var body = begun
-            try body.take(&input)
+            try body.parse(&input)
             open = (head, body)
             guard body.isDone else { return }
             requests.append((head, body.body))
@@ -106,7 +106,7 @@ struct RequestReader {
     @Test func chunksOfAnOldClientAreTheLastOfTheirConnection() throws {
         let fields = "Connection: keep-alive\r\nTransfer-Encoding: chunked\r\n"
         let (head, body) = try #require(try Self.read("POST / HTTP/1.0\r\n\(fields)\r\n1\r\na\r\n0\r\n\r\n").first)
-        #expect(head.isOld && !head.isKeepAlive && body == [UInt8(ascii: "a")])
+        #expect(head.isHTTP10 && !head.isKeepAlive && body == [UInt8(ascii: "a")])
     }
 
     @Test(arguments: [

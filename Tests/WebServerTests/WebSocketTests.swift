@@ -20,7 +20,7 @@ import Testing
     private static func violation(_ bytes: [UInt8]) -> UInt16? {
         var parser = WebSocketParser()
         do throws(WebSocketParser.Violation) {
-            _ = try parser.take(bytes)
+            _ = try parser.parse(bytes)
             return nil
         } catch {
             return error.code
@@ -52,7 +52,7 @@ import Testing
         var found: [WebSocketParser.Message] = []
         while !bytes.isEmpty {
             let count = min(bytes.count, Int.random(in: 1...200, using: &random))
-            found += try parser.take(bytes.prefix(count))
+            found += try parser.parse(bytes.prefix(count))
             bytes.removeFirst(count)
         }
         #expect(found == expected)
@@ -60,9 +60,9 @@ import Testing
 
     @Test func theEndHasACode() throws {
         var parser = WebSocketParser()
-        #expect(try parser.take(Self.frame(0x88, [3, 0xE9])) == [.close(1001)])
-        #expect(try parser.take(Self.frame(0x88, [])) == [.close(nil)])
-        #expect(try parser.take(Self.frame(0x8A, [1])) == [], "an answer to a ping")
+        #expect(try parser.parse(Self.frame(0x88, [3, 0xE9])) == [.close(1001)])
+        #expect(try parser.parse(Self.frame(0x88, [])) == [.close(nil)])
+        #expect(try parser.parse(Self.frame(0x8A, [1])) == [], "an answer to a ping")
     }
 
     @Test func whatBreaksTheProtocolEndsIt() {

@@ -23,8 +23,8 @@ import Testing
         let declaration = AppDeclaration(name: "shop", types: Self.types, queues: Self.queues, schedules: [schedule])
         for operation in [SettingsOperation.app(declaration), .deleteApp("shop")] {
             let change = SettingsChange(id: 1, view: 2, operation: operation)
-            var reader = ByteReader(bytes { $0.settingsChange(change) })
-            #expect(try reader.settingsChange() == change)
+            var reader = ByteReader(bytes { $0.writeSettingsChange(change) })
+            #expect(try reader.readSettingsChange() == change)
             try reader.finish()
         }
     }
@@ -32,15 +32,15 @@ import Testing
     /// Else it would make the next view without them. Without any app it reads the settings as ever.
     @Test func whoDoesNotKnowAppsReadsNoSettingsWithThem() throws {
         var settings = ClusterSettings()
-        #expect(bytes { $0.clusterSettings(settings) }.last == 0)
-        let plain = bytes { $0.clusterSettings(settings) }
+        #expect(bytes { $0.writeClusterSettings(settings) }.last == 0)
+        let plain = bytes { $0.writeClusterSettings(settings) }
         settings.apps = [
             AppSettings(
                 name: "shop", types: Self.types, queues: Self.queues, schedules: [.init(name: "nightly", version: 9)])
         ]
-        let written = bytes { $0.clusterSettings(settings) }
+        let written = bytes { $0.writeClusterSettings(settings) }
         var reader = ByteReader(written)
-        #expect(try reader.clusterSettings() == settings)
+        #expect(try reader.readClusterSettings() == settings)
         // The number of the field, twice, and one more since it is essential.
         #expect(written[plain.count - 1] == 5)
     }

@@ -11,11 +11,11 @@ import Testing
     /// As a varint in place of the byte, and as 8 bytes in place of 8.
     private static func changed(_ bytes: [UInt8], at place: Int, to number: UInt64) -> [[UInt8]] {
         var writer = ByteWriter()
-        writer.varint(number)
+        writer.writeVarint(number)
         var some = [Array(bytes[..<place]) + writer.bytes + Array(bytes[(place + 1)...])]
         if place + 8 <= bytes.count {
             writer = ByteWriter()
-            writer.uint64(number)
+            writer.writeUInt64(number)
             some.append(Array(bytes[..<place]) + writer.bytes + Array(bytes[(place + 8)...]))
         }
         return some
@@ -24,7 +24,7 @@ import Testing
     /// Times and generations in `value` that no clock leads to.
     private static func strange(_ value: Any) -> [String] {
         switch value {
-        case let time as Timestamp: return Timestamp(outside: time.milliseconds) == nil ? ["\(time)"] : []
+        case let time as Timestamp: return Timestamp(validating: time.milliseconds) == nil ? ["\(time)"] : []
         case let generation as Generation: return generation > .last ? ["generation \(generation)"] : []
         // Workers have numbers of their own.
         case is Lease, is AttemptReport, is String, is [UInt8], is any FixedWidthInteger: return []

@@ -16,7 +16,7 @@ import Testing
     private static func written(_ fields: [Field], isEnded: Bool = true) -> [UInt8] {
         var writer = ByteWriter()
         for field in fields {
-            writer.field(field.number, isEssential: field.isEssential) { $0.byteString(field.value) }
+            writer.writeField(field.number, isEssential: field.isEssential) { $0.writeByteString(field.value) }
         }
         if isEnded { writer.endFields() }
         return writer.bytes
@@ -28,9 +28,9 @@ import Testing
     ) throws(WireError) -> (fields: [Field], kept: [UInt8]) {
         var fields: [Field] = []
         var reader = ByteReader(bytes)
-        let kept = try reader.fields(isLast: isLast, keeping: keeping) { reader, number throws(WireError) in
+        let kept = try reader.readFields(isLast: isLast, keeping: keeping) { reader, number throws(WireError) in
             guard known.contains(number) else { return false }
-            fields.append(Field(number: number, value: try reader.byteString(upTo: Limits.fieldBytes, "value")))
+            fields.append(Field(number: number, value: try reader.readByteString(upTo: Limits.fieldBytes, "value")))
             return true
         }
         guard reader.remaining == 0 else { throw .trailingBytes(reader.remaining) }
@@ -84,8 +84,8 @@ import Testing
         for numbers in [[2, 1], [1, 1], [0]] as [[UInt64]] {
             var writer = ByteWriter()
             for number in numbers {
-                writer.varint(number << 1 | 1)
-                writer.byteString([0])
+                writer.writeVarint(number << 1 | 1)
+                writer.writeByteString([0])
             }
             writer.endFields()
             #expect(throws: WireError.self) { try Self.read(writer.bytes, knowing: [1, 2]) }
@@ -96,19 +96,19 @@ import Testing
     @Test func aFieldMayHaveGrown() throws {
         func bytes(_ rest: (inout ByteWriter) -> Void) -> [UInt8] {
             var writer = ByteWriter()
-            writer.field(1) {
-                $0.byteString([5])
+            writer.writeField(1) {
+                $0.writeByteString([5])
                 rest(&$0)
             }
             writer.endFields()
             return writer.bytes
         }
-        let grown = bytes { $0.field(1) { $0.uint8(9) } }
+        let grown = bytes { $0.writeField(1) { $0.writeUInt8(9) } }
         #expect(try Self.read(grown, knowing: [1]).fields == [Field(number: 1, value: [5])])
         #expect(throws: WireError.unknownField(1)) {
-            try Self.read(bytes { $0.field(1, isEssential: true) { $0.uint8(9) } }, knowing: [1])
+            try Self.read(bytes { $0.writeField(1, isEssential: true) { $0.writeUInt8(9) } }, knowing: [1])
         }
-        #expect(throws: WireError.self) { try Self.read(bytes { $0.uint8(9) }, knowing: [1]) }
+        #expect(throws: WireError.self) { try Self.read(bytes { $0.writeUInt8(9) }, knowing: [1]) }
     }
 
     /// A value may not reach beyond its field.
@@ -123,7 +123,7 @@ import Testing
     /// As a later version would write it.
     private static func taskOfLaterVersion(_ value: [UInt8], isEssential: Bool = false) -> [UInt8] {
         var writer = ByteWriter()
-        writer.taskSpec(GoldenSamples.spec)
+        writer.writeTaskSpec(GoldenSamples.spec)
         var bytes = writer.bytes
         bytes.removeLast()
         return bytes + written([Field(number: 1000, value: value, isEssential: isEssential)])

@@ -10,9 +10,9 @@ import Testing
     private struct Case {
         let sample: GoldenSample
         let bytes: [UInt8]
-        let bounded: Bounded
+        let bounded: BoundedRegion
         /// Numbered fields around it, the innermost first: their lengths grow with it.
-        let around: [Bounded]
+        let around: [BoundedRegion]
     }
 
     private static func cases() throws -> [Case] {
@@ -22,9 +22,9 @@ import Testing
             var writer = ByteWriter(now: now)
             sample.write(&writer)
             var reader = ByteReader(writer.bytes[...], now: now)
-            reader.bounded = []
+            reader.boundedRegions = []
             _ = try sample.isRead(&reader)
-            let all = reader.bounded ?? []
+            let all = reader.boundedRegions ?? []
             for bounded in all {
                 if case .length = bounded.kind { continue }
                 guard known.insert("\(bounded.field) \(bounded.limit)").inserted else { continue }
@@ -44,7 +44,7 @@ import Testing
 
     private static func varint(_ value: UInt64) -> [UInt8] {
         var writer = ByteWriter()
-        writer.varint(value)
+        writer.writeVarint(value)
         return writer.bytes
     }
 
@@ -98,6 +98,6 @@ import Testing
 extension Int {
     fileprivate init(reading bytes: ArraySlice<UInt8>) {
         var reader = ByteReader(bytes, now: .zero)
-        self = (try? reader.varint()).map { Int($0) } ?? 0
+        self = (try? reader.readVarint()).map { Int($0) } ?? 0
     }
 }

@@ -46,35 +46,36 @@ struct GoldenSample {
 enum GoldenSamples {
     static let id = TaskID(high: 0x0102, low: 0x0304)
     static let other = TaskID(high: 5, low: 6)
-    static let token = Token(run: 1, term: Term(2), attempt: 3)
+    static let token = FencingToken(run: 1, term: Term(2), attempt: 3)
     static let at = Timestamp(milliseconds: 5)
     static let failure = TaskFailure(type: "e", message: "m", isRetryable: true, retryAfter: 300)
     static let node = NodeID(name: name("n"), generation: Generation(7))
     static let holder = StoreHolder(name: name("h"), store: StoreID(9))
-    static let place = Place(term: Term(2), sequence: 5)
+    static let place = LogPosition(term: Term(2), sequence: 5)
     static let followUp = FollowUp(
         type: "u", payload: [0x31], queue: "q", priority: .high, retry: RetryPolicy(maxRetries: 1), timeout: 300)
     static let outcome = ParentOutcome(end: .failed, result: [0x31], resultBytes: 200, failure: failure)
     static let binding = KeyBinding(
         name: KeyName(key: "k", orderingKey: "o"), body: BodyDigest(high: 1, low: 2), task: id,
-        until: Instant(nanoseconds: 3))
+        expiresAt: Instant(nanoseconds: 3))
 
-    static let pulse: NodePulse = {
-        var pulse = NodePulse(node: node, slots: 4)
+    static let pulse: NodeLiveStats = {
+        var pulse = NodeLiveStats(node: node, slots: 4)
         pulse.load = LoadDigest(
-            ready: 1, open: 2, headPriority: 3, isDraining: true, freeSlots: 4, oldestAge: 5)
-        pulse.running = [NodePulse.Share(owner: name("n"), count: 3)]
-        pulse.flows = [NodePulse.Share(owner: name("h"), count: 300)]
-        (pulse.accepted, pulse.completed, pulse.failed, pulse.letters) = (6, 7, 8, 9)
+            ready: 1, unfinished: 2, headPriority: 3, isDraining: true, freeSlots: 4, oldestAge: 5)
+        pulse.running = [NodeLiveStats.OwnerCount(owner: name("n"), count: 3)]
+        pulse.stolen = [NodeLiveStats.OwnerCount(owner: name("h"), count: 300)]
+        (pulse.accepted, pulse.completed, pulse.failed, pulse.deadLetters) = (6, 7, 8, 9)
         pulse.queues = [
-            NodePulse.Queue(name: "q", ready: 1, running: 2, oldest: .seconds(3)),
-            NodePulse.Queue(name: "r", ready: 0, running: 4, oldest: nil),
+            NodeLiveStats.Queue(name: "q", ready: 1, running: 2, oldestAge: .seconds(3)),
+            NodeLiveStats.Queue(name: "r", ready: 0, running: 4, oldestAge: nil),
         ]
-        pulse.ledgers = [NodePulse.Ledger(id: LedgerID(3), open: 300)]
-        pulse.takeovers = [
-            Takeover(
+        pulse.ledgers = [NodeLiveStats.Ledger(id: LedgerID(3), unfinished: 300)]
+        pulse.failovers = [
+            Failover(
                 ledger: LedgerID(3), term: Term(2), from: name("h"), to: name("n"), at: at, recovered: 10,
-                course: Takeover.Course(lastHeard: at, decidedAt: at, wasRunning: 1, firstStart: at, left: 2))
+                progress: Failover.Progress(
+                    lastContact: at, detectedAt: at, interrupted: 1, firstStart: at, remaining: 2))
         ]
         return pulse
     }()
@@ -143,9 +144,9 @@ enum GoldenSamples {
         ("rescheduled", .rescheduled(id, token, failure, due: Instant(nanoseconds: 3), at: at)),
         ("interrupted", .interrupted(id, token, isBlamed: true, at: at)),
         ("cancel-requested", .cancelRequested(id, at: at)), ("cancelled", .cancelled(id, at: at)),
-        ("expired", .expired(id, at: at)), ("duplicate", .duplicateDiscarded(id)), ("forgotten", .forgotten(id)),
+        ("expired", .expired(id, at: at)), ("duplicate", .duplicateDiscarded(id)), ("forgotten", .evicted(id)),
         ("changed", .changed(id, .low, due: Instant(nanoseconds: 3), at: at)),
-        ("changed-priority", .changed(id, .high, due: nil, at: at)), ("bound", .bound([binding])),
+        ("changed-priority", .changed(id, .high, due: nil, at: at)), ("bound", .keysBound([binding])),
         ("retried", .retried(id, run: 2, enqueuedAt: .zero, at: at)),
         ("dependency-ended", .dependencyEnded(id, other, outcome, at: at)),
         ("accepted-together", .acceptedTogether([accepted(root), accepted(step)])),
@@ -153,7 +154,8 @@ enum GoldenSamples {
         ("accepted-callback", .accepted(accepted(callback))),
         ("workflow-failing", .workflowFailing(id, by: other, at: at)),
         ("workflow-ended", .workflowEnded(id, .failed, failure, at: at)),
-        ("result-moved", .resultMoved(id, token, to: [holder])), ("called-back", .calledBack(other, accepted(spec))),
+        ("result-moved", .resultMoved(id, token, to: [holder])),
+        ("called-back", .callbackCreated(other, accepted(spec))),
     ]
 
     /// What is written once the vocabulary is raised, but for the first.
@@ -181,8 +183,8 @@ enum GoldenSamples {
         var waiting = scheduled
         waiting.awaited = [Awaited(id: other, signal: "paid", outcome: outcome, isOpen: false)]
         waiting.awaitsAny = true
-        waiting.hasMetGroup = true
-        waiting.isMending = true
+        waiting.hasGroupWaitEnded = true
+        waiting.isRestartingSteps = true
         waiting.stepCount = 300
         waiting.groups = [GroupCounts(name: "g")]
         waiting.history = TaskHistory(steps: [step(.suspended(isBlocked: true))])
@@ -190,7 +192,7 @@ enum GoldenSamples {
             + laterEvents.map { name, event in
                 (
                     "entry-\(name)",
-                    .entries(LedgerID(300), .held, [LedgerEntry(place: place, event: event)], committed: 128)
+                    .entries(LedgerID(300), .held, [LedgerEntry(position: place, event: event)], committed: 128)
                 )
             }
     }
@@ -201,9 +203,10 @@ enum GoldenSamples {
         plan.pausesOnFailure = true
         var spec = TaskSpec(type: "t")
         spec.workflow = WorkflowPart(workflow: id, ref: "", role: .root(plan))
-        spec.unique = Uniqueness(key: "k", onRepeat: .append, until: .period(7), atMost: 8, size: 9, window: 10)
+        spec.unique = Uniqueness(
+            key: "k", onRepeat: .append, until: .period(7), maxDelayMilliseconds: 8, size: 9, window: 10)
         spec.group = "g"
-        spec.join = TaskSpec.Join(group: "h", onFailure: .run, patience: 11)
+        spec.join = TaskSpec.Join(group: "h", onFailure: .run, timeoutMilliseconds: 11)
         spec.round = 2
         return spec
     }()
@@ -213,7 +216,7 @@ enum GoldenSamples {
         record.expires = Instant(nanoseconds: 2)
         record.lease = Lease(token: token, holder: node, at: at, isStarted: true)
         record.attempts = 3
-        record.idleLeases = 1
+        record.unstartedLeases = 1
         record.failures = 1
         record.interruptions = 2
         record.isCancelRequested = true
@@ -224,12 +227,12 @@ enum GoldenSamples {
         record.changes = 4
         record.parents = [outcome]
         record.ordinal = 300
-        record.isBehind = true
+        record.isBlockedByOrderingKey = true
         record.history = TaskHistory(
             steps: [
                 step(.attemptFailed(failure)), step(.interrupted(isBlamed: true)), step(.ended(.failed, failure)),
                 step(.retried), step(.changed(.low, from: .high)), step(.cancelRequested), step(.released),
-            ], cut: 2)
+            ], truncatedCount: 2)
         return record
     }()
 
@@ -255,7 +258,7 @@ enum GoldenSamples {
         record.result = [0x31]
         record.finalToken = token
         record.failedBy = other
-        record.isCalledBack = true
+        record.hasCallbackDelivery = true
         return record
     }()
 
@@ -266,30 +269,31 @@ enum GoldenSamples {
     }()
 
     private static let entries = events.enumerated().map { index, event in
-        LedgerEntry(place: Place(term: Term(2), sequence: UInt64(index) + 1), event: event.1)
+        LedgerEntry(position: LogPosition(term: Term(2), sequence: UInt64(index) + 1), event: event.1)
     }
 
     static let journal: [(String, JournalRecord)] =
         zip(events, entries).map { ("entry-\($0.0)", .entries(LedgerID(300), .held, [$1], committed: 128)) } + [
             ("entries", .entries(LedgerID(1), .incoming, entries, committed: 0)), ("seen", .seen(LedgerID(1), Term(7))),
-            ("copy-begins", .copyBegins(LedgerID(1), .incoming, place: place, seen: Term(3))),
+            ("copy-begins", .copyBegins(LedgerID(1), .incoming, position: place, seen: Term(3))),
             ("copy-tail", .copyTail(LedgerID(1), .snapshot, entries)),
             ("copy-records", .copyRecords(LedgerID(1), .snapshot, [processing, completed, scheduled])),
-            ("copy-ends", .copyEnds(LedgerID(1), .incoming, committed: 5, forgottenUpTo: id)),
-            ("copy-ends-plain", .copyEnds(LedgerID(1), .snapshot, committed: 5, forgottenUpTo: nil)),
+            ("copy-ends", .copyEnds(LedgerID(1), .incoming, committed: 5, evictedUpTo: id)),
+            ("copy-ends-plain", .copyEnds(LedgerID(1), .snapshot, committed: 5, evictedUpTo: nil)),
             ("dropped", .dropped(LedgerID(1))), ("opened", .opened),
             ("copy-keys", .copyKeys(LedgerID(1), .snapshot, [binding])),
             (
                 "entry-accepted-signed",
                 .entries(
-                    LedgerID(300), .held, [LedgerEntry(place: place, event: .accepted(accepted(signed)))],
+                    LedgerID(300), .held, [LedgerEntry(position: place, event: .accepted(accepted(signed)))],
                     committed: 128)
             ),
             (
                 "entry-saved",
                 .entries(
                     LedgerID(300), .held,
-                    [LedgerEntry(place: place, event: .saved(id, token, Array("[7]".utf8)))], committed: 128)
+                    [LedgerEntry(position: place, event: .checkpointSaved(id, token, Array("[7]".utf8)))],
+                    committed: 128)
             ), ("copy-records-saved", .copyRecords(LedgerID(1), .snapshot, [saved])),
         ]
 
@@ -297,15 +301,15 @@ enum GoldenSamples {
 
     private static let attempt = AttemptID(ledger: LedgerID(1), id: id, token: token)
     private static let assignment = Assignment(
-        ledger: LedgerID(1), id: id, token: token, spec: spec, isSolitary: true, parents: [outcome])
+        ledger: LedgerID(1), id: id, token: token, spec: spec, isIsolated: true, parents: [outcome])
     private static let member = MemberRecord(
         id: node,
         profile: MemberProfile(
             gossip: Address(host: "10.0.0.1", port: 1), peer: Address(host: "10.0.0.1", port: 2),
             http: Address(host: "10.0.0.1", port: 3), disk: StoreID(4), store: StoreID(5), slots: 6),
         state: .dead, incarnation: Incarnation(9), since: .zero,
-        load: LoadDigest(ready: 5, open: 6, headPriority: 7, isDraining: true, freeSlots: 8, oldestAge: 9),
-        viewNumber: 7, heardAt: nil, isExitProven: true)
+        load: LoadDigest(ready: 5, unfinished: 6, headPriority: 7, isDraining: true, freeSlots: 8, oldestAge: 9),
+        viewNumber: 7, reportedAt: nil, isExitProven: true)
 
     static var messages: [GoldenSample] {
         [
@@ -314,41 +318,44 @@ enum GoldenSamples {
                 AppendRequest(
                     ledger: LedgerID(1), term: Term(2), previous: place, entries: entries, committed: 128, offerAfter: 6
                 ),
-                { $0.appendRequest($1) }, { reader throws(WireError) in try reader.appendRequest() }),
+                { $0.writeAppendRequest($1) }, { reader throws(WireError) in try reader.readAppendRequest() }),
             GoldenSample(
                 "copy",
                 CopyRequest(
-                    ledger: LedgerID(300), term: Term(2), number: 129, isFirst: true, isLast: false, place: place,
-                    records: [processing, completed], keys: [binding], committed: 3, forgottenUpTo: id),
-                { $0.copyRequest($1) }, { reader throws(WireError) in try reader.copyRequest() }),
+                    ledger: LedgerID(300), term: Term(2), number: 129, isFirst: true, isLast: false, position: place,
+                    records: [processing, completed], keys: [binding], committed: 3, evictedUpTo: id),
+                { $0.writeCopyRequest($1) }, { reader throws(WireError) in try reader.readCopyRequest() }),
             reply("held", .held(place)), reply("copying", .copying), reply("sealed", .sealed(Term(7))),
-            reply("mismatch", .mismatch(last: place, tail: entries, isWhole: true)),
+            reply("mismatch", .mismatch(last: place, tail: entries, isComplete: true)),
             GoldenSample(
-                "offer", OfferRequest(ledger: LedgerID(1), tail: entries), { $0.offerRequest($1) },
-                { reader throws(WireError) in try reader.offerRequest() }),
+                "offer", OfferRequest(ledger: LedgerID(1), tail: entries), { $0.writeOfferRequest($1) },
+                { reader throws(WireError) in try reader.readOfferRequest() }),
             GoldenSample(
-                "assignment", assignment, { $0.assignment($1) }, { reader throws(WireError) in try reader.assignment() }
+                "assignment", assignment, { $0.writeAssignment($1) },
+                { reader throws(WireError) in try reader.readAssignment() }
             ),
             report("completed", .completed([0x31])), report("failed", .failed(failure)), report("stopped", .stopped),
             report("released", .released),
             GoldenSample(
-                "steal", StealRequest(wanted: 300, minimumPriority: .low), { $0.stealRequest($1) },
-                { reader throws(WireError) in try reader.stealRequest() }),
-            parent("ended", .ended(outcome)), parent("open", .open), parent("unknown", .unknown),
+                "steal", StealRequest(wanted: 300, minimumPriority: .low), { $0.writeStealRequest($1) },
+                { reader throws(WireError) in try reader.readStealRequest() }),
+            parent("ended", .ended(outcome)), parent("open", .unfinished), parent("unknown", .unknown),
             GoldenSample(
-                "parent-news", ParentNews(parent: id, outcome: outcome), { $0.parentNews($1) },
-                { reader throws(WireError) in try reader.parentNews() }),
+                "parent-news", ParentUpdate(parent: id, outcome: outcome), { $0.writeParentUpdate($1) },
+                { reader throws(WireError) in try reader.readParentUpdate() }),
             GoldenSample(
-                "member", member, { $0.memberRecord($1) }, { reader throws(WireError) in try reader.memberRecord() }),
+                "member", member, { $0.writeMemberRecord($1) },
+                { reader throws(WireError) in try reader.readMemberRecord() }),
             GoldenSample(
-                "more-tasks", ExtensionRequest(workflow: id, ids: [other], specs: [step]), { $0.extensionRequest($1) },
-                { reader throws(WireError) in try reader.extensionRequest() }),
+                "more-tasks", WorkflowExtensionRequest(workflow: id, ids: [other], specs: [step]),
+                { $0.writeWorkflowExtensionRequest($1) },
+                { reader throws(WireError) in try reader.readWorkflowExtensionRequest() }),
             GoldenSample(
                 "shipment", KeyShipment(from: LedgerID(3), view: 300, to: LedgerID(4), bindings: [binding]),
-                { $0.keyShipment($1) }, { reader throws(WireError) in try reader.keyShipment() }),
+                { $0.writeKeyShipment($1) }, { reader throws(WireError) in try reader.readKeyShipment() }),
             GoldenSample(
                 "letter-groups", DeadLetterGroups([group("e", "no *"), group(nil, nil)], searched: 300),
-                { $0.letterGroups($1) }, { reader throws(WireError) in try reader.letterGroups() }),
+                { $0.writeDeadLetterGroups($1) }, { reader throws(WireError) in try reader.readDeadLetterGroups() }),
             order("drain", .drain), order("leave", .leave), order("log", .log("info", for: .nanoseconds(258))),
             order("dismiss", .dismiss(node)),
         ]
@@ -360,54 +367,62 @@ enum GoldenSamples {
             oldest: Timestamp(milliseconds: 4), sample: id)
     }
 
-    private static func order(_ name: String, _ order: NodeOrder) -> GoldenSample {
+    private static func order(_ name: String, _ order: NodeAdminRequest) -> GoldenSample {
         GoldenSample(
-            "order-\(name)", order, { $0.nodeOrder($1) }, { reader throws(WireError) in try reader.nodeOrder() })
+            "order-\(name)", order, { $0.writeNodeAdminRequest($1) },
+            { reader throws(WireError) in try reader.readNodeAdminRequest() })
     }
 
     private static func reply(_ name: String, _ reply: ReplicaReply) -> GoldenSample {
         GoldenSample(
-            "reply-\(name)", reply, { $0.replicaReply($1) }, { reader throws(WireError) in try reader.replicaReply() })
+            "reply-\(name)", reply, { $0.writeReplicaReply($1) },
+            { reader throws(WireError) in try reader.readReplicaReply() })
     }
 
     private static func report(_ name: String, _ outcome: AttemptOutcome) -> GoldenSample {
         GoldenSample(
-            "report-\(name)", AttemptReport(attempt: attempt, outcome: outcome), { $0.attemptReport($1) },
-            { reader throws(WireError) in try reader.attemptReport() })
+            "report-\(name)", AttemptReport(attempt: attempt, outcome: outcome), { $0.writeAttemptReport($1) },
+            { reader throws(WireError) in try reader.readAttemptReport() })
     }
 
-    private static func parent(_ name: String, _ answer: ParentAnswer) -> GoldenSample {
+    private static func parent(_ name: String, _ answer: ParentReply) -> GoldenSample {
         GoldenSample(
-            "parent-\(name)", answer, { $0.parentAnswer($1) }, { reader throws(WireError) in try reader.parentAnswer() }
+            "parent-\(name)", answer, { $0.writeParentReply($1) },
+            { reader throws(WireError) in try reader.readParentReply() }
         )
     }
 
     static var views: [GoldenSample] {
         [
             GoldenSample(
-                "view", ViewCodecTests.sample, { $0.view($1) }, { reader throws(WireError) in try reader.view() })
+                "view", ViewCodecTests.sample, { $0.writeView($1) },
+                { reader throws(WireError) in try reader.readView() })
         ]
             + ViewCodecTests.messages.enumerated().map { index, message in
                 GoldenSample(
-                    "view-message-\(index)", message, { $0.viewMessage($1) },
-                    { reader throws(WireError) in try reader.viewMessage() })
+                    "view-message-\(index)", message, { $0.writeViewMessage($1) },
+                    { reader throws(WireError) in try reader.readViewMessage() })
             }
     }
 
     static var all: [GoldenSample] {
         (journal + laterJournal).map { name, record in
             GoldenSample(
-                "journal-\(name)", record, { $0.journalRecord($1) },
-                { reader throws(WireError) in try reader.journalRecord() })
+                "journal-\(name)", record, { $0.writeJournalRecord($1) },
+                { reader throws(WireError) in try reader.readJournalRecord() })
         } + messages + views + watching
     }
 
     private static var watching: [GoldenSample] {
-        let moment = NodeMoment(second: 1, accepted: 2, completed: 300, failed: 4, ready: 5, running: 6, oldest: 7)
+        let moment = NodeStatsSample(
+            second: 1, accepted: 2, completed: 300, failed: 4, ready: 5, running: 6, oldestAge: 7)
         return [
-            GoldenSample("pulse", pulse, { $0.nodePulse($1) }, { reader throws(WireError) in try reader.nodePulse() }),
             GoldenSample(
-                "moment", moment, { $0.nodeMoment($1) }, { reader throws(WireError) in try reader.nodeMoment() }),
+                "pulse", pulse, { $0.writeNodeLiveStats($1) },
+                { reader throws(WireError) in try reader.readNodeLiveStats() }),
+            GoldenSample(
+                "moment", moment, { $0.writeNodeStatsSample($1) },
+                { reader throws(WireError) in try reader.readNodeStatsSample() }),
         ]
     }
 

@@ -26,7 +26,7 @@ import Testing
     static func message(_ body: GossipMessage.Body, _ rumors: [Rumor] = []) -> GossipMessage {
         GossipMessage(
             sender: a,
-            load: LoadDigest(ready: 1, open: 2, headPriority: 10, isDraining: true, freeSlots: 3, oldestAge: 4),
+            load: LoadDigest(ready: 1, unfinished: 2, headPriority: 10, isDraining: true, freeSlots: 3, oldestAge: 4),
             viewNumber: 300, body: body, rumors: rumors)
     }
 
@@ -119,13 +119,13 @@ import Testing
             sender: id, load: LoadDigest(), viewNumber: .max,
             body: .pingRequest(sequence: .max, target: id, address: longest),
             rumors: [.alive(id, Incarnation(.max), profile), .dead(id, Incarnation(.max), by: id.name, isProven: true)])
-        #expect(Self.codec.encode(message).count <= GossipMessage.budget)
-        #expect(GossipMessage.budget + GossipMessage.sealBytes == Limits.datagramBytes)
+        #expect(Self.codec.encode(message).count <= GossipMessage.maximumBytes)
+        #expect(GossipMessage.maximumBytes + GossipMessage.encryptionOverheadBytes == Limits.datagramBytes)
     }
 
     @Test func whatTheMachineSendsNeverExceedsTheBudget() {
-        var machine = Membership(myself: Self.a, profile: Self.profile, seed: 1)
-        var effects: [Membership.Effect] = []
+        var machine = GossipProtocol(myself: Self.a, profile: Self.profile, seed: 1)
+        var effects: [GossipProtocol.Effect] = []
         var now = Instant.zero
         for number in 0..<255 {
             let id = Self.id("a-rather-long-name-of-a-node-\(number)", 1)
@@ -144,8 +144,8 @@ import Testing
             #expect(size == message.encodedBytes)
             greatest = max(greatest, size)
         }
-        #expect(greatest <= GossipMessage.budget)
-        #expect(greatest > GossipMessage.budget - 150)
+        #expect(greatest <= GossipMessage.maximumBytes)
+        #expect(greatest > GossipMessage.maximumBytes - 150)
     }
 
     // MARK: Refusals
@@ -154,36 +154,36 @@ import Testing
 
     @Test func aTruncatedDatagramIsRefusedWhereverItEnds() {
         for length in 0..<Self.full.count {
-            #expect(throws: GossipRefusal.self) { try Self.codec.decode(Self.full[..<length]) }
+            #expect(throws: GossipDecodingError.self) { try Self.codec.decode(Self.full[..<length]) }
         }
     }
 
     @Test func trailingBytesAreRefused() {
-        #expect(throws: GossipRefusal.malformed(.trailingBytes(1))) {
+        #expect(throws: GossipDecodingError.malformed(.trailingBytes(1))) {
             try Self.codec.decode((Self.full + [0])[...])
         }
     }
 
     @Test func whatIsNoGossipIsRefused() {
-        #expect(throws: GossipRefusal.notGossip) { try Self.codec.decode([]) }
-        #expect(throws: GossipRefusal.notGossip) { try Self.codec.decode(Array("GET / HTTP/1.1".utf8)[...]) }
+        #expect(throws: GossipDecodingError.notGossip) { try Self.codec.decode([]) }
+        #expect(throws: GossipDecodingError.notGossip) { try Self.codec.decode(Array("GET / HTTP/1.1".utf8)[...]) }
     }
 
     @Test func anotherVersionIsRefused() {
         var bytes = Self.full
         bytes[2] = 1
-        #expect(throws: GossipRefusal.version(1)) { try Self.codec.decode(bytes[...]) }
+        #expect(throws: GossipDecodingError.version(1)) { try Self.codec.decode(bytes[...]) }
     }
 
     @Test func anotherClusterIsRefused() {
         for name in ["apus2", "", "Apus", "apu"] {
-            #expect(throws: GossipRefusal.otherCluster) { try GossipCodec(cluster: name).decode(Self.full[...]) }
+            #expect(throws: GossipDecodingError.otherCluster) { try GossipCodec(cluster: name).decode(Self.full[...]) }
         }
     }
 
     @Test func aDatagramOverTheLimitIsRefused() {
         let bytes = Self.full + [UInt8](repeating: 0, count: Limits.datagramBytes + 1 - Self.full.count)
-        #expect(throws: GossipRefusal.tooLong(Limits.datagramBytes + 1)) { try Self.codec.decode(bytes[...]) }
+        #expect(throws: GossipDecodingError.tooLong(Limits.datagramBytes + 1)) { try Self.codec.decode(bytes[...]) }
     }
 
     @Test func moreRumorsThanFitAreRefused() {
@@ -212,7 +212,7 @@ import Testing
                 default: bytes.remove(at: place)
                 }
             }
-            do throws(GossipRefusal) {
+            do throws(GossipDecodingError) {
                 let message = try Self.codec.decode(bytes[...])
                 #expect((try? Self.codec.decode(Self.codec.encode(message)[...])) == message)
             } catch {
@@ -228,18 +228,18 @@ import Testing
         let record = MemberRecord(
             id: Self.b, profile: Self.profile, state: .dead, incarnation: Incarnation(9),
             since: Instant(nanoseconds: 1_000), load: LoadDigest(ready: 5), viewNumber: 7,
-            heardAt: Instant(nanoseconds: 400), isExitProven: true)
+            reportedAt: Instant(nanoseconds: 400), isExitProven: true)
         var writer = ByteWriter(now: Instant(nanoseconds: 1_500))
-        writer.memberRecord(record)
+        writer.writeMemberRecord(record)
         var reader = ByteReader(writer.bytes, now: Instant(nanoseconds: 9_500))
         var expected = record
         expected.since = Instant(nanoseconds: 9_000)
-        expected.heardAt = Instant(nanoseconds: 8_400)
-        #expect(try reader.memberRecord() == expected)
+        expected.reportedAt = Instant(nanoseconds: 8_400)
+        #expect(try reader.readMemberRecord() == expected)
         #expect(throws: Never.self) { try reader.finish() }
         for length in 0..<writer.bytes.count {
             var short = ByteReader(writer.bytes[..<length], now: .zero)
-            #expect(throws: WireError.self) { try short.memberRecord() }
+            #expect(throws: WireError.self) { try short.readMemberRecord() }
         }
     }
 
@@ -248,7 +248,7 @@ import Testing
             id: Self.b, profile: Self.profile, state: .dead, incarnation: Incarnation(9),
             since: Instant(nanoseconds: 1_000), load: LoadDigest(ready: 5), viewNumber: 7, isExitProven: true)
         var writer = ByteWriter(now: Instant(nanoseconds: 1_500))
-        writer.memberRecord(record)
+        writer.writeMemberRecord(record)
         // b@3; three addresses, disk, store, slots; dead, incarnation 9, age, load, view 7, heard nothing, proven.
         let golden =
             "01620000000000000003" + "033a3a311b58033a3a311b59033a3a311b5a00000000000000d100000000000000d2000400"
@@ -258,17 +258,17 @@ import Testing
 
     @Test func aLivingMembersEndIsNotProven() {
         var writer = ByteWriter()
-        writer.memberRecord(MemberRecord(id: Self.b, profile: Self.profile, since: .zero, isExitProven: true))
+        writer.writeMemberRecord(MemberRecord(id: Self.b, profile: Self.profile, since: .zero, isExitProven: true))
         var reader = ByteReader(writer.bytes)
-        #expect(throws: WireError.invalid("exit proof for a live member")) { try reader.memberRecord() }
+        #expect(throws: WireError.invalid("exit proof for a live member")) { try reader.readMemberRecord() }
     }
 
     @Test func aRecordOfAnUnknownStateIsRefused() {
         var writer = ByteWriter()
-        writer.memberRecord(MemberRecord(id: Self.b, profile: Self.profile, since: .zero))
+        writer.writeMemberRecord(MemberRecord(id: Self.b, profile: Self.profile, since: .zero))
         var bytes = writer.bytes
         bytes[10 + 18 + 18 + 1] = 9
         var reader = ByteReader(bytes)
-        #expect(throws: WireError.invalid("member state")) { try reader.memberRecord() }
+        #expect(throws: WireError.invalid("member state")) { try reader.readMemberRecord() }
     }
 }

@@ -34,41 +34,43 @@ import Testing
         for (reply, golden) in [
             (.decided(decisions, holders: [holder]), "01" + "05" + listed + "01" + "016e"), (.notHome, "02"),
             (.moving, "03"), (.full(retryAfter: 300), "04" + "ac02"), (.keysFull(retryAfter: 7), "04" + "878004"),
-            (.diskFull(folder: "d"), "05" + "0164"),
+            (.diskFull(directory: "d"), "05" + "0164"),
             (.unavailable, "06"),
         ] as [(KeyedReply, String)] {
-            #expect(GoldenSamples.hex { $0.keyedReply(reply) } == golden)
-            let bytes = Self.bytes { $0.keyedReply(reply) }
-            #expect(try Self.decode(bytes) { reader throws(WireError) in try reader.keyedReply() } == reply)
+            #expect(GoldenSamples.hex { $0.writeKeyedReply(reply) } == golden)
+            let bytes = Self.bytes { $0.writeKeyedReply(reply) }
+            #expect(try Self.decode(bytes) { reader throws(WireError) in try reader.readKeyedReply() } == reply)
             for length in 0..<bytes.count {
                 #expect(throws: WireError.self) {
-                    _ = try Self.decode(Array(bytes[..<length])) { reader throws(WireError) in try reader.keyedReply() }
+                    _ = try Self.decode(Array(bytes[..<length])) { reader throws(WireError) in
+                        try reader.readKeyedReply()
+                    }
                 }
             }
         }
         for bad in [[0], [7], [1, 1, 6]] as [[UInt8]] {
             #expect(throws: WireError.self) {
-                _ = try Self.decode(bad) { reader throws(WireError) in try reader.keyedReply() }
+                _ = try Self.decode(bad) { reader throws(WireError) in try reader.readKeyedReply() }
             }
         }
     }
 
     @Test func aNodeIsWarnedOfKeysInTime() {
-        #expect(NodeStatus.Keys(count: 1, bytes: 799, limit: 1000).tightShare == nil)
-        #expect(NodeStatus.Keys(count: 1, bytes: 800, limit: 1000).tightShare == 80)
+        #expect(NodeStatus.Keys(count: 1, bytes: 799, limit: 1000).warningPercent == nil)
+        #expect(NodeStatus.Keys(count: 1, bytes: 800, limit: 1000).warningPercent == 80)
     }
 
     @Test func requestsComeBackAndTheirListsFit() throws {
         var spec = TaskSpec(type: "echo", orderingKey: "o")
         spec.idempotency = TaskSpec.Idempotency(key: "k", body: BodyDigest(high: 1, low: 2), window: 1000)
-        let request = KeyedRequest(home: LedgerID(7), ids: [Self.task], isAgain: [true], specs: [spec])
-        let bytes = Self.bytes { $0.keyedRequest(request) }
-        #expect(try Self.decode(bytes) { reader throws(WireError) in try reader.keyedRequest() } == request)
+        let request = KeyedRequest(home: LedgerID(7), ids: [Self.task], isResend: [true], specs: [spec])
+        let bytes = Self.bytes { $0.writeKeyedRequest(request) }
+        #expect(try Self.decode(bytes) { reader throws(WireError) in try reader.readKeyedRequest() } == request)
         var unequal = request
-        unequal.isAgain = []
+        unequal.isResend = []
         #expect(throws: WireError.self) {
-            _ = try Self.decode(Self.bytes { $0.keyedRequest(unequal) }) { reader throws(WireError) in
-                try reader.keyedRequest()
+            _ = try Self.decode(Self.bytes { $0.writeKeyedRequest(unequal) }) { reader throws(WireError) in
+                try reader.readKeyedRequest()
             }
         }
     }
@@ -80,18 +82,18 @@ import Testing
             bindings: [
                 KeyBinding(
                     name: KeyName(key: "k", orderingKey: "o"), body: body, task: Self.task,
-                    until: Instant(nanoseconds: 1))
+                    expiresAt: Instant(nanoseconds: 1))
             ])
-        let bytes = Self.bytes { $0.keyShipment(shipment) }
+        let bytes = Self.bytes { $0.writeKeyShipment(shipment) }
         #expect(
-            GoldenSamples.hex { $0.keyShipment(shipment) }.hasPrefix(
+            GoldenSamples.hex { $0.writeKeyShipment(shipment) }.hasPrefix(
                 "03" + "ac02" + "04" + "01" + "016b" + "01016f" + "00000000000000010000000000000002" + Self.taskHex))
-        #expect(try Self.decode(bytes) { reader throws(WireError) in try reader.keyShipment() } == shipment)
+        #expect(try Self.decode(bytes) { reader throws(WireError) in try reader.readKeyShipment() } == shipment)
         var nameless = shipment
         nameless.bindings[0].name = KeyName(key: "", orderingKey: nil)
         #expect(throws: WireError.self) {
-            _ = try Self.decode(Self.bytes { $0.keyShipment(nameless) }) { reader throws(WireError) in
-                try reader.keyShipment()
+            _ = try Self.decode(Self.bytes { $0.writeKeyShipment(nameless) }) { reader throws(WireError) in
+                try reader.readKeyShipment()
             }
         }
     }

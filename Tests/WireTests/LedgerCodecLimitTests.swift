@@ -72,16 +72,16 @@ import Testing
         var spec = TaskSpec(type: "t")
         specCase.change(&spec)
         let read: () throws(WireError) -> TaskSpec = { [spec] () throws(WireError) in
-            try Self.decoded({ $0.taskSpec(spec) }, { (r) throws(WireError) in try r.taskSpec() })
+            try Self.decoded({ $0.writeTaskSpec(spec) }, { (r) throws(WireError) in try r.readTaskSpec() })
         }
         // Who writes a task asks before; readers say the same.
         if let error = specCase.error {
             #expect(throws: error) { try read() }
-            let field = try #require(spec.excess?.field)
+            let field = try #require(spec.limitViolation?.field)
             #expect(error == .tooLarge(field) || error == .invalid(field))
         } else {
             #expect(try read() == spec)
-            #expect(spec.excess == nil)
+            #expect(spec.limitViolation == nil)
         }
     }
 
@@ -96,8 +96,8 @@ import Testing
     func whatAnEarlierVersionAcceptedIsRead(specCase: SpecCase) throws {
         var spec = TaskSpec(type: "t")
         specCase.change(&spec)
-        let read = try Self.decoded({ $0.taskSpec(spec) }, { (r) throws(WireError) in try r.taskSpec() })
-        #expect(specCase.error == spec.excess.map { .tooLarge($0.field) })
+        let read = try Self.decoded({ $0.writeTaskSpec(spec) }, { (r) throws(WireError) in try r.readTaskSpec() })
+        #expect(specCase.error == spec.limitViolation.map { .tooLarge($0.field) })
         spec.expiry = spec.expiry.map { min($0, 31_536_000_000) }
         #expect(read == spec)
     }
@@ -109,12 +109,13 @@ import Testing
             id: TaskID(high: 9, low: 9), spec: TaskSpec(type: "t"), enqueuedAt: .zero, due: nil, expires: nil)
         acceptance.spec.dependencies = TaskDependencies(parents: [a, b, a])
         let event = try Self.decoded(
-            { $0.ledgerEvent(.accepted(acceptance)) }, { (r) throws(WireError) in try r.ledgerEvent() })
+            { $0.writeLedgerEvent(.accepted(acceptance)) }, { (r) throws(WireError) in try r.readLedgerEvent() })
         guard case .accepted(let read) = event else { return #expect(Bool(false)) }
         #expect(read.spec.dependencies.parents == [a, b])
         var record = TaskRecord(id: acceptance.id, spec: acceptance.spec, status: .blocked, enqueuedAt: .zero)
         record.parents = [GoldenSamples.outcome, nil, nil]
-        let again = try Self.decoded({ $0.taskRecord(record) }, { (r) throws(WireError) in try r.taskRecord() })
+        let again = try Self.decoded(
+            { $0.writeTaskRecord(record) }, { (r) throws(WireError) in try r.readTaskRecord() })
         #expect(again.spec.dependencies.parents == [a, b])
         #expect(again.parents == [GoldenSamples.outcome, nil])
     }
@@ -122,18 +123,21 @@ import Testing
     /// As Apus 1.1 wrote its journals: 256 KiB of the smallest entries, or of short keys.
     @Test func recordsThatWerePackedByBytesAloneAreRead() throws {
         let entries = (1...4097 as ClosedRange<UInt64>).map { sequence in
-            LedgerEntry(place: Place(term: Term(1), sequence: sequence), event: .forgotten(GoldenSamples.id))
+            LedgerEntry(position: LogPosition(term: Term(1), sequence: sequence), event: .evicted(GoldenSamples.id))
         }
         let record = JournalRecord.entries(LedgerID(1), .held, entries, committed: 1)
-        let read = try Self.decoded({ $0.journalRecord(record) }, { (r) throws(WireError) in try r.journalRecord() })
+        let read = try Self.decoded(
+            { $0.writeJournalRecord(record) }, { (r) throws(WireError) in try r.readJournalRecord() })
         #expect(read == record)
         let keys = (1...4097).map { number in
             KeyBinding(
-                name: KeyName(key: "\(number)"), body: BodyDigest(high: 1, low: 2), task: GoldenSamples.id, until: .zero
+                name: KeyName(key: "\(number)"), body: BodyDigest(high: 1, low: 2), task: GoldenSamples.id,
+                expiresAt: .zero
             )
         }
-        let bound = LedgerEvent.bound(keys)
-        let readBound = try Self.decoded({ $0.ledgerEvent(bound) }, { (r) throws(WireError) in try r.ledgerEvent() })
+        let bound = LedgerEvent.keysBound(keys)
+        let readBound = try Self.decoded(
+            { $0.writeLedgerEvent(bound) }, { (r) throws(WireError) in try r.readLedgerEvent() })
         #expect(readBound == bound)
     }
 
@@ -148,7 +152,7 @@ import Testing
             record.lease = bits & 2 == 0 ? nil : lease
             record.finishedAt = bits & 4 == 0 ? nil : Timestamp(milliseconds: 1)
             let read: () throws(WireError) -> TaskRecord = { [record] () throws(WireError) in
-                try Self.decoded({ $0.taskRecord(record) }, { (r) throws(WireError) in try r.taskRecord() })
+                try Self.decoded({ $0.writeTaskRecord(record) }, { (r) throws(WireError) in try r.readTaskRecord() })
             }
             let fits: [TaskStatus: Int] = [.scheduled: 1, .processing: 2, .blocked: 0, .pending: 0]
             if bits == fits[status] ?? 4 || status == .blocked && bits == 1 {
@@ -163,11 +167,11 @@ import Testing
     @Test func aCallbackOfAnOpenTaskIsRefused() throws {
         var record = GoldenSamples.completed
         let read: (TaskRecord) throws(WireError) -> TaskRecord = { (record) throws(WireError) in
-            try Self.decoded({ $0.taskRecord(record) }, { (r) throws(WireError) in try r.taskRecord() })
+            try Self.decoded({ $0.writeTaskRecord(record) }, { (r) throws(WireError) in try r.readTaskRecord() })
         }
-        #expect(try read(record).isCalledBack)
+        #expect(try read(record).hasCallbackDelivery)
         record = TaskRecord(id: record.id, spec: record.spec, status: .pending, enqueuedAt: .zero)
-        record.isCalledBack = true
+        record.hasCallbackDelivery = true
         #expect(throws: WireError.invalid("task record")) { try read(record) }
     }
 
@@ -177,16 +181,19 @@ import Testing
             id: GoldenSamples.id, spec: TaskSpec(type: "t"), enqueuedAt: .zero, due: nil, expires: nil)
         for event in [LedgerEvent.acceptedTogether([]), .acceptedTogether([other])] {
             #expect(throws: WireError.invalid("tasks of a workflow")) {
-                try Self.decoded({ $0.ledgerEvent(event) }, { (r) throws(WireError) in try r.ledgerEvent() })
+                try Self.decoded({ $0.writeLedgerEvent(event) }, { (r) throws(WireError) in try r.readLedgerEvent() })
             }
         }
-        let read: (ExtensionRequest) throws(WireError) -> ExtensionRequest = { (request) throws(WireError) in
-            try Self.decoded({ $0.extensionRequest(request) }, { (r) throws(WireError) in try r.extensionRequest() })
+        let read: (WorkflowExtensionRequest) throws(WireError) -> WorkflowExtensionRequest = {
+            (request) throws(WireError) in
+            try Self.decoded(
+                { $0.writeWorkflowExtensionRequest(request) },
+                { (r) throws(WireError) in try r.readWorkflowExtensionRequest() })
         }
         // Only to wait for what was added before.
-        let nothing = ExtensionRequest(workflow: GoldenSamples.id, ids: [], specs: [])
+        let nothing = WorkflowExtensionRequest(workflow: GoldenSamples.id, ids: [], specs: [])
         #expect(try read(nothing) == nothing)
-        let stranger = ExtensionRequest(
+        let stranger = WorkflowExtensionRequest(
             workflow: GoldenSamples.id, ids: [GoldenSamples.other], specs: [TaskSpec(type: "t")])
         #expect(throws: WireError.invalid("tasks of a workflow")) { try read(stranger) }
     }
@@ -194,37 +201,37 @@ import Testing
     @Test func anUnknownKindOfJournalRecordIsRefused() {
         #expect(throws: WireError.invalid("kind of journal record")) {
             var reader = ByteReader([10])
-            _ = try reader.journalRecord()
+            _ = try reader.readJournalRecord()
         }
     }
 
     @Test func numbersThatCouldOverflowAreRefused() {
         let id = TaskID(high: 1, low: 2)
-        let high = Token(run: 1, term: Term(1), attempt: .max)
+        let high = FencingToken(run: 1, term: Term(1), attempt: .max)
         #expect(throws: WireError.tooLarge("token")) {
             try Self.decoded(
-                { $0.attemptID(AttemptID(ledger: LedgerID(1), id: id, token: high)) },
-                { (r) throws(WireError) in try r.attemptID() })
+                { $0.writeAttemptID(AttemptID(ledger: LedgerID(1), id: id, token: high)) },
+                { (r) throws(WireError) in try r.readAttemptID() })
         }
-        for place in [Place(term: Term(.max), sequence: 1), Place(term: Term(1), sequence: .max)] {
+        for place in [LogPosition(term: Term(.max), sequence: 1), LogPosition(term: Term(1), sequence: .max)] {
             #expect(throws: WireError.self) {
-                try Self.decoded({ $0.place(place) }, { (r) throws(WireError) in try r.place() })
+                try Self.decoded({ $0.writeLogPosition(place) }, { (r) throws(WireError) in try r.readLogPosition() })
             }
         }
         #expect(throws: WireError.tooLarge("attempts")) {
             var record = TaskRecord(id: id, spec: TaskSpec(type: "t"), status: .pending, enqueuedAt: .zero)
             record.attempts = .max
-            return try Self.decoded({ $0.taskRecord(record) }, { (r) throws(WireError) in try r.taskRecord() })
+            return try Self.decoded({ $0.writeTaskRecord(record) }, { (r) throws(WireError) in try r.readTaskRecord() })
         }
     }
 
     @Test func resultsAndMessagesAreHeldToTheirLimits() {
         let attempt = AttemptID(
-            ledger: LedgerID(1), id: TaskID(high: 1, low: 2), token: Token(run: 1, term: Term(1), attempt: 1))
+            ledger: LedgerID(1), id: TaskID(high: 1, low: 2), token: FencingToken(run: 1, term: Term(1), attempt: 1))
         func read(_ outcome: AttemptOutcome) throws(WireError) -> AttemptReport {
             try Self.decoded(
-                { $0.attemptReport(AttemptReport(attempt: attempt, outcome: outcome)) },
-                { (r) throws(WireError) in try r.attemptReport() })
+                { $0.writeAttemptReport(AttemptReport(attempt: attempt, outcome: outcome)) },
+                { (r) throws(WireError) in try r.readAttemptReport() })
         }
         func result(_ count: Int) -> AttemptOutcome { .completed(.inline(Array(repeating: 1, count: count))) }
         #expect(throws: Never.self) { try read(result(64 << 10)) }
@@ -240,9 +247,9 @@ import Testing
             #expect(throws: WireError.self) {
                 try Self.decoded(
                     {
-                        $0.ledgerID(LedgerID(1))
-                        $0.varint(count)
-                    }, { (r) throws(WireError) in try r.offerRequest() })
+                        $0.writeLedgerID(LedgerID(1))
+                        $0.writeVarint(count)
+                    }, { (r) throws(WireError) in try r.readOfferRequest() })
             }
         }
     }

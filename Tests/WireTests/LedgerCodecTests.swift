@@ -45,35 +45,46 @@ import Testing
     static let now = Instant(nanoseconds: 5_000_000_000)
 
     static let kinds: [Kind] = [
-        Kind("spec", { $0.spec() }, { $0.taskSpec($1) }, { (r) throws(WireError) in try r.taskSpec() }),
-        Kind("acceptance", { $0.acceptance() }, { $0.acceptance($1) }, { (r) throws(WireError) in try r.acceptance() }),
-        Kind("lease", { $0.lease() }, { $0.lease($1) }, { (r) throws(WireError) in try r.lease() }),
-        Kind("failure", { $0.failure() }, { $0.taskFailure($1) }, { (r) throws(WireError) in try r.taskFailure() }),
-        Kind("event", { $0.event() }, { $0.ledgerEvent($1) }, { (r) throws(WireError) in try r.ledgerEvent() }),
-        Kind("entry", { $0.entry() }, { $0.ledgerEntry($1) }, { (r) throws(WireError) in try r.ledgerEntry() }),
-        Kind("place", { $0.place() }, { $0.place($1) }, { (r) throws(WireError) in try r.place() }),
-        Kind("record", { $0.record() }, { $0.taskRecord($1) }, { (r) throws(WireError) in try r.taskRecord() }),
+        Kind("spec", { $0.spec() }, { $0.writeTaskSpec($1) }, { (r) throws(WireError) in try r.readTaskSpec() }),
+        Kind(
+            "acceptance", { $0.acceptance() }, { $0.writeAcceptance($1) },
+            { (r) throws(WireError) in try r.readAcceptance() }),
+        Kind("lease", { $0.lease() }, { $0.writeLease($1) }, { (r) throws(WireError) in try r.readLease() }),
+        Kind(
+            "failure", { $0.failure() }, { $0.writeTaskFailure($1) },
+            { (r) throws(WireError) in try r.readTaskFailure() }),
+        Kind(
+            "event", { $0.event() }, { $0.writeLedgerEvent($1) }, { (r) throws(WireError) in try r.readLedgerEvent() }),
+        Kind(
+            "entry", { $0.entry() }, { $0.writeLedgerEntry($1) }, { (r) throws(WireError) in try r.readLedgerEntry() }),
+        Kind(
+            "place", { $0.place() }, { $0.writeLogPosition($1) }, { (r) throws(WireError) in try r.readLogPosition() }),
+        Kind(
+            "record", { $0.record() }, { $0.writeTaskRecord($1) }, { (r) throws(WireError) in try r.readTaskRecord() }),
         Kind(
             "append request",
             {
                 AppendRequest(
                     ledger: $0.ledger(), term: $0.term(), previous: $0.place(), entries: $0.some { $0.entry() },
                     committed: $0.next(), offerAfter: $0.next())
-            }, { $0.appendRequest($1) }, { (r) throws(WireError) in try r.appendRequest() }),
+            }, { $0.writeAppendRequest($1) }, { (r) throws(WireError) in try r.readAppendRequest() }),
         Kind(
             "copy request",
             {
                 CopyRequest(
                     ledger: $0.ledger(), term: $0.term(), number: $0.next(), isFirst: .random(using: &$0),
                     isLast: .random(using: &$0),
-                    place: $0.place(), records: $0.some { $0.record() }, committed: $0.next())
-            }, { $0.copyRequest($1) }, { (r) throws(WireError) in try r.copyRequest() }),
-        Kind("reply", { $0.reply() }, { $0.replicaReply($1) }, { (r) throws(WireError) in try r.replicaReply() }),
+                    position: $0.place(), records: $0.some { $0.record() }, committed: $0.next())
+            }, { $0.writeCopyRequest($1) }, { (r) throws(WireError) in try r.readCopyRequest() }),
+        Kind(
+            "reply", { $0.reply() }, { $0.writeReplicaReply($1) }, { (r) throws(WireError) in try r.readReplicaReply() }
+        ),
         Kind(
             "offer",
-            { OfferRequest(ledger: $0.ledger(), tail: $0.some { $0.entry() }) }, { $0.offerRequest($1) },
-            { (r) throws(WireError) in try r.offerRequest() }),
-        Kind("attempt", { $0.attempt() }, { $0.attemptID($1) }, { (r) throws(WireError) in try r.attemptID() }),
+            { OfferRequest(ledger: $0.ledger(), tail: $0.some { $0.entry() }) }, { $0.writeOfferRequest($1) },
+            { (r) throws(WireError) in try r.readOfferRequest() }),
+        Kind(
+            "attempt", { $0.attempt() }, { $0.writeAttemptID($1) }, { (r) throws(WireError) in try r.readAttemptID() }),
         Kind(
             "assignment",
             {
@@ -83,15 +94,20 @@ import Testing
                 for _ in spec.dependencies.parents { parents.append($0.maybe { $0.outcome() }) }
                 var assignment = Assignment(
                     ledger: attempt.ledger, id: attempt.id, token: attempt.token, spec: spec,
-                    isSolitary: .random(using: &$0), parents: parents, isSuspect: .random(using: &$0))
+                    isIsolated: .random(using: &$0), parents: parents, isSuspect: .random(using: &$0))
                 assignment.isLastAttempt = .random(using: &$0)
                 return assignment
-            }, { $0.assignment($1) }, { (r) throws(WireError) in try r.assignment() }),
-        Kind("report", { $0.report() }, { $0.attemptReport($1) }, { (r) throws(WireError) in try r.attemptReport() }),
+            }, { $0.writeAssignment($1) }, { (r) throws(WireError) in try r.readAssignment() }),
+        Kind(
+            "report", { $0.report() }, { $0.writeAttemptReport($1) },
+            { (r) throws(WireError) in try r.readAttemptReport() }),
         Kind(
             "steal",
-            { StealRequest(wanted: .random(in: 0...Limits.askedTasks, using: &$0), minimumPriority: $0.priority()) },
-            { $0.stealRequest($1) }, { (r) throws(WireError) in try r.stealRequest() }),
+            {
+                StealRequest(
+                    wanted: .random(in: 0...Limits.stealRequestTasks, using: &$0), minimumPriority: $0.priority())
+            },
+            { $0.writeStealRequest($1) }, { (r) throws(WireError) in try r.readStealRequest() }),
     ]
 
     @Test(arguments: kinds) func valueSurvivesRoundTrip(kind: Kind) throws {
@@ -102,11 +118,11 @@ import Testing
     @Test(arguments: [nil, LedgerID(7), LedgerID(.max)]) func anOfferNamesALostLedger(bequeather: LedgerID?) throws {
         var generator = SeededGenerator(seed: 4)
         let offer = OfferRequest(
-            ledger: generator.ledger(), tail: generator.some { $0.entry() }, bequeather: bequeather)
+            ledger: generator.ledger(), tail: generator.some { $0.entry() }, sourceLedger: bequeather)
         var writer = ByteWriter(now: Self.now)
-        writer.offerRequest(offer)
+        writer.writeOfferRequest(offer)
         var reader = ByteReader(writer.bytes, now: Self.now)
-        #expect(try reader.offerRequest() == offer)
+        #expect(try reader.readOfferRequest() == offer)
     }
 
     @Test(arguments: kinds) func messageCutAnywhereIsRefused(kind: Kind) {
@@ -153,13 +169,13 @@ import Testing
     @Test func instantsAreRebasedOnTheReadersClock() throws {
         var writer = ByteWriter(now: Instant(nanoseconds: 1_000))
         let id = TaskID(high: 1, low: 2)
-        writer.acceptance(
+        writer.writeAcceptance(
             Acceptance(
                 id: id, spec: TaskSpec(type: "t"), enqueuedAt: Instant(nanoseconds: 400),
                 due: Instant(nanoseconds: 1_500),
                 expires: nil))
         var reader = ByteReader(writer.bytes, now: Instant(nanoseconds: 9_000))
-        let acceptance = try reader.acceptance()
+        let acceptance = try reader.readAcceptance()
         #expect(acceptance.enqueuedAt == Instant(nanoseconds: 8_400))
         #expect(acceptance.due == Instant(nanoseconds: 9_500))
     }
@@ -167,9 +183,9 @@ import Testing
     @Test func timestampOfBrokenClockIsBroughtIntoRange() throws {
         for (written, read) in [(Int64.min, 0), (-1, 0), (0, 0), (Int64.max, 253_402_300_799_999)] {
             var writer = ByteWriter()
-            writer.timestamp(Timestamp(milliseconds: written))
+            writer.writeTimestamp(Timestamp(milliseconds: written))
             var reader = ByteReader(writer.bytes)
-            #expect(try reader.timestamp() == Timestamp(milliseconds: Int64(read)))
+            #expect(try reader.readTimestamp() == Timestamp(milliseconds: Int64(read)))
         }
     }
 }

@@ -27,9 +27,9 @@ extension SeededGenerator {
     mutating func count() -> UInt32 { UInt32(number(1 << 30)) }
     mutating func ledger() -> LedgerID { LedgerID(UInt32(number(UInt64(UInt32.max)))) }
     mutating func term() -> Term { Term(number(1 << 62)) }
-    mutating func place() -> Place { Place(term: term(), sequence: number(1 << 62)) }
+    mutating func place() -> LogPosition { LogPosition(term: term(), sequence: number(1 << 62)) }
     mutating func task() -> TaskID { TaskID(high: next(), low: next()) }
-    mutating func token() -> Token { Token(run: count(), term: term(), attempt: count()) }
+    mutating func token() -> FencingToken { FencingToken(run: count(), term: term(), attempt: count()) }
     mutating func instant() -> Instant {
         Instant(nanoseconds: .random(in: -1_000_000_000_000...1_000_000_000_000, using: &self))
     }
@@ -104,7 +104,7 @@ extension SeededGenerator {
         Lease(
             token: token(), holder: NodeID(name: node(), generation: Generation(next())), at: timestamp(),
             isStarted: .random(using: &self),
-            silence: Bool.random(using: &self) ? UInt32.random(in: 0...UInt32.max, using: &self) : nil)
+            workerLeaseMilliseconds: Bool.random(using: &self) ? UInt32.random(in: 0...UInt32.max, using: &self) : nil)
     }
 
     mutating func failure() -> TaskFailure {
@@ -159,21 +159,21 @@ extension SeededGenerator {
         case 9: .cancelled(task(), at: timestamp())
         case 10: .expired(task(), at: timestamp())
         case 11: .duplicateDiscarded(task())
-        case 12: .forgotten(task())
+        case 12: .evicted(task())
         case 13: .changed(task(), priority(), due: maybe { $0.instant() }, at: timestamp())
         case 15: .workflowFailing(task(), by: task(), at: timestamp())
         case 16:
             .workflowEnded(
                 task(), one(of: TaskStatus.allCases.filter(\.isFinal), else: .failed), maybe { $0.failure() },
                 at: timestamp())
-        case 20: .saved(task(), token(), bytes())
-        case 19: .calledBack(task(), acceptance())
+        case 20: .checkpointSaved(task(), token(), bytes())
+        case 19: .callbackCreated(task(), acceptance())
         case 14: .dependencyEnded(task(), task(), outcome(), at: timestamp())
         default: .retried(task(), run: count(), enqueuedAt: instant(), at: timestamp())
         }
     }
 
-    mutating func entry() -> LedgerEntry { LedgerEntry(place: place(), event: event()) }
+    mutating func entry() -> LedgerEntry { LedgerEntry(position: place(), event: event()) }
 
     mutating func record() -> TaskRecord {
         let status = one(of: TaskStatus.allCases, else: .pending)
@@ -183,10 +183,10 @@ extension SeededGenerator {
         record.lease = status == .processing ? lease() : nil
         record.run = count()
         record.attempts = count()
-        record.idleLeases = count()
+        record.unstartedLeases = count()
         record.failures = count()
         record.interruptions = count()
-        record.pardoned = count()
+        record.interruptionsBeforeProgress = count()
         record.isCancelRequested = .random(using: &self)
         record.duplicatesDiscarded = count()
         record.startedAt = maybe { $0.timestamp() }
@@ -202,11 +202,11 @@ extension SeededGenerator {
         record.parents = record.spec.dependencies.parents.map { _ in maybe { $0.outcome() } }
         record.failedBy = maybe { $0.task() }
         record.history = history()
-        record.isCalledBack = status.isFinal && record.spec.callbackURL != nil && Bool.random(using: &self)
+        record.hasCallbackDelivery = status.isFinal && record.spec.callbackURL != nil && Bool.random(using: &self)
         return record
     }
 
-    mutating func history() -> TaskHistory { TaskHistory(steps: some { $0.step() }, cut: count()) }
+    mutating func history() -> TaskHistory { TaskHistory(steps: some { $0.step() }, truncatedCount: count()) }
 
     mutating func step() -> TaskHistory.Step {
         let kind: TaskHistory.Step.Kind =
@@ -232,7 +232,7 @@ extension SeededGenerator {
         case 1: .held(place())
         case 2: .copying
         case 3: .sealed(term())
-        default: .mismatch(last: place(), tail: some { $0.entry() }, isWhole: .random(using: &self))
+        default: .mismatch(last: place(), tail: some { $0.entry() }, isComplete: .random(using: &self))
         }
     }
 

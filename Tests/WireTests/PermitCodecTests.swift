@@ -6,13 +6,13 @@ import Testing
 @Suite struct PermitCodecTests {
     @Test func golden() throws {
         let asker = NodeID(name: try #require(NodeName("n")), generation: Generation(7))
-        let request = PermitRequest(asker: asker, view: 300, number: 2)
+        let request = PermitRequest(requester: asker, view: 300, number: 2)
         let requestHex = "016e" + "0000000000000007" + "ac02" + "02"
-        #expect(GoldenSamples.hex { $0.permitRequest(request) } == requestHex)
+        #expect(GoldenSamples.hex { $0.writePermitRequest(request) } == requestHex)
         var writer = ByteWriter()
-        writer.permitRequest(request)
+        writer.writePermitRequest(request)
         var reader = ByteReader(writer.bytes)
-        #expect(try reader.permitRequest() == request)
+        #expect(try reader.readPermitRequest() == request)
         try reader.finish()
 
         let verdicts: [(PermitVerdict, String)] = [
@@ -20,27 +20,27 @@ import Testing
         ]
         for (verdict, hex) in verdicts {
             let reply = PermitReply(number: 5, disk: StoreID(9), verdict: verdict)
-            #expect(GoldenSamples.hex { $0.permitReply(reply) } == "05" + "0000000000000009" + hex)
+            #expect(GoldenSamples.hex { $0.writePermitReply(reply) } == "05" + "0000000000000009" + hex)
             var writer = ByteWriter()
-            writer.permitReply(reply)
+            writer.writePermitReply(reply)
             var reader = ByteReader(writer.bytes)
-            #expect(try reader.permitReply() == reply)
+            #expect(try reader.readPermitReply() == reply)
             try reader.finish()
         }
         #expect(throws: WireError.invalid("verdict about a permit")) {
             var reader = ByteReader([5, 0, 0, 0, 0, 0, 0, 0, 9, 4])
-            _ = try reader.permitReply()
+            _ = try reader.readPermitReply()
         }
     }
 
     /// Nodes of Apus 1.1 read an answer without the field, and skip it.
     @Test func aVoterSaysThatItKnowsSuccessions() throws {
-        let reply = PermitReply(number: 5, disk: StoreID(9), verdict: .granted, knowsSuccessions: true)
-        #expect(GoldenSamples.hex { $0.permitReply(reply) } == "05" + "0000000000000009" + "01" + "0200")
+        let reply = PermitReply(number: 5, disk: StoreID(9), verdict: .granted, supportsSuccession: true)
+        #expect(GoldenSamples.hex { $0.writePermitReply(reply) } == "05" + "0000000000000009" + "01" + "0200")
         var writer = ByteWriter()
-        writer.permitReply(reply)
+        writer.writePermitReply(reply)
         var reader = ByteReader(writer.bytes)
-        #expect(try reader.permitReply() == reply)
+        #expect(try reader.readPermitReply() == reply)
         var earlier = ByteReader(Array(writer.bytes.dropFirst(10)))
         try earlier.finish()
     }

@@ -11,15 +11,16 @@ import Testing
         let expected: [MessageTag: UInt16] = [
             .append: 1, .copy: 2, .offer: 3, .grant: 4, .holds: 5, .lookup: 6, .list: 7, .cancel: 8, .status: 9,
             .forward: 10, .positions: 11, .pushPull: 12, .permit: 13, .claim: 30, .schedules: 31, .inspect: 14,
-            .wish: 15, .sweep: 16, .groups: 19, .order: 20, .recall: 21, .pulse: 62, .moments: 63,
+            .changeTask: 15, .changeDeadLetters: 16, .groups: 19, .order: 20, .cancelAll: 21, .liveStats: 62,
+            .statsSamples: 63,
             .view: 32, .evidence: 33, .steal: 34, .began: 35, .report: 36, .settled: 37, .stop: 38, .noted: 39,
-            .serves: 40, .parents: 24, .workflow: 25, .extend: 26, .standings: 77, .groupedSteps: 85,
+            .serves: 40, .parents: 24, .workflow: 25, .extend: 26, .workflowProgress: 77, .groupedSteps: 85,
             .pagedParents: 86,
             .parentsEnded: 44, .keyed: 17, .ship: 18, .export: 81, .recognize: 82, .restore: 83,
             .keep: 48, .read: 49, .needed: 50, .scrub: 51, .doubt: 52, .installed: 53,
-            .sheets: 73, .sums: 74, .ended: 75, .hidden: 76, .sheetPart: 69,
-            .visit: 54, .finish: 55, .note: 59, .expect: 56, .ready: 57, .types: 58, .suspects: 64,
-            .detour: 65, .tokenless: 70, .keys: 71, .mending: 72,
+            .historyInventory: 73, .historyAggregate: 74, .searchArchive: 75, .hidden: 76, .historyChunk: 69,
+            .acquireLeases: 54, .finish: 55, .note: 59, .expect: 56, .ready: 57, .types: 58, .suspects: 64,
+            .relay: 65, .tokenless: 70, .keys: 71, .underReplicatedResults: 72,
             .errors: 79, .retried: 80, .stalledKeys: 87,
         ]
         for tag in MessageTag.allCases { #expect(expected[tag] == tag.rawValue, "\(tag)") }
@@ -66,26 +67,33 @@ import Testing
     @Test func aChangeOfSettingsIsRefusedWhenItIsCutOrChangedIntoNonsense() {
         for length in 0..<Self.changeBytes.count {
             #expect(throws: WireError.self) {
-                try decode(Array(Self.changeBytes[..<length])) { reader throws(WireError) in try reader.evidence() }
+                try decode(Array(Self.changeBytes[..<length])) { reader throws(WireError) in
+                    try reader.readViewChangeRequest()
+                }
             }
         }
         var bytes = Self.changeBytes
         bytes[19] = 0x20  // the queue's name
-        #expect(throws: WireError.self) { try decode(bytes) { reader throws(WireError) in try reader.evidence() } }
+        #expect(throws: WireError.self) {
+            try decode(bytes) { reader throws(WireError) in try reader.readViewChangeRequest() }
+        }
     }
 
     @Test func evidenceHasItsGoldenBytes() throws {
-        let ask = LearnerAsk(ledger: LedgerID(300), view: 5, term: Term(2), learner: holder)
+        let ask = LearnerPromotion(ledger: LedgerID(300), view: 5, term: Term(2), learner: holder)
         let tail: [UInt8] = [0xAC, 2, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 2, 1, 0x62, 0, 0, 0, 0, 0, 0, 0, 7]
-        let all: [(Evidence, [UInt8])] = [
-            (.ask(ask), [1] + tail), (.askFailed(ask), [2] + tail),
-            (.unreachable(BackupComplaint(ledger: LedgerID(300), view: 5, term: Term(2), backup: holder)), [3] + tail),
+        let all: [(ViewChangeRequest, [UInt8])] = [
+            (.promoteLearner(ask), [1] + tail), (.promotionFailed(ask), [2] + tail),
+            (
+                .unreachable(UnreachableBackup(ledger: LedgerID(300), view: 5, term: Term(2), backup: holder)),
+                [3] + tail
+            ),
             (.drained(DrainedLedger(ledger: LedgerID(300), view: 5, term: Term(2))), [4] + tail.prefix(18)),
             (.change(Self.change), Self.changeBytes),
         ]
         for (evidence, golden) in all {
-            #expect(bytes { $0.evidence(evidence) } == golden)
-            let decoded = try decode(golden) { reader throws(WireError) in try reader.evidence() }
+            #expect(bytes { $0.writeViewChangeRequest(evidence) } == golden)
+            let decoded = try decode(golden) { reader throws(WireError) in try reader.readViewChangeRequest() }
             #expect(decoded == evidence)
         }
     }
@@ -93,32 +101,32 @@ import Testing
     @Test func repliesHaveTheirGoldenBytes() throws {
         let id = TaskID(high: 1, low: 2)
         let idBytes: [UInt8] = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2]
-        #expect(bytes { $0.lookupReply(.unknown(viewNumber: 9)) } == [2, 0, 0, 0, 0, 0, 0, 0, 9])
-        #expect(bytes { $0.lookupReply(.forgotten) } == [4])
-        for reply in [LookupReply.unknown(viewNumber: 9), .unsettled, .forgotten] {
-            let decoded = try decode(bytes { $0.lookupReply(reply) }) { reader throws(WireError) in
-                try reader.lookupReply()
+        #expect(bytes { $0.writeLookupReply(.unknown(viewNumber: 9)) } == [2, 0, 0, 0, 0, 0, 0, 0, 9])
+        #expect(bytes { $0.writeLookupReply(.evicted) } == [4])
+        for reply in [LookupReply.unknown(viewNumber: 9), .unsettled, .evicted] {
+            let decoded = try decode(bytes { $0.writeLookupReply(reply) }) { reader throws(WireError) in
+                try reader.readLookupReply()
             }
             #expect(decoded == reply)
         }
-        #expect(bytes { $0.cancelReply(CancelReply(decision: .finished, record: nil)) } == [3, 0])
+        #expect(bytes { $0.writeCancelReply(CancelReply(decision: .finished, record: nil)) } == [3, 0])
         let accepted = ForwardReply.accepted([id], holders: [Self.name("a")])
-        #expect(bytes { $0.forwardReply(accepted) } == [1, 1] + idBytes + [1, 1, 0x61])
-        #expect(bytes { $0.forwardReply(.full(fitting: 3, retryAfter: 200)) } == [2, 3, 0xC8, 1])
-        #expect(bytes { $0.forwardReply(.unavailable) } == [3])
+        #expect(bytes { $0.writeForwardReply(accepted) } == [1, 1] + idBytes + [1, 1, 0x61])
+        #expect(bytes { $0.writeForwardReply(.full(fitting: 3, retryAfter: 200)) } == [2, 3, 0xC8, 1])
+        #expect(bytes { $0.writeForwardReply(.unavailable) } == [3])
         let request = ListRequest(statuses: 6, queue: "q", taskType: nil, before: id, limit: 50)
-        #expect(bytes { $0.listRequest(request) } == [6, 1, 1, 0x71, 0, 0, 0, 1] + idBytes + [0, 0, 0, 50, 0, 0])
-        #expect(bytes { $0.forwardReply(.queueFull(fitting: 7)) } == [5, 0, 0, 0, 7])
-        let full = ForwardReply.diskFull(folder: "/a")
-        #expect(bytes { $0.forwardReply(full) } == [4, 2, 0x2F, 0x61])
+        #expect(bytes { $0.writeListRequest(request) } == [6, 1, 1, 0x71, 0, 0, 0, 1] + idBytes + [0, 0, 0, 50, 0, 0])
+        #expect(bytes { $0.writeForwardReply(.queueFull(fitting: 7)) } == [5, 0, 0, 0, 7])
+        let full = ForwardReply.diskFull(directory: "/a")
+        #expect(bytes { $0.writeForwardReply(full) } == [4, 2, 0x2F, 0x61])
         for reply in [accepted, .full(fitting: 0, retryAfter: 60), .unavailable, full] {
-            let decoded = try decode(bytes { $0.forwardReply(reply) }) { reader throws(WireError) in
-                try reader.forwardReply()
+            let decoded = try decode(bytes { $0.writeForwardReply(reply) }) { reader throws(WireError) in
+                try reader.readForwardReply()
             }
             #expect(decoded == reply)
         }
-        let decoded = try decode(bytes { $0.listRequest(request) }) { reader throws(WireError) in
-            try reader.listRequest()
+        let decoded = try decode(bytes { $0.writeListRequest(request) }) { reader throws(WireError) in
+            try reader.readListRequest()
         }
         #expect(decoded == request)
     }
@@ -126,19 +134,19 @@ import Testing
     /// A node that knows no filter by metadata or time must not answer as if all fitted it.
     @Test func searchesGrowByFieldsThatMustBeKnown() throws {
         var request = ListRequest(statuses: 0, queue: nil, taskType: nil, before: nil, limit: 2)
-        let first = bytes { $0.listRequest(request) }
+        let first = bytes { $0.writeListRequest(request) }
         request.labels = [.init(key: "k", value: "v")]
         request.since = Timestamp(milliseconds: 300)
         request.budget = 7
-        let all = bytes { $0.listRequest(request) }
+        let all = bytes { $0.writeListRequest(request) }
         #expect(all == first + [3, 5, 1, 1, 0x6B, 1, 0x76, 5, 2, 0xAC, 2, 6, 4, 0, 0, 0, 7])
-        #expect(try decode(all) { reader throws(WireError) in try reader.listRequest() } == request)
+        #expect(try decode(all) { reader throws(WireError) in try reader.readListRequest() } == request)
         let id = TaskID(high: 1, low: 2)
         let reply = ListReply(tasks: [], stoppedAt: id)
-        let written = bytes { $0.listReply(reply) }
-        #expect(written == [0, 2, 16] + bytes { $0.taskID(id) })
-        #expect(try decode(written) { reader throws(WireError) in try reader.listReply() } == reply)
-        #expect(try decode([0]) { reader throws(WireError) in try reader.listReply() } == ListReply(tasks: []))
+        let written = bytes { $0.writeListReply(reply) }
+        #expect(written == [0, 2, 16] + bytes { $0.writeTaskID(id) })
+        #expect(try decode(written) { reader throws(WireError) in try reader.readListReply() } == reply)
+        #expect(try decode([0]) { reader throws(WireError) in try reader.readListReply() } == ListReply(tasks: []))
     }
 
     /// Which ledgers were looked at is the last field of each answer about many tasks.
@@ -146,20 +154,23 @@ import Testing
         let covered: Set = [LedgerID(300), LedgerID(1)]
         let ledgers: [UInt8] = [4, 2, 1, 0xAC, 2]
         let list = ListReply(tasks: [], covered: covered)
-        #expect(bytes { $0.listReply(list) } == [0, 4] + ledgers)
-        #expect(try decode([0, 4] + ledgers) { reader throws(WireError) in try reader.listReply() } == list)
-        let groups = GroupsReply(groups: DeadLetterGroups([], searched: 0), covered: covered)
-        #expect(bytes { $0.groupsReply(groups) } == [0, 0, 2] + ledgers)
-        #expect(try decode([0, 0, 2] + ledgers) { reader throws(WireError) in try reader.groupsReply() } == groups)
-        let sweep = DeadLetterChangeReply(done: 1, left: 2, isCommitted: true, covered: covered)
-        #expect(bytes { $0.deadLetterChangeReply(sweep) } == [1, 2, 1, 2] + ledgers)
+        #expect(bytes { $0.writeListReply(list) } == [0, 4] + ledgers)
+        #expect(try decode([0, 4] + ledgers) { reader throws(WireError) in try reader.readListReply() } == list)
+        let groups = DeadLetterGroupsReply(groups: DeadLetterGroups([], searched: 0), covered: covered)
+        #expect(bytes { $0.writeDeadLetterGroupsReply(groups) } == [0, 0, 2] + ledgers)
         #expect(
-            try decode([1, 2, 1, 2] + ledgers) { reader throws(WireError) in try reader.deadLetterChangeReply() }
+            try decode([0, 0, 2] + ledgers) { reader throws(WireError) in try reader.readDeadLetterGroupsReply() }
+                == groups)
+        let sweep = DeadLetterChangeReply(changed: 1, remaining: 2, isCommitted: true, covered: covered)
+        #expect(bytes { $0.writeDeadLetterChangeReply(sweep) } == [1, 2, 1, 2] + ledgers)
+        #expect(
+            try decode([1, 2, 1, 2] + ledgers) { reader throws(WireError) in try reader.readDeadLetterChangeReply() }
                 == sweep)
         let recall = CancelAllReply(cancelled: 1, requested: 2, stoppedAt: nil, isCommitted: true, covered: covered)
-        #expect(bytes { $0.cancelAllReply(recall) } == [1, 2, 0, 1, 2] + ledgers)
+        #expect(bytes { $0.writeCancelAllReply(recall) } == [1, 2, 0, 1, 2] + ledgers)
         #expect(
-            try decode([1, 2, 0, 1, 2] + ledgers) { reader throws(WireError) in try reader.cancelAllReply() } == recall)
+            try decode([1, 2, 0, 1, 2] + ledgers) { reader throws(WireError) in try reader.readCancelAllReply() }
+                == recall)
     }
 
     private var statistics: QueueStatistics {
@@ -175,28 +186,30 @@ import Testing
     private var status: NodeStatus {
         var status = firstStatus
         status.breakers = [
-            NodeStatus.Breaker(taskType: "email", rest: .seconds(1), queues: ["default", "mail"]),
-            NodeStatus.Breaker(taskType: "sms", rest: nil),
+            NodeStatus.Breaker(taskType: "email", cooldown: .seconds(1), queues: ["default", "mail"]),
+            NodeStatus.Breaker(taskType: "sms", cooldown: nil),
         ]
-        status.takeovers[0].course = Takeover.Course(
-            lastHeard: Timestamp(milliseconds: 5), wasRunning: 2, firstStart: Timestamp(milliseconds: 9), left: 300)
-        var figures = TypeFigures(name: "email")
-        (figures.running, figures.completed, figures.failed) = (1, 300, 2)
-        figures.waits.add(.milliseconds(20))
-        figures.runs.add(.seconds(3))
-        figures.span = .seconds(60)
-        status.types = [figures, TypeFigures(name: "sms")]
+        status.failovers[0].progress = Failover.Progress(
+            lastContact: Timestamp(milliseconds: 5), interrupted: 2, firstStart: Timestamp(milliseconds: 9),
+            remaining: 300)
+        var stats = TypeStats(name: "email")
+        (stats.running, stats.completed, stats.failed) = (1, 300, 2)
+        stats.waits.add(.milliseconds(20))
+        stats.runs.add(.seconds(3))
+        stats.span = .seconds(60)
+        status.types = [stats, TypeStats(name: "sms")]
         status.keys = NodeStatus.Keys(count: 300, bytes: 799, limit: 1000)
         status.files = NodeStatus.Files(count: 301, bytes: 5000, limit: 9000)
         status.workers = [
-            WorkerNote(
+            WorkerSnapshot(
                 name: Self.name("w"),
-                card: WorkerCard(host: "h", process: 300, slots: 8, stuck: 1, app: "shop 41", library: "python 1.2"),
-                taskTypes: ["a", "b"], queues: ["q"], limit: 300, isStopping: true, asking: .seconds(1), isShared: true),
-            WorkerNote(name: Self.name("v"), taskTypes: [], limit: 1, silence: .seconds(9)),
+                info: WorkerInfo(host: "h", process: 300, slots: 8, stuck: 1, app: "shop 41", library: "python 1.2"),
+                taskTypes: ["a", "b"], queues: ["q"], limit: 300, isStopping: true, pollingFor: .seconds(1),
+                isNameShared: true),
+            WorkerSnapshot(name: Self.name("v"), taskTypes: [], limit: 1, sinceLastContact: .seconds(9)),
         ]
-        status.shares = [
-            WorkerShare(
+        status.workerLeases = [
+            WorkerLeaseSummary(
                 worker: Self.name("w"), count: 300,
                 runs: [.init(task: TaskID(high: 1, low: 2), taskType: "a", since: Timestamp(milliseconds: 7))])
         ]
@@ -206,30 +219,31 @@ import Testing
     private var firstStatus: NodeStatus {
         NodeStatus(
             node: NodeID(name: Self.name("a"), generation: Generation(3)), viewNumber: 4, viewDigest: 5,
-            load: LoadDigest(ready: 1, open: 2, headPriority: 3, isDraining: true, freeSlots: 4, oldestAge: 5),
+            load: LoadDigest(ready: 1, unfinished: 2, headPriority: 3, isDraining: true, freeSlots: 4, oldestAge: 5),
             slotCount: 8,
             busy: [
                 NodeStatus.Slot(
                     index: 1, task: TaskID(high: 1, low: 2), taskType: "echo", queue: "default", ledger: LedgerID(6),
                     since: Timestamp(milliseconds: 7))
             ], taskTypes: ["echo", "noop"], completed: 9, failed: 10, duplicatesDiscarded: 11, stolen: 12,
-            unwrittenResults: 13, isRegistryConnected: true, ledgers: [NodeStatus.Ledger(id: LedgerID(6), open: 2)],
+            unwrittenResults: 13, isRegistryConnected: true,
+            ledgers: [NodeStatus.Ledger(id: LedgerID(6), unfinished: 2)],
             queues: [
                 NodeStatus.Queue(
                     name: "default", counts: [0, 1, 2, 3, 4, 5, 6, 7], oldestAge: .seconds(2), statistics: statistics),
                 NodeStatus.Queue(name: "other", counts: [0, 1, 2, 3, 4, 5, 6, 7]),
             ],
-            takeovers: [
-                Takeover(
+            failovers: [
+                Failover(
                     ledger: LedgerID(6), term: Term(2), from: Self.name("b"), to: Self.name("a"),
                     at: Timestamp(milliseconds: 8), recovered: 400)
             ],
             disk: NodeStatus.Disk(
                 journalBytes: 300, isFull: true, sync: "always", sinceSync: .milliseconds(14),
                 worstSync: .microseconds(15)),
-            standing: NodeStatus.Standing(mayStart: false, reachesMajority: true, unreadiness: "it drains"),
-            letters: NodeStatus.Letters(count: 3, bytes: 300, oldest: Timestamp(milliseconds: 16), dropped: 1),
-            retention: NodeStatus.Retention(outcomes: 4, outcomeBytes: 300, cut: 5, queuedBytes: 6))
+            readiness: NodeStatus.Readiness(mayStart: false, reachesMajority: true, notReadyReason: "it drains"),
+            deadLetters: NodeStatus.DeadLetters(count: 3, bytes: 300, oldest: Timestamp(milliseconds: 16), dropped: 1),
+            retention: NodeStatus.Retention(outcomes: 4, outcomeBytes: 300, evicted: 5, queuedBytes: 6))
     }
 
     /// What stands at the end of a status.
@@ -238,14 +252,15 @@ import Testing
             [0xAC, 2, 1, 6] + Array("always".utf8) + [1, 0, 0, 0, 0, 0, 0xD5, 0x9F, 0x80, 0, 0, 0, 0, 0, 0, 0x3A, 0x98]
             + [0, 1, 1, 9] + Array("it drains".utf8) + [3, 0xAC, 2, 1, 1, 16]
             + [4, 0xAC, 2, 5, 6]
-        #expect(bytes { $0.nodeStatus(firstStatus) }.suffix(golden.count) == golden[...])
+        #expect(bytes { $0.writeNodeStatus(firstStatus) }.suffix(golden.count) == golden[...])
     }
 
     /// A path of a file system may be longer than anybody wants to read.
     @Test func aLongTextIsCutBetweenTwoCharacters() throws {
         let folder = "/" + String(repeating: "\u{E9}", count: 2000)
-        let decoded = try decode(bytes { $0.forwardReply(.diskFull(folder: folder)) }) { reader throws(WireError) in
-            try reader.forwardReply()
+        let decoded = try decode(bytes { $0.writeForwardReply(.diskFull(directory: folder)) }) {
+            reader throws(WireError) in
+            try reader.readForwardReply()
         }
         guard case .diskFull(let told) = decoded else {
             Issue.record("\(decoded)")
@@ -255,17 +270,18 @@ import Testing
     }
 
     @Test func aStatusSurvives() throws {
-        let decoded = try decode(bytes { $0.nodeStatus(status) }) { reader throws(WireError) in try reader.nodeStatus()
+        let decoded = try decode(bytes { $0.writeNodeStatus(status) }) { reader throws(WireError) in
+            try reader.readNodeStatus()
         }
         #expect(decoded == status)
     }
 
     /// Every cut is refused, and no changed byte traps; what still decodes survives a round trip.
     @Test func damagedStatusesAreRefused() {
-        let whole = bytes { $0.nodeStatus(firstStatus) }
+        let whole = bytes { $0.writeNodeStatus(firstStatus) }
         for length in whole.indices {
             #expect(throws: WireError.self) {
-                try decode(Array(whole.prefix(length))) { reader throws(WireError) in try reader.nodeStatus() }
+                try decode(Array(whole.prefix(length))) { reader throws(WireError) in try reader.readNodeStatus() }
             }
         }
         var generator = SeededGenerator(seed: 11)
@@ -274,10 +290,10 @@ import Testing
             changed[Int.random(in: changed.indices, using: &generator)] = .random(in: 0...255, using: &generator)
             let decoded: NodeStatus
             do throws(WireError) {
-                decoded = try decode(changed) { reader throws(WireError) in try reader.nodeStatus() }
+                decoded = try decode(changed) { reader throws(WireError) in try reader.readNodeStatus() }
             } catch { continue }
-            let again = try? decode(bytes { $0.nodeStatus(decoded) }) { reader throws(WireError) in
-                try reader.nodeStatus()
+            let again = try? decode(bytes { $0.writeNodeStatus(decoded) }) { reader throws(WireError) in
+                try reader.readNodeStatus()
             }
             #expect(again == decoded)
         }
@@ -285,9 +301,17 @@ import Testing
 
     @Test(arguments: [[UInt8](), [0], [5], [255, 1, 2, 3]])
     func unknownTagsAreRefused(bytes: [UInt8]) {
-        #expect(throws: WireError.self) { try decode(bytes) { reader throws(WireError) in try reader.evidence() } }
-        #expect(throws: WireError.self) { try decode(bytes) { reader throws(WireError) in try reader.lookupReply() } }
-        #expect(throws: WireError.self) { try decode(bytes) { reader throws(WireError) in try reader.forwardReply() } }
-        #expect(throws: WireError.self) { try decode(bytes) { reader throws(WireError) in try reader.cancelReply() } }
+        #expect(throws: WireError.self) {
+            try decode(bytes) { reader throws(WireError) in try reader.readViewChangeRequest() }
+        }
+        #expect(throws: WireError.self) {
+            try decode(bytes) { reader throws(WireError) in try reader.readLookupReply() }
+        }
+        #expect(throws: WireError.self) {
+            try decode(bytes) { reader throws(WireError) in try reader.readForwardReply() }
+        }
+        #expect(throws: WireError.self) {
+            try decode(bytes) { reader throws(WireError) in try reader.readCancelReply() }
+        }
     }
 }

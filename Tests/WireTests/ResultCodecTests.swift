@@ -7,7 +7,7 @@ import Testing
 /// Detached results on the wire, and in the journal.
 struct ResultCodecTests {
     private static let id = ResultID(
-        task: TaskID(high: 1, low: 2), token: Token(run: 1, term: Term(2), attempt: 3))
+        task: TaskID(high: 1, low: 2), token: FencingToken(run: 1, term: Term(2), attempt: 3))
     private static let idHex = "00000000000000010000000000000002" + "010203"
 
     private static func hex(_ write: (inout ByteWriter) -> Void) -> String { GoldenSamples.hex(write) }
@@ -22,17 +22,19 @@ struct ResultCodecTests {
 
     @Test func goldenBytes() throws {
         let holderHex = "026e30" + "0000000000000000"
-        #expect(Self.hex { $0.taskResult([0x31]) } == "01" + "0131")
+        #expect(Self.hex { $0.writeTaskResult([0x31]) } == "01" + "0131")
         let detached = try Self.detached(1)
-        #expect(Self.hex { $0.taskResult(detached) } == "02" + "f0a204" + "01020304" + "01" + holderHex)
+        #expect(Self.hex { $0.writeTaskResult(detached) } == "02" + "f0a204" + "01020304" + "01" + holderHex)
         let holders = try Self.holders(1)
         let moved = LedgerEvent.resultMoved(Self.id.task, Self.id.token, to: holders)
-        #expect(Self.hex { $0.ledgerEvent(moved) } == "19" + Self.idHex + "01" + holderHex)
-        let keep = KeepRequest(id: Self.id, byteCount: 3, offset: 1, part: [7, 8])
-        #expect(Self.hex { $0.keepRequest(keep) } == Self.idHex + "03" + "01" + "020708")
-        #expect(Self.hex { $0.readRequest(ReadRequest(id: Self.id, offset: 300)) } == Self.idHex + "ac02")
-        let scrub = ScrubRequest(id: Self.id, byteCount: 300, checksum: 0x0102_0304)
-        #expect(Self.hex { $0.scrubRequest(scrub) } == Self.idHex + "ac02" + "01020304")
+        #expect(Self.hex { $0.writeLedgerEvent(moved) } == "19" + Self.idHex + "01" + holderHex)
+        let keep = StoreResultRequest(id: Self.id, byteCount: 3, offset: 1, part: [7, 8])
+        #expect(Self.hex { $0.writeStoreResultRequest(keep) } == Self.idHex + "03" + "01" + "020708")
+        #expect(
+            Self.hex { $0.writeFetchResultRequest(FetchResultRequest(id: Self.id, offset: 300)) } == Self.idHex + "ac02"
+        )
+        let scrub = ScrubResultRequest(id: Self.id, byteCount: 300, checksum: 0x0102_0304)
+        #expect(Self.hex { $0.writeScrubResultRequest(scrub) } == Self.idHex + "ac02" + "01020304")
         #expect(MessageTag.keep.rawValue == 48)
         #expect(MessageTag.read.rawValue == 49)
         #expect(MessageTag.needed.rawValue == 50)
@@ -56,19 +58,29 @@ struct ResultCodecTests {
     @Test func whatIsWrittenIsReadAgain() throws {
         for result in [TaskResult.inline([]), [1, 2], try Self.detached(1), try Self.detached(Limits.copies)] {
             #expect(
-                try Self.reading({ $0.taskResult(result) }, { (r) throws(WireError) in try r.taskResult() }) == result)
+                try Self.reading({ $0.writeTaskResult(result) }, { (r) throws(WireError) in try r.readTaskResult() })
+                    == result)
         }
-        let keep = KeepRequest(id: Self.id, byteCount: 16 << 20, offset: 3, part: [7])
-        #expect(try Self.reading({ $0.keepRequest(keep) }, { (r) throws(WireError) in try r.keepRequest() }) == keep)
-        let read = ReadRequest(id: Self.id, offset: 5)
-        #expect(try Self.reading({ $0.readRequest(read) }, { (r) throws(WireError) in try r.readRequest() }) == read)
-        let scrub = ScrubRequest(id: Self.id, byteCount: 16 << 20, checksum: .max)
+        let keep = StoreResultRequest(id: Self.id, byteCount: 16 << 20, offset: 3, part: [7])
         #expect(
-            try Self.reading({ $0.scrubRequest(scrub) }, { (r) throws(WireError) in try r.scrubRequest() }) == scrub)
+            try Self.reading(
+                { $0.writeStoreResultRequest(keep) }, { (r) throws(WireError) in try r.readStoreResultRequest() })
+                == keep)
+        let read = FetchResultRequest(id: Self.id, offset: 5)
+        #expect(
+            try Self.reading(
+                { $0.writeFetchResultRequest(read) }, { (r) throws(WireError) in try r.readFetchResultRequest() })
+                == read)
+        let scrub = ScrubResultRequest(id: Self.id, byteCount: 16 << 20, checksum: .max)
+        #expect(
+            try Self.reading(
+                { $0.writeScrubResultRequest(scrub) }, { (r) throws(WireError) in try r.readScrubResultRequest() })
+                == scrub)
         for part in [nil, [1, 2]] as [[UInt8]?] {
             #expect(
                 try Self.reading(
-                    { $0.optional(part) { $0.byteString($1) } }, { (r) throws(WireError) in try r.resultPart() })
+                    { $0.writeOptional(part) { $0.writeByteString($1) } },
+                    { (r) throws(WireError) in try r.readResultPart() })
                     == part)
         }
     }
@@ -77,34 +89,36 @@ struct ResultCodecTests {
     @Test func whatMakesNoSenseIsRefused() throws {
         for result in [try Self.detached(0), try Self.detached(Limits.copies + 1)] {
             #expect(throws: WireError.self) {
-                try Self.reading({ $0.taskResult(result) }, { (r) throws(WireError) in try r.taskResult() })
+                try Self.reading({ $0.writeTaskResult(result) }, { (r) throws(WireError) in try r.readTaskResult() })
             }
         }
         let large = try Self.detached(1, bytes: 16 << 20 + 1)
         #expect(throws: WireError.tooLarge("bytes of a result")) {
-            try Self.reading({ $0.taskResult(large) }, { (r) throws(WireError) in try r.taskResult() })
+            try Self.reading({ $0.writeTaskResult(large) }, { (r) throws(WireError) in try r.readTaskResult() })
         }
         let parts = [
-            KeepRequest(id: Self.id, byteCount: 3, offset: 2, part: [7, 8]),
-            KeepRequest(id: Self.id, byteCount: 3, offset: 0, part: []),
-            KeepRequest(id: Self.id, byteCount: 16 << 20 + 1, offset: 0, part: [1]),
-            KeepRequest(
+            StoreResultRequest(id: Self.id, byteCount: 3, offset: 2, part: [7, 8]),
+            StoreResultRequest(id: Self.id, byteCount: 3, offset: 0, part: []),
+            StoreResultRequest(id: Self.id, byteCount: 16 << 20 + 1, offset: 0, part: [1]),
+            StoreResultRequest(
                 id: Self.id, byteCount: 16 << 20, offset: 0, part: Array(repeating: 0, count: 256 << 10 + 1)),
         ]
         for part in parts {
             #expect(throws: WireError.self) {
-                try Self.reading({ $0.keepRequest(part) }, { (r) throws(WireError) in try r.keepRequest() })
+                try Self.reading(
+                    { $0.writeStoreResultRequest(part) }, { (r) throws(WireError) in try r.readStoreResultRequest() })
             }
         }
         #expect(throws: WireError.invalid("result retention state")) {
-            try Self.reading({ $0.uint8(4) }, { (r) throws(WireError) in try r.resultNeed() })
+            try Self.reading({ $0.writeUInt8(4) }, { (r) throws(WireError) in try r.readResultRetentionState() })
         }
         #expect(throws: WireError.invalid("state of a copy")) {
-            try Self.reading({ $0.uint8(0) }, { (r) throws(WireError) in try r.copyState() })
+            try Self.reading({ $0.writeUInt8(0) }, { (r) throws(WireError) in try r.readCopyState() })
         }
-        let scrub = ScrubRequest(id: Self.id, byteCount: 16 << 20 + 1, checksum: 0)
+        let scrub = ScrubResultRequest(id: Self.id, byteCount: 16 << 20 + 1, checksum: 0)
         #expect(throws: WireError.tooLarge("bytes of a result")) {
-            try Self.reading({ $0.scrubRequest(scrub) }, { (r) throws(WireError) in try r.scrubRequest() })
+            try Self.reading(
+                { $0.writeScrubResultRequest(scrub) }, { (r) throws(WireError) in try r.readScrubResultRequest() })
         }
     }
 }

@@ -40,7 +40,7 @@ import Testing
     }
 
     private func decodeChange(_ bytes: [UInt8]) throws(WireError) -> SettingsChange {
-        try decode(bytes) { reader throws(WireError) in try reader.settingsChange() }
+        try decode(bytes) { reader throws(WireError) in try reader.readSettingsChange() }
     }
 
     private static let head: [UInt8] = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2]
@@ -50,16 +50,16 @@ import Testing
         let golden: [UInt8] =
             Self.head + [10, 1, 0x73, 1, 6] + Array("@daily".utf8) + [3] + Array("UTC".utf8)
             + [0xAC, 2, 3, 2, 1, 5, UInt8(task.count)] + task + [9, 3, 2, 0]
-        #expect(bytes { $0.settingsChange(Self.change(.schedule(Self.schedule))) } == golden)
+        #expect(bytes { $0.writeSettingsChange(Self.change(.schedule(Self.schedule))) } == golden)
         #expect(try decodeChange(golden) == Self.change(.schedule(Self.schedule)))
         var every = Self.schedule
         every.timing = .interval(30_000)
         let interval: [UInt8] =
             Self.head + [10, 1, 0x73, 2, 0xB0, 0xEA, 1, 0xAC, 2, 3, 2, 1, 5, UInt8(task.count)] + task + [9, 3, 2, 0]
-        #expect(bytes { $0.settingsChange(Self.change(.schedule(every))) } == interval)
+        #expect(bytes { $0.writeSettingsChange(Self.change(.schedule(every))) } == interval)
         #expect(try decodeChange(interval) == Self.change(.schedule(every)))
         let deletion: [UInt8] = Self.head + [11, 1, 0x73]
-        #expect(bytes { $0.settingsChange(Self.change(.deleteSchedule("s"))) } == deletion)
+        #expect(bytes { $0.writeSettingsChange(Self.change(.deleteSchedule("s"))) } == deletion)
         #expect(try decodeChange(deletion) == Self.change(.deleteSchedule("s")))
         for length in 0..<golden.count {
             #expect(throws: WireError.self) { try decodeChange(Array(golden[..<length])) }
@@ -77,7 +77,7 @@ import Testing
     func whatIsTooLargeOrNoTaskIsRefused(change: @Sendable (inout ScheduleSettings) -> Void) {
         var bad = Self.schedule
         change(&bad)
-        let bytes = bytes { $0.settingsChange(Self.change(.schedule(bad))) }
+        let bytes = bytes { $0.writeSettingsChange(Self.change(.schedule(bad))) }
         #expect(throws: WireError.self) { try decodeChange(bytes) }
     }
 
@@ -85,47 +85,48 @@ import Testing
         let status = ScheduleStatus(
             name: "s", version: 9,
             recent: [
-                PastFiring(time: Timestamp(milliseconds: 1), outcome: .fired(Self.id)),
-                PastFiring(time: Timestamp(milliseconds: 2), outcome: .leftOut(Self.id)),
+                FiringRecord(time: Timestamp(milliseconds: 1), outcome: .fired(Self.id)),
+                FiringRecord(time: Timestamp(milliseconds: 2), outcome: .skipped(Self.id)),
             ], problem: "p")
         let golden: [UInt8] = [1, 0x73, 9, 2, 1, 1] + Self.idBytes + [2, 2] + Self.idBytes + [1, 1, 0x70]
-        #expect(bytes { $0.scheduleStatus(status) } == golden)
+        #expect(bytes { $0.writeScheduleStatus(status) } == golden)
         let read: (inout ByteReader) throws(WireError) -> ScheduleStatus = { reader throws(WireError) in
-            try reader.scheduleStatus()
+            try reader.readScheduleStatus()
         }
         #expect(try decode(golden, read) == status)
         var bad = golden
         bad[5] = 7
         #expect(throws: WireError.invalid("outcome of a firing")) { try decode(bad, read) }
         let long = ScheduleStatus(name: "s", version: 1, recent: [], problem: String(repeating: "ä", count: 600))
-        let cut = try decode(bytes { $0.scheduleStatus(long) }, read)
+        let cut = try decode(bytes { $0.writeScheduleStatus(long) }, read)
         #expect(cut.problem?.utf8.count == Limits.scheduleProblemBytes)
     }
 
     /// Nodes of before know no such outcome: they skip a field behind the others.
     @Test func missedFiringsAreToldBesideTheOthers() throws {
-        let fired = PastFiring(time: Timestamp(milliseconds: 2), outcome: .fired(Self.id))
-        let missed = [1, 3].map { PastFiring(time: Timestamp(milliseconds: $0), outcome: .missed) }
-        func status(_ recent: [PastFiring]) -> ScheduleStatus {
+        let fired = FiringRecord(time: Timestamp(milliseconds: 2), outcome: .fired(Self.id))
+        let missed = [1, 3].map { FiringRecord(time: Timestamp(milliseconds: $0), outcome: .missed) }
+        func status(_ recent: [FiringRecord]) -> ScheduleStatus {
             ScheduleStatus(name: "s", version: 9, recent: recent, problem: nil)
         }
         let all = [status([missed[0], fired, missed[1]]), status([fired])]
-        let bytes = bytes { $0.scheduleStatuses(all) }
+        let bytes = bytes { $0.writeScheduleStatuses(all) }
         let read: (inout ByteReader) throws(WireError) -> [ScheduleStatus] = { reader throws(WireError) in
-            try reader.scheduleStatuses()
+            try reader.readScheduleStatuses()
         }
         #expect(try decode(bytes, read) == all)
         let earlier: (inout ByteReader) throws(WireError) -> [ScheduleStatus] = { reader throws(WireError) in
-            let statuses = try reader.array(upTo: 9, "schedules") { reader throws(WireError) in
-                try reader.scheduleStatus()
+            let statuses = try reader.readArray(upTo: 9, "schedules") { reader throws(WireError) in
+                try reader.readScheduleStatus()
             }
             try reader.finish()
             return statuses
         }
         #expect(try decode(bytes, earlier) == [status([fired]), status([fired])])
-        let plain = self.bytes { $0.scheduleStatuses([status([fired])]) }
+        let plain = self.bytes { $0.writeScheduleStatuses([status([fired])]) }
         #expect(
-            plain == self.bytes { $0.array([status([fired])]) { $0.scheduleStatus($1) } }, "nothing new for what is not"
+            plain == self.bytes { $0.writeArray([status([fired])]) { $0.writeScheduleStatus($1) } },
+            "nothing new for what is not"
         )
     }
 

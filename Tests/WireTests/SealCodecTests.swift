@@ -8,20 +8,20 @@ import Testing
     /// Who does not know the field refuses the view, since it would let everybody in.
     @Test func itIsAnEssentialField() throws {
         var settings = ClusterSettings()
-        settings.isSealed = true
+        settings.requiresClusterKey = true
         var writer = ByteWriter()
-        writer.clusterSettings(settings)
+        writer.writeClusterSettings(settings)
         #expect(writer.bytes == [2, 0, 0, 0, 0, 2 * 4 + 1, 1, 1, 0])
         var reader = ByteReader(writer.bytes)
-        #expect(try reader.clusterSettings() == settings)
+        #expect(try reader.readClusterSettings() == settings)
     }
 
     @Test(arguments: [true, false]) func itsChangeIsReadAsItWasWritten(isSealed: Bool) throws {
-        let change = SettingsChange(id: 1, view: 2, operation: .seal(isSealed))
+        let change = SettingsChange(id: 1, view: 2, operation: .requireClusterKey(isSealed))
         var writer = ByteWriter()
-        writer.settingsChange(change)
+        writer.writeSettingsChange(change)
         #expect(writer.bytes.suffix(2) == [20, isSealed ? 1 : 0])
         var reader = ByteReader(writer.bytes)
-        #expect(try reader.settingsChange() == change)
+        #expect(try reader.readSettingsChange() == change)
     }
 }

@@ -7,7 +7,7 @@ import Testing
 /// Tokens between nodes.
 @Suite struct TokenCodecTests {
     private static let token = {
-        var token = TokenSettings(
+        var token = APITokenSettings(
             name: "m", digest: Array(repeating: 7, count: 32), scopes: [.submit, .work],
             createdAt: Timestamp(milliseconds: 3))
         (token.queues, token.types, token.rate, token.expiresAt) = (["q*"], ["t"], 5, Timestamp(milliseconds: 9))
@@ -21,18 +21,18 @@ import Testing
     }
 
     @Test func aTokenHasItsGoldenBytes() {
-        let times = [3, 9].map { time in bytes { $0.timestamp(Timestamp(milliseconds: time)) } }
+        let times = [3, 9].map { time in bytes { $0.writeTimestamp(Timestamp(milliseconds: time)) } }
         let parts: [[UInt8]] = [
             [1, 109, 32], Self.token.digest, [3], times[0], [1, 2, 113, 42], [1, 1, 116], [1, 5], [1], times[1], [0],
         ]
-        #expect(bytes { $0.tokenSettings(Self.token) } == Array(parts.joined()))
+        #expect(bytes { $0.writeAPITokenSettings(Self.token) } == Array(parts.joined()))
     }
 
     @Test func changesAreReadAsTheyWereWritten() throws {
         for operation in [SettingsOperation.addToken(Self.token), .revokeToken("m"), .requireTokens(true)] {
             let change = SettingsChange(id: 1, view: 2, operation: operation)
-            var reader = ByteReader(bytes { $0.settingsChange(change) })
-            #expect(try reader.settingsChange() == change)
+            var reader = ByteReader(bytes { $0.writeSettingsChange(change) })
+            #expect(try reader.readSettingsChange() == change)
             try reader.finish()
         }
     }
@@ -40,11 +40,11 @@ import Testing
     /// Else it would let everybody in. Without any token it reads the settings as ever.
     @Test(arguments: [true, false]) func whoDoesNotKnowTokensReadsNoSettingsWithThem(isRequired: Bool) throws {
         var settings = ClusterSettings()
-        let plain = bytes { $0.clusterSettings(settings) }
+        let plain = bytes { $0.writeClusterSettings(settings) }
         (settings.requiresTokens, settings.tokens) = (isRequired, isRequired ? [] : [Self.token])
-        let written = bytes { $0.clusterSettings(settings) }
+        let written = bytes { $0.writeClusterSettings(settings) }
         var reader = ByteReader(written)
-        #expect(try reader.clusterSettings() == settings)
+        #expect(try reader.readClusterSettings() == settings)
         // The number of the field, twice, and one more since it is essential.
         #expect(plain.last == 0 && written[plain.count - 1] == 7)
     }

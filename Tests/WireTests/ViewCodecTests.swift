@@ -42,7 +42,7 @@ import Testing
             isPaused: true, inherited: [.retry], task: TaskSpec(type: "t").encoded, since: Timestamp(milliseconds: 9))
         nightly.version = 6
         nightly.createdAt = Timestamp(milliseconds: 5)
-        let applied = [AppliedChange(id: 1), AppliedChange(id: 0xFFFF_FFFF_FFFF_FFFF, refusal: .tooManyQueues)]
+        let applied = [AppliedChange(id: 1), AppliedChange(id: 0xFFFF_FFFF_FFFF_FFFF, rejection: .tooManyQueues)]
         return View(
             number: 7, cluster: ClusterID(high: 1, low: 2), members: [x, y], voters: [x.voter, y.voter],
             ledgers: [
@@ -56,7 +56,7 @@ import Testing
             settings: ClusterSettings(
                 copies: 3, queues: [mail], subscriptions: [orders], schedules: [nightly], applied: applied),
             losses: [LedgerLoss(ledger: LedgerID(3), primary: c, view: 6)],
-            exits: [NodeID(name: c, generation: Generation(103))], tieMark: 0x8000_0000_0000_00AA)
+            exits: [NodeID(name: c, generation: Generation(103))], tieMarker: 0x8000_0000_0000_00AA)
     }
 
     static let messages: [ViewMessage] = {
@@ -66,8 +66,8 @@ import Testing
         let bodies: [(UInt64, ViewMessage.Body)] = [
             (7, .prepare(high)), (7, .promise(high, accepted: nil)),
             (7, .promise(high, accepted: AcceptedView(ballot: low, view: sample))), (7, .propose(low, sample)),
-            (7, .accepted(low)), (7, .refuse(low, promised: high)), (7, .decided(sample)), (0, .wantView),
-            (6, .current(asked: Generation(5), isRunning: true)),
+            (7, .accepted(low)), (7, .reject(low, promised: high)), (7, .decided(sample)), (0, .wantView),
+            (6, .current(requester: Generation(5), isRunning: true)),
         ]
         return bodies.map { number, body in
             ViewMessage(
@@ -80,13 +80,13 @@ import Testing
 
     static func encoded(_ message: ViewMessage) -> [UInt8] {
         var writer = ByteWriter()
-        writer.viewMessage(message)
+        writer.writeViewMessage(message)
         return writer.bytes
     }
 
     static func decoded(_ bytes: [UInt8]) throws(WireError) -> ViewMessage {
         var reader = ByteReader(bytes)
-        let message = try reader.viewMessage()
+        let message = try reader.readViewMessage()
         try reader.finish()
         return message
     }
@@ -94,9 +94,9 @@ import Testing
     @Test func viewSurvivesRoundTrip() throws {
         try Self.sample.validate()
         var writer = ByteWriter()
-        writer.view(Self.sample)
+        writer.writeView(Self.sample)
         var reader = ByteReader(writer.bytes)
-        let view = try reader.view()
+        let view = try reader.readView()
         try reader.finish()
         #expect(view == Self.sample)
         #expect(view.digest == Self.sample.digest)
@@ -135,8 +135,8 @@ import Testing
             { $0.number += 1 }, { $0.cluster = ClusterID(high: 1, low: 3) }, { $0.members.removeLast() },
             { $0.members[0].profile.slots = 5 }, { $0.members[0].isDraining = false },
             { $0.members[1].profile.http = Address(host: "10.0.0.2", port: 4) },
-            { $0.voters = [$0.members[1].voter] }, { $0.moves = [] }, { $0.exits = [] }, { $0.tieMark = nil },
-            { $0.tieMark = 1 },
+            { $0.voters = [$0.members[1].voter] }, { $0.moves = [] }, { $0.exits = [] }, { $0.tieMarker = nil },
+            { $0.tieMarker = 1 },
             { $0.ledgers[0].term = Term(4) }, { $0.ledgers[0].backups = [] },
             { $0.ledgers[1].founder = $0.members[0].replica }, { $0.nextLedger = LedgerID(7) },
             { $0.shards[0] = LedgerID(2) }, { $0.settings.copies = 2 }, { $0.losses = [] },
@@ -156,7 +156,7 @@ import Testing
             { $0.settings.schedules[0].inherited = [] }, { $0.settings.schedules[0].task[0] = 2 },
             { $0.settings.schedules[0].version = 7 }, { $0.settings.schedules[0].since.milliseconds = 8 },
             { $0.settings.schedules[0].createdAt.milliseconds = 4 },
-            { $0.settings.applied.removeLast() }, { $0.settings.applied[1].refusal = nil },
+            { $0.settings.applied.removeLast() }, { $0.settings.applied[1].rejection = nil },
         ]
         var digests: Set<UInt64> = [view.digest]
         for change in changes {
@@ -170,12 +170,12 @@ import Testing
         var view = Self.sample
         view.shards[9] = LedgerID(3)
         var writer = ByteWriter()
-        writer.view(view)
+        writer.writeView(view)
         #expect(
             throws: WireError.invalid("view (invalid cluster configuration: a key shard belongs to an unlisted ledger)")
         ) {
             var reader = ByteReader(writer.bytes)
-            _ = try reader.view()
+            _ = try reader.readView()
         }
     }
 

@@ -29,20 +29,21 @@ import Testing
             (.change(priority: nil, delay: 128), "01" + "00" + "018001"), (.retry, "02"), (.purge, "03"),
         ]
         for (wish, hex) in cases {
-            let request = TaskChangeRequest(task: Self.id, wish: wish)
-            #expect(GoldenSamples.hex { $0.taskChangeRequest(request) } == Self.idHex + hex)
-            let decoded = try Self.decode(Self.bytes { $0.taskChangeRequest(request) }) { reader throws(WireError) in
-                try reader.taskChangeRequest()
+            let request = TaskChangeRequest(task: Self.id, change: wish)
+            #expect(GoldenSamples.hex { $0.writeTaskChangeRequest(request) } == Self.idHex + hex)
+            let decoded = try Self.decode(Self.bytes { $0.writeTaskChangeRequest(request) }) {
+                reader throws(WireError) in
+                try reader.readTaskChangeRequest()
             }
             #expect(decoded == request)
         }
         for decision in TaskChangeDecision.allCases {
             let reply = TaskChangeReply(decision: decision, record: nil)
             #expect(
-                GoldenSamples.hex { $0.taskChangeReply(reply) }
+                GoldenSamples.hex { $0.writeTaskChangeReply(reply) }
                     == String("0\(String(decision.rawValue, radix: 16))00".suffix(4)))
-            let decoded = try Self.decode(Self.bytes { $0.taskChangeReply(reply) }) { reader throws(WireError) in
-                try reader.taskChangeReply()
+            let decoded = try Self.decode(Self.bytes { $0.writeTaskChangeReply(reply) }) { reader throws(WireError) in
+                try reader.readTaskChangeReply()
             }
             #expect(decoded == reply)
         }
@@ -50,70 +51,72 @@ import Testing
             statuses: 32, queue: "q", taskType: nil, age: .nanoseconds(5), error: "e", before: nil, limit: 0)
         let sweep = DeadLetterChangeRequest(isPurge: true, filter: filter)
         #expect(
-            GoldenSamples.hex { $0.deadLetterChangeRequest(sweep) }
+            GoldenSamples.hex { $0.writeDeadLetterChangeRequest(sweep) }
                 == "01" + "20" + "010171" + "00" + "010000000000000005" + "010165" + "00" + "00000000" + "00" + "00")
-        let swept = DeadLetterChangeReply(done: 128, left: 1, isCommitted: true)
-        #expect(GoldenSamples.hex { $0.deadLetterChangeReply(swept) } == "8001" + "01" + "01")
+        let swept = DeadLetterChangeReply(changed: 128, remaining: 1, isCommitted: true)
+        #expect(GoldenSamples.hex { $0.writeDeadLetterChangeReply(swept) } == "8001" + "01" + "01")
         #expect(
-            try Self.decode(Self.bytes { $0.deadLetterChangeRequest(sweep) }) { reader throws(WireError) in
-                try reader.deadLetterChangeRequest()
+            try Self.decode(Self.bytes { $0.writeDeadLetterChangeRequest(sweep) }) { reader throws(WireError) in
+                try reader.readDeadLetterChangeRequest()
             } == sweep)
         #expect(
-            try Self.decode(Self.bytes { $0.deadLetterChangeReply(swept) }) { reader throws(WireError) in
-                try reader.deadLetterChangeReply()
+            try Self.decode(Self.bytes { $0.writeDeadLetterChangeReply(swept) }) { reader throws(WireError) in
+                try reader.readDeadLetterChangeReply()
             } == swept)
     }
 
     @Test func recallsHaveTheirGoldenBytes() throws {
         var filter = ListRequest(statuses: 0, queue: "q", taskType: nil, before: nil, limit: 0)
         filter.budget = 9
-        let request = CancelAllRequest(isTrial: true, filter: filter)
-        let filterHex = GoldenSamples.hex { $0.listRequest(filter) }
-        #expect(GoldenSamples.hex { $0.cancelAllRequest(request) } == "01" + filterHex)
+        let request = CancelAllRequest(isDryRun: true, filter: filter)
+        let filterHex = GoldenSamples.hex { $0.writeListRequest(filter) }
+        #expect(GoldenSamples.hex { $0.writeCancelAllRequest(request) } == "01" + filterHex)
         let reply = CancelAllReply(cancelled: 128, requested: 1, stoppedAt: Self.id, isCommitted: true)
-        #expect(GoldenSamples.hex { $0.cancelAllReply(reply) } == "8001" + "01" + "01" + Self.idHex + "01")
+        #expect(GoldenSamples.hex { $0.writeCancelAllReply(reply) } == "8001" + "01" + "01" + Self.idHex + "01")
         #expect(
-            try Self.decode(Self.bytes { $0.cancelAllRequest(request) }) { reader throws(WireError) in
-                try reader.cancelAllRequest()
+            try Self.decode(Self.bytes { $0.writeCancelAllRequest(request) }) { reader throws(WireError) in
+                try reader.readCancelAllRequest()
             } == request)
         #expect(
-            try Self.decode(Self.bytes { $0.cancelAllReply(reply) }) { reader throws(WireError) in
-                try reader.cancelAllReply()
+            try Self.decode(Self.bytes { $0.writeCancelAllReply(reply) }) { reader throws(WireError) in
+                try reader.readCancelAllReply()
             } == reply)
     }
 
     @Test func inspectionsSurvive() throws {
         let name = try #require(NodeName("n"))
         let causes: [WaitCause] = [
-            .ended, .runs, .granted, .notDue, .retryRest, .dependencies, .fence(until: nil),
-            .fence(until: Instant(nanoseconds: 9)), .ownerPaused, .queuePaused, .queueLimited(.concurrency), .solitude,
+            .ended, .running, .granted, .notDue, .retryBackoff, .dependencies, .fence(until: nil),
+            .fence(until: Instant(nanoseconds: 9)), .ownerPaused, .queuePaused, .queueLimited(.concurrency),
+            .awaitingIsolation,
             .behind(128, isMore: true),
             .next,
         ]
         var samples = SeededGenerator(seed: 5)
         for cause in causes {
-            let inspection: Inspection? = Inspection(
-                record: samples.record(), accepter: name, cause: cause, unreadiness: "it drains",
+            let inspection: TaskInspection? = TaskInspection(
+                record: samples.record(), accepter: name, cause: cause, notReadyReason: "it drains",
                 head: cause == .next ? nil : samples.task())
-            let decoded = try Self.decode(Self.bytes { $0.inspection(inspection) }) { reader throws(WireError) in
-                try reader.inspection()
+            let decoded = try Self.decode(Self.bytes { $0.writeTaskInspection(inspection) }) {
+                reader throws(WireError) in
+                try reader.readTaskInspection()
             }
             #expect(decoded == inspection)
         }
-        #expect(GoldenSamples.hex { $0.inspection(nil) } == "00")
+        #expect(GoldenSamples.hex { $0.writeTaskInspection(nil) } == "00")
     }
 
     @Test(arguments: [[UInt8](), [0], [12], [255, 1, 2, 3]])
     func whatIsNotKnownIsRefused(bytes: [UInt8]) {
         #expect(throws: WireError.self) {
-            try Self.decode(bytes) { reader throws(WireError) in try reader.taskChangeReply() }
+            try Self.decode(bytes) { reader throws(WireError) in try reader.readTaskChangeReply() }
         }
         #expect(throws: WireError.self) {
-            try Self.decode(bytes) { reader throws(WireError) in try reader.deadLetterChangeRequest() }
+            try Self.decode(bytes) { reader throws(WireError) in try reader.readDeadLetterChangeRequest() }
         }
-        let head = Self.bytes { $0.taskID(Self.id) }
+        let head = Self.bytes { $0.writeTaskID(Self.id) }
         #expect(throws: WireError.self) {
-            try Self.decode(head + bytes) { reader throws(WireError) in try reader.taskChangeRequest() }
+            try Self.decode(head + bytes) { reader throws(WireError) in try reader.readTaskChangeRequest() }
         }
     }
 
@@ -121,8 +124,8 @@ import Testing
         let step = TaskHistory.Step(kind: .retried, at: Timestamp(milliseconds: 1), run: 2)
         let history = TaskHistory(steps: Array(repeating: step, count: Limits.historySteps + 1))
         #expect(throws: WireError.self) {
-            try Self.decode(Self.bytes { $0.taskHistory(history) }) { reader throws(WireError) in
-                try reader.taskHistory()
+            try Self.decode(Self.bytes { $0.writeTaskHistory(history) }) { reader throws(WireError) in
+                try reader.readTaskHistory()
             }
         }
     }

@@ -12,22 +12,25 @@ extension Client {
     /// - Throws: `Refused` if the workflow is invalid. If a later part is invalid, the workflow is cancelled.
     @discardableResult
     public func submit(_ workflow: WorkflowBuilder, idempotencyKey: String? = nil) async throws -> WorkflowHandle {
-        let keys = TaskOptions(idempotencyKey: idempotencyKey).keyed()
-        var first = try workflow.head().adding("idempotency_key", try JSON.encoder().encode(keys.idempotencyKey))
+        let keys = TaskOptions(idempotencyKey: idempotencyKey).withIdempotencyKey()
+        var first = try workflow.encodedHeader().addingJSONMember(
+            "idempotency_key", try JSON.encoder().encode(keys.idempotencyKey))
         if let window = keys.idempotencyWindow {
-            first = first.adding("idempotency_window", try JSON.encoder().encode(window))
+            first = first.addingJSONMember("idempotency_window", try JSON.encoder().encode(window))
         }
-        let parts = workflow.parts(beside: first.count)
-        first = first.adding("tasks", parts[0])
-        if parts.count > 1 { first = first.adding("more", Data("true".utf8)) }
-        let headers = Declaration.header(of: workflow.types)
-        let answer = try await cluster.ask("POST", "/api/workflows", first, headers: headers, wait: Self.partTime)
-        let handle = self.workflow(id: try JSONDecoder().decode(Accepted.self, from: answer).id)
+        let parts = workflow.encodedParts(reservingBytes: first.count)
+        first = first.addingJSONMember("tasks", parts[0])
+        if parts.count > 1 { first = first.addingJSONMember("more", Data("true".utf8)) }
+        let headers = DeclaredTypes.header(of: workflow.types)
+        let response = try await cluster.sendWithRetry(
+            "POST", "/api/workflows", first, headers: headers, wait: Self.partTimeout)
+        let handle = self.workflow(id: try JSONDecoder().decode(AcceptedResponse.self, from: response).id)
         do {
-            for place in parts.indices.dropFirst() {
-                var body = Data("{}".utf8).adding("tasks", parts[place])
-                if place == parts.count - 1 { body = body.adding("last", Data("true".utf8)) }
-                _ = try await cluster.ask("POST", "/api/workflows/\(handle.id)/tasks", body, wait: Self.partTime)
+            for index in parts.indices.dropFirst() {
+                var body = Data("{}".utf8).addingJSONMember("tasks", parts[index])
+                if index == parts.count - 1 { body = body.addingJSONMember("last", Data("true".utf8)) }
+                _ = try await cluster.sendWithRetry(
+                    "POST", "/api/workflows/\(handle.id)/tasks", body, wait: Self.partTimeout)
             }
         } catch let error as Refused {
             // A step has failed meanwhile, or it was whole before: its status tells.
@@ -42,41 +45,42 @@ extension Client {
     public func workflow(id: String) -> WorkflowHandle { WorkflowHandle(id: id, cluster: cluster) }
 
     /// Many tasks take a disk longer than one.
-    private static let partTime = Duration.seconds(20)
+    private static let partTimeout = Duration.seconds(20)
 }
 
 extension WorkflowBuilder {
     /// What one request may have.
-    private static let partSteps = 1000
-    private static let partBytes = 4 << 20
+    private static let maxStepsPerPart = 1000
+    private static let maxBytesPerPart = 4 << 20
 
     /// Its steps as arrays of JSON: one at least.
     ///
     /// - Parameter head: bytes that the first request has beside them.
-    func parts(beside head: Int) -> [Data] {
+    func encodedParts(reservingBytes headerBytes: Int) -> [Data] {
         var parts: [[Data]] = [[]]
-        var bytes = head
+        var bytes = headerBytes
         for step in steps {
             // Nodes count what they add to a step, and the ids of its parents.
             let cost = step.json.count + 1024 + 32 * step.parents
             // The first of several parts needs room for the step that waits for the last.
-            let room = parts.count == 1 && steps.count > Self.partSteps ? Self.partSteps - 1 : Self.partSteps
+            let maxSteps =
+                parts.count == 1 && steps.count > Self.maxStepsPerPart ? Self.maxStepsPerPart - 1 : Self.maxStepsPerPart
             let count = parts[parts.count - 1].count
-            if count >= room || count > 0 && bytes + cost > Self.partBytes {
+            if count >= maxSteps || count > 0 && bytes + cost > Self.maxBytesPerPart {
                 parts.append([])
                 bytes = 0
             }
             parts[parts.count - 1].append(step.json)
             bytes += cost
         }
-        return parts.map { Data.array(of: $0) }
+        return parts.map { Data.jsonArray(of: $0) }
     }
 }
 
 /// A reference to a submitted workflow.
 public struct WorkflowHandle: Sendable {
     public let id: String
-    let cluster: any Cluster
+    let cluster: any ClusterTransport
 
     private struct State: Decodable {
         struct Task: Decodable { var ref, id, role: String }
@@ -84,13 +88,13 @@ public struct WorkflowHandle: Sendable {
         var tasks: [Task]
     }
 
-    private func state() async throws -> State {
-        try JSONDecoder().decode(State.self, from: try await cluster.ask("GET", "/api/workflows/\(id)"))
+    private func fetchState() async throws -> State {
+        try JSONDecoder().decode(State.self, from: try await cluster.sendWithRetry("GET", "/api/workflows/\(id)"))
     }
 
     /// Returns the workflow's status: `running`, `paused`, `failing`, `compensating`, `calling_back`, `completed`,
     /// `failed` or `cancelled`.
-    public func status() async throws -> String { try await state().status }
+    public func status() async throws -> String { try await fetchState().status }
 
     /// Waits until the workflow finishes or pauses.
     ///
@@ -99,20 +103,21 @@ public struct WorkflowHandle: Sendable {
     @discardableResult
     public func wait(timeout: Duration = .seconds(60)) async throws -> String {
         let deadline = ContinuousClock.now + timeout
-        var pause = Duration.milliseconds(50)
+        var pollTimeout = Duration.milliseconds(50)
         while true {
             let status = try await status()
             if ["completed", "failed", "cancelled", "paused"].contains(status) { return status }
             guard .now < deadline else { throw WaitTimedOut(id: id) }
             // Nodes tell of an end at once, but not of a pause.
-            _ = try await cluster.ask("GET", "/api/tasks/\(id)?wait=\(pause.seconds)", wait: pause)
-            pause = min(.seconds(2), pause * 2)
+            _ = try await cluster.sendWithRetry(
+                "GET", "/api/tasks/\(id)?wait=\(pollTimeout.seconds)", wait: pollTimeout)
+            pollTimeout = min(.seconds(2), pollTimeout * 2)
         }
     }
 
     /// Returns the task of a step, for example to read its result or to complete an `Approval`.
     public func task<Parameters>(_ step: WorkflowBuilder.Step<Parameters>) async throws -> TaskHandle<Parameters> {
-        guard let task = try await state().tasks.first(where: { $0.ref == step.ref && $0.role == "step" }) else {
+        guard let task = try await fetchState().tasks.first(where: { $0.ref == step.ref && $0.role == "step" }) else {
             throw Refused(status: 404, detail: "workflow \(id) has no step \"\(step.ref)\" outside its groups")
         }
         return TaskHandle(id: task.id, cluster: cluster)
@@ -127,9 +132,10 @@ public struct WorkflowHandle: Sendable {
             let payload = try JSON.encoder(hasTextDates: type(of: task).hasTextDates).encode(task)
             steps[ref] = .object(["payload": try JSONDecoder().decode(AnyJSON.self, from: payload)])
         }
-        _ = try await cluster.ask("POST", "/api/workflows/\(id)/retry", try JSON.encoder().encode(["tasks": steps]))
+        _ = try await cluster.sendWithRetry(
+            "POST", "/api/workflows/\(id)/retry", try JSON.encoder().encode(["tasks": steps]))
     }
 
     /// Cancels the workflow. No further steps start, but steps that are already running continue.
-    public func cancel() async throws { _ = try await cluster.ask("DELETE", "/api/workflows/\(id)") }
+    public func cancel() async throws { _ = try await cluster.sendWithRetry("DELETE", "/api/workflows/\(id)") }
 }

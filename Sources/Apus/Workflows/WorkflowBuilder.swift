@@ -49,7 +49,7 @@ public struct WorkflowBuilder: Sendable {
         case always
     }
 
-    private struct Head: Encodable {
+    private struct Header: Encodable {
         var name: String?
         var policy: FailurePolicy
 
@@ -59,16 +59,16 @@ public struct WorkflowBuilder: Sendable {
         }
     }
 
-    private let own: Head
+    private let header: Header
     private var callbacks: [CallbackEvent: Data] = [:]
     /// Steps by the name of their group.
-    private var groups: [String: Int] = [:]
+    private var groupSizes: [String: Int] = [:]
     /// Each comes behind those that it waits for, so they can be cut into parts anywhere.
     private(set) var steps: [(json: Data, parents: Int)] = []
     private(set) var types: Set<String> = []
 
     public init(_ name: String? = nil, onTaskFailure: FailurePolicy = .stop) {
-        own = Head(name: name, policy: onTaskFailure)
+        header = Header(name: name, policy: onTaskFailure)
     }
 
     /// Adds a step.
@@ -88,10 +88,10 @@ public struct WorkflowBuilder: Sendable {
         waitingAtMost maxWait: Duration? = nil, undo: (any TaskParameters)? = nil, options: TaskOptions = TaskOptions()
     ) throws -> Step<Parameters> {
         let encoder = JSON.encoder()
-        var step = try step(ref, task, parents, options)
-        if let group { step.json = step.json.adding("after_group", try encoder.encode(group.name)) }
-        if let maxWait { step.json = step.json.adding("wait_at_most", try encoder.encode(maxWait.seconds)) }
-        if let undo { step.json = step.json.adding("compensate", try followUp(undo)) }
+        var step = try encodeStep(ref, task, parents, options)
+        if let group { step.json = step.json.addingJSONMember("after_group", try encoder.encode(group.name)) }
+        if let maxWait { step.json = step.json.addingJSONMember("wait_at_most", try encoder.encode(maxWait.seconds)) }
+        if let undo { step.json = step.json.addingJSONMember("compensate", try encodeFollowUp(undo)) }
         steps.append(step)
         return Step(ref)
     }
@@ -104,9 +104,9 @@ public struct WorkflowBuilder: Sendable {
     ) throws -> Group {
         let group = try JSON.encoder().encode(name)
         for task in tasks {
-            let step = try step("\(name)-\(groups[name, default: 0])", task, parents, options)
-            steps.append((step.json.adding("group", group), step.parents))
-            groups[name, default: 0] += 1
+            let step = try encodeStep("\(name)-\(groupSizes[name, default: 0])", task, parents, options)
+            steps.append((step.json.addingJSONMember("group", group), step.parents))
+            groupSizes[name, default: 0] += 1
         }
         return Group(name)
     }
@@ -114,38 +114,38 @@ public struct WorkflowBuilder: Sendable {
     /// Sets a callback task that runs after the steps have finished. It can read the results of the final steps with
     /// `TaskContext.results()`.
     public mutating func on(_ event: CallbackEvent, _ task: some TaskParameters) throws {
-        callbacks[event] = try followUp(task)
+        callbacks[event] = try encodeFollowUp(task)
     }
 
     /// Wraps this workflow in a task, for use as a step of another workflow or in a schedule. The workflow must fit
     /// within the 1 MiB payload limit.
     public func nested() throws -> NestedWorkflow {
-        let body = try head().adding("tasks", Data.array(of: steps.map(\.json)))
+        let body = try encodedHeader().addingJSONMember("tasks", Data.jsonArray(of: steps.map(\.json)))
         return NestedWorkflow(body: try JSONDecoder().decode(AnyJSON.self, from: body), types: types)
     }
 
     /// All but its steps. The same workflow gives the same bytes, as a repeat under a key needs.
-    func head() throws -> Data {
-        callbacks.sorted { $0.key.rawValue < $1.key.rawValue }.reduce(try JSON.encoder().encode(own)) {
-            head, callback in
-            head.adding(callback.key.rawValue, callback.value)
+    func encodedHeader() throws -> Data {
+        callbacks.sorted { $0.key.rawValue < $1.key.rawValue }.reduce(try JSON.encoder().encode(header)) {
+            json, callback in
+            json.addingJSONMember(callback.key.rawValue, callback.value)
         }
     }
 
-    private mutating func step<Parameters: TaskParameters>(
+    private mutating func encodeStep<Parameters: TaskParameters>(
         _ ref: String, _ task: Parameters, _ parents: [any WorkflowStep], _ options: TaskOptions
     ) throws -> (json: Data, parents: Int) {
         var options = options
         if !parents.isEmpty { options.dependsOn = parents.map(\.ref) + (options.dependsOn ?? []) }
-        types.formUnion(Declaration.types(in: task))
-        let json = try Submission(task, options.filled(by: Parameters.options)).json()
-        return (json.adding("ref", try JSON.encoder().encode(ref)), options.dependsOn?.count ?? 0)
+        types.formUnion(DeclaredTypes.types(in: task))
+        let json = try Submission(task, options.merging(defaults: Parameters.options)).json()
+        return (json.addingJSONMember("ref", try JSON.encoder().encode(ref)), options.dependsOn?.count ?? 0)
     }
 
     /// A task that is submitted later has only these of the options of its type.
-    private mutating func followUp<Parameters: TaskParameters>(_ task: Parameters) throws -> Data {
+    private mutating func encodeFollowUp<Parameters: TaskParameters>(_ task: Parameters) throws -> Data {
         let all = Parameters.options
-        types.formUnion(Declaration.types(in: task))
+        types.formUnion(DeclaredTypes.types(in: task))
         let options = TaskOptions(
             queue: all.queue, priority: all.priority, maxRetries: all.maxRetries, timeout: all.timeout, retry: all.retry
         )

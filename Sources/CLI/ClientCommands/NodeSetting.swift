@@ -16,28 +16,28 @@ package enum NodeSetting: String, CaseIterable, Sendable {
     case data
     case work
     case backups
-    case registry
+    case redis = "registry"
     case seeds
     case cluster
     case clusterKey = "cluster-key"
-    case open
+    case trustedNetwork = "open"
     case slots
     case queues
     case sync
     case ioUring = "io-uring"
-    case copies
-    case minCopies = "min-copies"
+    case replicas = "copies"
+    case minReplicas = "min-copies"
     case maxQueued = "max-queued"
     case maxQueuedBytes = "max-queued-bytes"
-    case onSplit = "on-split"
+    case onPartition = "on-split"
     case tokens
     case outbound
-    case callbackSecrets = "callback-secrets"
+    case webhookSecrets = "callback-secrets"
     case smtp
     case programs
     case secrets
-    case keepFiles = "keep-files"
-    case registerBytes = "register-bytes"
+    case fileRetention = "keep-files"
+    case archiveSize = "register-bytes"
     case grafana
     case metricsQueues = "metrics-queues"
     case logLevel = "log-level"
@@ -46,14 +46,14 @@ package enum NodeSetting: String, CaseIterable, Sendable {
     /// The documented name, as written in the configuration file.
     package var key: String {
         switch self {
-        case .registry: "redis"
-        case .open: "trusted-network"
-        case .copies: "replicas"
-        case .minCopies: "min-replicas"
-        case .onSplit: "on-partition"
-        case .callbackSecrets: "webhook-secrets"
-        case .keepFiles: "file-retention"
-        case .registerBytes: "archive-size"
+        case .redis: "redis"
+        case .trustedNetwork: "trusted-network"
+        case .replicas: "replicas"
+        case .minReplicas: "min-replicas"
+        case .onPartition: "on-partition"
+        case .webhookSecrets: "webhook-secrets"
+        case .fileRetention: "file-retention"
+        case .archiveSize: "archive-size"
         default: rawValue
         }
     }

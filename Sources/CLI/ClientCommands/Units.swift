@@ -53,7 +53,7 @@ package enum ByteSize {
     }
 
     /// The size in the largest unit that divides it, in the form that `parse` accepts.
-    package static func text(_ bytes: Int) -> String {
+    package static func format(_ bytes: Int) -> String {
         guard bytes > 0, let index = units.indices.last(where: { bytes % size(ofUnit: $0) == 0 }) else {
             return String(bytes)
         }

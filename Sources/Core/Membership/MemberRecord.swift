@@ -33,16 +33,16 @@ public struct MemberRecord: Hashable, Sendable {
     /// The view that it said it had installed; 0: none, or nothing heard yet.
     public var viewNumber: UInt64
     /// When `load` and `viewNumber` were told; nil: not yet.
-    public var heardAt: Instant?
+    public var reportedAt: Instant?
     /// Its process has ended, as two members saw, or one where there was no other (rule R3): nothing that it could
     /// still start needs to be waited for. Only of those who are not living, and then for good.
     public var isExitProven: Bool
     /// This node's own machine has told it that the process has ended: nobody else's word, and no firewall's. Not spread.
-    public var isEndSeen = false
+    public var hasLocalExitProof = false
 
     public init(
         id: NodeID, profile: MemberProfile, state: MemberState = .alive, incarnation: Incarnation = Incarnation(0),
-        since: Instant, load: LoadDigest = LoadDigest(), viewNumber: UInt64 = 0, heardAt: Instant? = nil,
+        since: Instant, load: LoadDigest = LoadDigest(), viewNumber: UInt64 = 0, reportedAt: Instant? = nil,
         isExitProven: Bool = false
     ) {
         self.id = id
@@ -52,7 +52,7 @@ public struct MemberRecord: Hashable, Sendable {
         self.since = since
         self.load = load
         self.viewNumber = viewNumber
-        self.heardAt = heardAt
+        self.reportedAt = reportedAt
         self.isExitProven = isExitProven
     }
 }

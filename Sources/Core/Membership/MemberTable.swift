@@ -11,7 +11,7 @@ struct MemberTable: Hashable, Sendable {
     var livingCount: Int { livingIndices.count }
 
     /// Where the row of `name` is, or would be.
-    private func place(of name: NodeName) -> Int {
+    private func insertionIndex(of name: NodeName) -> Int {
         var low = 0
         var high = rows.count
         while low < high {
@@ -24,8 +24,8 @@ struct MemberTable: Hashable, Sendable {
     func index(of name: NodeName) -> Int? {
         // To tell names apart is cheaper than to order them.
         guard rows.count > 12 else { return rows.firstIndex { $0.id.name == name } }
-        let place = place(of: name)
-        return place < rows.count && rows[place].id.name == name ? place : nil
+        let position = insertionIndex(of: name)
+        return position < rows.count && rows[position].id.name == name ? position : nil
     }
 
     subscript(name: NodeName) -> MemberRecord? { index(of: name).map { rows[$0] } }
@@ -39,29 +39,29 @@ struct MemberTable: Hashable, Sendable {
     var living: [MemberRecord] { livingIndices.map { rows[$0] } }
 
     /// Inserts `record`, or replaces the row of its name.
-    mutating func put(_ record: MemberRecord) {
-        let place = place(of: record.id.name)
-        if place < rows.count, rows[place].id.name == record.id.name {
-            let wasLiving = rows[place].state.isLiving
-            rows[place] = record
+    mutating func insertOrReplace(_ record: MemberRecord) {
+        let position = insertionIndex(of: record.id.name)
+        if position < rows.count, rows[position].id.name == record.id.name {
+            let wasLiving = rows[position].state.isLiving
+            rows[position] = record
             if wasLiving == record.state.isLiving { return }
         } else {
-            rows.insert(record, at: place)
+            rows.insert(record, at: position)
         }
-        findLiving()
-        if rows.count - livingCount > MembershipLimits.tombstones { removeOldestTombstone() }
+        rebuildLivingIndices()
+        if rows.count - livingCount > GossipLimits.tombstones { removeOldestTombstone() }
     }
 
     /// What a member says of itself in passing. Whether it is news.
-    mutating func hear(_ load: LoadDigest, viewNumber: UInt64, of index: Int, at instant: Instant) -> Bool {
-        rows[index].heardAt = instant
+    mutating func updateLoad(_ load: LoadDigest, viewNumber: UInt64, of index: Int, at instant: Instant) -> Bool {
+        rows[index].reportedAt = instant
         guard rows[index].load != load || rows[index].viewNumber != viewNumber else { return false }
         rows[index].load = load
         rows[index].viewNumber = viewNumber
         return true
     }
 
-    private mutating func findLiving() { livingIndices = rows.indices.filter { rows[$0].state.isLiving } }
+    private mutating func rebuildLivingIndices() { livingIndices = rows.indices.filter { rows[$0].state.isLiving } }
 
     private mutating func removeOldestTombstone() {
         var oldest: Int?
@@ -71,12 +71,12 @@ struct MemberTable: Hashable, Sendable {
         }
         guard let oldest else { return }
         rows.remove(at: oldest)
-        findLiving()
+        rebuildLivingIndices()
     }
 
     mutating func removeTombstones(where shouldRemove: (MemberRecord) -> Bool) {
         let before = rows.count
         rows.removeAll { !$0.state.isLiving && shouldRemove($0) }
-        if rows.count != before { findLiving() }
+        if rows.count != before { rebuildLivingIndices() }
     }
 }

@@ -66,13 +66,13 @@ public enum Limits {
     /// Requests to one peer that have no answer yet.
     public static let requestsInFlight = 65_536
     /// No request to a peer waits longer, and the peer forgets it then: twice the longest poll of a client.
-    public static let requestPatience = Duration.seconds(120)
+    public static let requestTimeout = Duration.seconds(120)
     /// Connections from other nodes.
     public static let inboundLinks = 1024
     /// Those of them from nodes that this one does not link itself: from strangers, and from who has just begun to join.
-    public static let strangerLinks = 64
+    public static let unknownPeerLinks = 64
     /// One frame of a stranger.
-    public static let strangerFrameBytes = 64 << 10
+    public static let unknownPeerFrameBytes = 64 << 10
     /// A gossip datagram: below the usual path MTU, with room for a seal.
     public static let datagramBytes = 1400
     /// Voters of a view.
@@ -86,7 +86,7 @@ public enum Limits {
     /// Ledgers of a view.
     public static let ledgers = 1024
     /// How far a forced view's number lies above that of any other side, at least: there are fewer views between two failures.
-    public static let leastJump: UInt64 = 500_000
+    public static let minimumForcedLead: UInt64 = 500_000
     /// Losses of ledgers that a view remembers.
     public static let lostLedgers = 16
     /// Key shards of a cluster.

@@ -20,13 +20,13 @@ public struct CronExpression: Hashable, Sendable {
     /// As it was written.
     public let text: String
     /// The hour or the minute begins with `*`: it counts time rather than naming it. See `CronTimes`.
-    let countsTime: Bool
-    private let seconds: Bits
-    private let minutes: Bits
-    private let hours: Bits
-    private let days: Bits
-    private let months: Bits
-    private let weekdays: Bits
+    let hasWildcardTime: Bool
+    private let seconds: CronField
+    private let minutes: CronField
+    private let hours: CronField
+    private let days: CronField
+    private let months: CronField
+    private let weekdays: CronField
     private let isEitherDayEnough: Bool
 
     /// Also refuses what can never come to pass, such as a 30th of February.
@@ -35,29 +35,29 @@ public struct CronExpression: Hashable, Sendable {
             throw ScheduleError("a cron expression must be at most \(Limits.cronBytes) bytes")
         }
         self.text = text
-        let words = try Self.words(text)
+        let words = try Self.splitFields(text)
         let fields = words.count == 5 ? ["0"] + words : words
-        seconds = try Bits(fields[0], .second)
-        minutes = try Bits(fields[1], .minute)
-        hours = try Bits(fields[2], .hour)
-        days = try Bits(fields[3], .day)
-        months = try Bits(fields[4], .month)
-        weekdays = try Bits(fields[5], .weekday)
-        func begins(_ field: String) -> Bool { field.hasPrefix("*") || field.hasPrefix("?") }
-        countsTime = begins(fields[1]) || begins(fields[2])
-        isEitherDayEnough = !begins(fields[3]) && !begins(fields[5])
-        guard first(from: 0, before: Limits.cronHorizonDays * CivilTime.daySeconds) != nil else {
+        seconds = try CronField(fields[0], .second)
+        minutes = try CronField(fields[1], .minute)
+        hours = try CronField(fields[2], .hour)
+        days = try CronField(fields[3], .day)
+        months = try CronField(fields[4], .month)
+        weekdays = try CronField(fields[5], .weekday)
+        func isWildcard(_ field: String) -> Bool { field.hasPrefix("*") || field.hasPrefix("?") }
+        hasWildcardTime = isWildcard(fields[1]) || isWildcard(fields[2])
+        isEitherDayEnough = !isWildcard(fields[3]) && !isWildcard(fields[5])
+        guard firstMatch(from: 0, before: Limits.cronHorizonDays * CivilTime.daySeconds) != nil else {
             throw ScheduleError("\"\(text)\" never matches, because that date does not exist")
         }
     }
 
-    private static func words(_ text: String) throws(ScheduleError) -> [String] {
+    private static func splitFields(_ text: String) throws(ScheduleError) -> [String] {
         if text.hasPrefix("@") {
-            guard let meaning = nicknames[text.lowercased()] else {
+            guard let meaning = shortcuts[text.lowercased()] else {
                 throw ScheduleError(
                     """
                     unknown cron shortcut \(text); expected one of \
-                    \(nicknames.keys.sorted().joined(separator: ", "))
+                    \(shortcuts.keys.sorted().joined(separator: ", "))
                     """)
             }
             return meaning.split(separator: " ").map(String.init)
@@ -71,24 +71,25 @@ public struct CronExpression: Hashable, Sendable {
         return words
     }
 
-    private static let nicknames = [
+    private static let shortcuts = [
         "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *", "@monthly": "0 0 1 * *", "@weekly": "0 0 * * 0",
         "@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@hourly": "0 * * * *",
     ]
 
     /// The first local time that fits, in seconds since 1970-01-01 of the same wall clock, in `local ..< limit`.
-    func first(from local: Int64, before limit: Int64) -> Int64? {
+    func firstMatch(from local: Int64, before limit: Int64) -> Int64? {
         var day = CivilTime.day(ofSecond: local)
         var second = Int(local - day * CivilTime.daySeconds)
         while day * CivilTime.daySeconds < limit {
             let date = CivilTime.date(ofDay: day)
             if !months.contains(date.month) {
                 let isLast = date.month == 12
-                day = CivilTime.days(year: date.year + (isLast ? 1 : 0), month: isLast ? 1 : date.month + 1, day: 1)
+                day = CivilTime.daysSinceEpoch(
+                    year: date.year + (isLast ? 1 : 0), month: isLast ? 1 : date.month + 1, day: 1)
                 second = 0
                 continue
             }
-            if fits(date.day, CivilTime.weekday(ofDay: day)), let time = timeOfDay(from: second) {
+            if matchesDay(date.day, CivilTime.weekday(ofDay: day)), let time = firstTimeOfDay(from: second) {
                 let found = day * CivilTime.daySeconds + Int64(time)
                 return found < limit ? found : nil
             }
@@ -98,25 +99,25 @@ public struct CronExpression: Hashable, Sendable {
         return nil
     }
 
-    private func fits(_ day: Int64, _ weekday: Int64) -> Bool {
-        let (fitsMonth, fitsWeek) = (days.contains(day), weekdays.contains(weekday))
-        return isEitherDayEnough ? fitsMonth || fitsWeek : fitsMonth && fitsWeek
+    private func matchesDay(_ day: Int64, _ weekday: Int64) -> Bool {
+        let (matchesDayOfMonth, matchesWeekday) = (days.contains(day), weekdays.contains(weekday))
+        return isEitherDayEnough ? matchesDayOfMonth || matchesWeekday : matchesDayOfMonth && matchesWeekday
     }
 
-    private func timeOfDay(from start: Int) -> Int? {
+    private func firstTimeOfDay(from start: Int) -> Int? {
         let (hour, minute, second) = (start / 3600, start % 3600 / 60, start % 60)
         if hours.contains(Int64(hour)) {
-            if minutes.contains(Int64(minute)), let found = seconds.first(from: second) {
+            if minutes.contains(Int64(minute)), let found = seconds.firstValue(from: second) {
                 return hour * 3600 + minute * 60 + found
             }
-            if let found = minutes.first(from: minute + 1) { return hour * 3600 + found * 60 + seconds.lowest }
+            if let found = minutes.firstValue(from: minute + 1) { return hour * 3600 + found * 60 + seconds.lowest }
         }
-        return hours.first(from: hour + 1).map { $0 * 3600 + minutes.lowest * 60 + seconds.lowest }
+        return hours.firstValue(from: hour + 1).map { $0 * 3600 + minutes.lowest * 60 + seconds.lowest }
     }
 }
 
 /// The values of one field.
-private struct Bits: Hashable, Sendable {
+private struct CronField: Hashable, Sendable {
     enum Field: String {
         case second, minute, hour, day, month, weekday
 
@@ -142,20 +143,20 @@ private struct Bits: Hashable, Sendable {
     private var raw: UInt64 = 0
 
     init(_ text: String, _ field: Field) throws(ScheduleError) {
-        for item in text.split(separator: ",", omittingEmptySubsequences: false) { try add(item, of: field, text) }
+        for item in text.split(separator: ",", omittingEmptySubsequences: false) { try addItem(item, of: field, text) }
         // Sunday has two numbers.
         if field == .weekday, raw & 0b1000_0000 != 0 { raw = raw & 0b0111_1111 | 1 }
     }
 
-    private mutating func add(_ item: Substring, of field: Field, _ whole: String) throws(ScheduleError) {
+    private mutating func addItem(_ item: Substring, of field: Field, _ whole: String) throws(ScheduleError) {
         let parts = item.split(separator: "/", omittingEmptySubsequences: false)
         guard (1...2).contains(parts.count) else {
-            throw Self.error(whole, field, "\"\(item)\" has more than one step")
+            throw Self.fieldError(whole, field, "\"\(item)\" has more than one step")
         }
         var step = 1
         if parts.count == 2 {
-            guard let value = Self.number(parts[1]), value > 0 else {
-                throw Self.error(whole, field, "invalid step \"\(parts[1])\"; expected a positive integer")
+            guard let value = Self.parseDigits(parts[1]), value > 0 else {
+                throw Self.fieldError(whole, field, "invalid step \"\(parts[1])\"; expected a positive integer")
             }
             step = value
         }
@@ -165,27 +166,29 @@ private struct Bits: Hashable, Sendable {
         if parts[0] == "*" || parts[0] == "?" {
             range = all
         } else if bounds.count == 1 {
-            let value = try Self.value(bounds[0], field, whole)
+            let value = try Self.parseValue(bounds[0], field, whole)
             range = value...(parts.count == 2 ? max(value, all.upperBound) : value)
         } else if bounds.count == 2 {
-            let (low, high) = (try Self.value(bounds[0], field, whole), try Self.value(bounds[1], field, whole))
+            let (low, high) = (
+                try Self.parseValue(bounds[0], field, whole), try Self.parseValue(bounds[1], field, whole)
+            )
             guard low <= high else {
-                throw Self.error(
+                throw Self.fieldError(
                     whole, field,
                     "the range \(parts[0]) is reversed; to wrap around, use two ranges separated by a comma")
             }
             range = low...high
         } else {
-            throw Self.error(whole, field, "\"\(item)\" is not a valid range")
+            throw Self.fieldError(whole, field, "\"\(item)\" is not a valid range")
         }
         for value in stride(from: range.lowerBound, through: range.upperBound, by: step) { raw |= 1 << UInt64(value) }
     }
 
-    private static func value(_ text: Substring, _ field: Field, _ whole: String) throws(ScheduleError) -> Int {
-        if let place = field.names.firstIndex(of: text.lowercased()) { return place + field.range.lowerBound }
-        guard let value = number(text), field.range.contains(value) else {
+    private static func parseValue(_ text: Substring, _ field: Field, _ whole: String) throws(ScheduleError) -> Int {
+        if let index = field.names.firstIndex(of: text.lowercased()) { return index + field.range.lowerBound }
+        guard let value = parseDigits(text), field.range.contains(value) else {
             let names = field.names.first.map { " or a name such as \($0)" } ?? ""
-            throw error(
+            throw fieldError(
                 whole, field,
                 "\"\(text)\" is not a number from \(field.range.lowerBound) to \(field.range.upperBound)\(names)")
         }
@@ -193,14 +196,14 @@ private struct Bits: Hashable, Sendable {
     }
 
     /// Digits and nothing else: `Int` would take a sign.
-    private static func number(_ text: Substring) -> Int? {
+    private static func parseDigits(_ text: Substring) -> Int? {
         guard (1...4).contains(text.utf8.count), text.utf8.allSatisfy({ (0x30...0x39).contains($0) }) else {
             return nil
         }
         return Int(text)
     }
 
-    private static func error(_ whole: String, _ field: Field, _ detail: String) -> ScheduleError {
+    private static func fieldError(_ whole: String, _ field: Field, _ detail: String) -> ScheduleError {
         ScheduleError("\(field.rawValue) \"\(whole)\": \(detail)")
     }
 
@@ -209,7 +212,7 @@ private struct Bits: Hashable, Sendable {
     /// Never called on an empty field: the parser makes none.
     var lowest: Int { raw.trailingZeroBitCount }
 
-    func first(from value: Int) -> Int? {
+    func firstValue(from value: Int) -> Int? {
         guard value < 64, raw >> UInt64(value) != 0 else { return nil }
         return value + (raw >> UInt64(value)).trailingZeroBitCount
     }

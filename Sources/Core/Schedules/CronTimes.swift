@@ -33,15 +33,17 @@ public struct CronTimes: Hashable, Sendable {
             let span = zone.span(at: from)
             let end = min(span.end ?? horizon, horizon)
             var local = from + span.offset
-            if !expression.countsTime, let change = span.start {
+            if !expression.hasWildcardTime, let change = span.start {
                 let before = change + span.previousOffset
                 let after = change + span.offset
                 // What was skipped fires now.
-                if from == change, before < after, expression.first(from: before, before: after) != nil { return from }
+                if from == change, before < after, expression.firstMatch(from: before, before: after) != nil {
+                    return from
+                }
                 // What is repeated has fired.
                 if after < before { local = max(local, before) }
             }
-            if let found = expression.first(from: local, before: end + span.offset) { return found - span.offset }
+            if let found = expression.firstMatch(from: local, before: end + span.offset) { return found - span.offset }
             from = end
         }
         return nil

@@ -11,16 +11,16 @@ struct PosixTimeZone {
         case weekday(Int64, week: Int64, month: Int64)
 
         /// In days since 1970.
-        func number(in year: Int64) -> Int64 {
-            let first = CivilTime.days(year: year, month: 1, day: 1)
+        func daysSinceEpoch(in year: Int64) -> Int64 {
+            let first = CivilTime.daysSinceEpoch(year: year, month: 1, day: 1)
             switch self {
             case .julian(let day):
-                let isLeap = CivilTime.days(year: year + 1, month: 1, day: 1) - first == 366
+                let isLeap = CivilTime.daysSinceEpoch(year: year + 1, month: 1, day: 1) - first == 366
                 return first + day - 1 + (isLeap && day >= 60 ? 1 : 0)
             case .ofYear(let day): return first + day
             case .weekday(let weekday, let week, let month):
-                let begin = CivilTime.days(year: year, month: month, day: 1)
-                let end = CivilTime.days(
+                let begin = CivilTime.daysSinceEpoch(year: year, month: month, day: 1)
+                let end = CivilTime.daysSinceEpoch(
                     year: month == 12 ? year + 1 : year, month: month == 12 ? 1 : month + 1, day: 1)
                 var day = begin + CivilTime.modulo(weekday - CivilTime.weekday(ofDay: begin), 7) + 7 * (week - 1)
                 while day >= end { day -= 7 }
@@ -30,87 +30,87 @@ struct PosixTimeZone {
     }
 
     private let text: [UInt8]
-    private var place = 0
+    private var position = 0
 
     init(_ text: [UInt8]) { self.text = text }
 
     /// When the clocks are changed by the rule after `last`, the last change that the file itself names.
     mutating func changes(after last: Int64?) throws(ScheduleError) -> [TimeZoneRules.Change] {
         guard !text.isEmpty else { return [] }
-        try name()
-        let standard = -(try time())
-        guard place < text.count else {
+        try skipZoneName()
+        let standard = -(try parseTime())
+        guard position < text.count else {
             // The file's own last change has led there already, unless it has none.
             return last.map { [TimeZoneRules.Change(at: $0 + 1, offset: standard)] } ?? []
         }
-        try name()
+        try skipZoneName()
         var summer = standard + 3600
-        if place < text.count, text[place] != UInt8(ascii: ",") { summer = -(try time()) }
-        let start = try rule()
-        let end = try rule()
-        guard place == text.count else {
+        if position < text.count, text[position] != UInt8(ascii: ",") { summer = -(try parseTime()) }
+        let start = try parseRule()
+        let end = try parseRule()
+        guard position == text.count else {
             throw ScheduleError("unexpected characters after the TZ rule on its last line")
         }
         var changes: [TimeZoneRules.Change] = []
         let firstYear = CivilTime.date(ofDay: CivilTime.day(ofSecond: last ?? 0)).year
         for year in firstYear...max(firstYear, Limits.zoneYear) {
-            let begins = start.day.number(in: year) * CivilTime.daySeconds + start.time - standard
-            let ends = end.day.number(in: year) * CivilTime.daySeconds + end.time - summer
+            let begins = start.day.daysSinceEpoch(in: year) * CivilTime.daySeconds + start.time - standard
+            let ends = end.day.daysSinceEpoch(in: year) * CivilTime.daySeconds + end.time - summer
             changes.append(TimeZoneRules.Change(at: begins, offset: summer))
             changes.append(TimeZoneRules.Change(at: ends, offset: standard))
         }
         return changes.filter { change in last.map { change.at > $0 } ?? true }.sorted { $0.at < $1.at }
     }
 
-    private mutating func name() throws(ScheduleError) {
-        let start = place
-        if place < text.count, text[place] == UInt8(ascii: "<") {
-            while place < text.count, text[place] != UInt8(ascii: ">") { place += 1 }
-            place += 1
+    private mutating func skipZoneName() throws(ScheduleError) {
+        let start = position
+        if position < text.count, text[position] == UInt8(ascii: "<") {
+            while position < text.count, text[position] != UInt8(ascii: ">") { position += 1 }
+            position += 1
         } else {
-            while place < text.count, isLetter(text[place]) { place += 1 }
+            while position < text.count, isLetter(text[position]) { position += 1 }
         }
-        guard place <= text.count, place - start >= 3 else {
+        guard position <= text.count, position - start >= 3 else {
             throw ScheduleError("the TZ rule on its last line has no zone abbreviation")
         }
     }
 
     private func isLetter(_ byte: UInt8) -> Bool { (0x41...0x5A).contains(byte) || (0x61...0x7A).contains(byte) }
 
-    private mutating func rule() throws(ScheduleError) -> (day: Day, time: Int64) {
+    private mutating func parseRule() throws(ScheduleError) -> (day: Day, time: Int64) {
         try expect(",")
         let day: Day
         if accept("M") {
-            let month = try number(in: 1...12)
+            let month = try parseNumber(in: 1...12)
             try expect(".")
-            let week = try number(in: 1...5)
+            let week = try parseNumber(in: 1...5)
             try expect(".")
-            day = .weekday(try number(in: 0...6), week: week, month: month)
+            day = .weekday(try parseNumber(in: 0...6), week: week, month: month)
         } else if accept("J") {
-            day = .julian(try number(in: 1...365))
+            day = .julian(try parseNumber(in: 1...365))
         } else {
-            day = .ofYear(try number(in: 0...365))
+            day = .ofYear(try parseNumber(in: 0...365))
         }
-        return (day, accept("/") ? try time() : 7200)
+        return (day, accept("/") ? try parseTime() : 7200)
     }
 
     /// `[+-]hh[:mm[:ss]]`, in seconds.
-    private mutating func time() throws(ScheduleError) -> Int64 {
+    private mutating func parseTime() throws(ScheduleError) -> Int64 {
         let isNegative = accept("-")
         if !isNegative { _ = accept("+") }
-        var seconds = try number(in: 0...167) * 3600
+        var seconds = try parseNumber(in: 0...167) * 3600
         if accept(":") {
-            seconds += try number(in: 0...59) * 60
-            if accept(":") { seconds += try number(in: 0...59) }
+            seconds += try parseNumber(in: 0...59) * 60
+            if accept(":") { seconds += try parseNumber(in: 0...59) }
         }
         return isNegative ? -seconds : seconds
     }
 
-    private mutating func number(in range: ClosedRange<Int64>) throws(ScheduleError) -> Int64 {
+    private mutating func parseNumber(in range: ClosedRange<Int64>) throws(ScheduleError) -> Int64 {
         var value: Int64?
-        while place < text.count, (0x30...0x39).contains(text[place]), (value ?? 0) < 1000 {
-            value = (value ?? 0) * 10 + Int64(text[place] - 0x30)
-            place += 1
+        while position < text.count, (0x30...0x39).contains(text[position]), (value ?? 0) < 1000 {
+            value = (value ?? 0) * 10 + Int64(text[position] - 0x30)
+            position += 1
         }
         guard let value, range.contains(value) else {
             throw ScheduleError(
@@ -123,8 +123,8 @@ struct PosixTimeZone {
     }
 
     private mutating func accept(_ character: Unicode.Scalar) -> Bool {
-        guard place < text.count, text[place] == UInt8(ascii: character) else { return false }
-        place += 1
+        guard position < text.count, text[position] == UInt8(ascii: character) else { return false }
+        position += 1
         return true
     }
 

@@ -20,15 +20,15 @@ public enum ScheduleTiming: Hashable, Sendable {
 
     /// The last firing in `(earliest, latest]`. What comes next after a time only grows with the time, so it is found by
     /// halving: however long nobody has looked, that takes some 40 steps.
-    func last(after earliest: Timestamp, upTo latest: Timestamp) -> Timestamp? {
-        func fires(after time: Int64) -> Timestamp? {
+    func lastFiring(after earliest: Timestamp, upTo latest: Timestamp) -> Timestamp? {
+        func nextFiringInRange(after time: Int64) -> Timestamp? {
             next(after: Timestamp(milliseconds: time)).flatMap { $0 <= latest ? $0 : nil }
         }
-        guard var found = fires(after: earliest.milliseconds) else { return nil }
+        guard var found = nextFiringInRange(after: earliest.milliseconds) else { return nil }
         var (low, high) = (earliest.milliseconds, latest.milliseconds)
         while high - low > 1 {
             let middle = low + (high - low) / 2
-            if let later = fires(after: middle) {
+            if let later = nextFiringInRange(after: middle) {
                 found = later
                 low = middle
             } else {
@@ -41,10 +41,10 @@ public enum ScheduleTiming: Hashable, Sendable {
 
 extension ScheduleTiming {
     /// The last firings in `(earliest, latest]`, ascending: at most `Limits.recentFirings`.
-    func newest(after earliest: Timestamp, upTo latest: Timestamp) -> [Timestamp] {
+    func recentFirings(after earliest: Timestamp, upTo latest: Timestamp) -> [Timestamp] {
         var found: [Timestamp] = []
         var end = latest
-        while found.count < Limits.recentFirings, let last = last(after: earliest, upTo: end) {
+        while found.count < Limits.recentFirings, let last = lastFiring(after: earliest, upTo: end) {
             found.append(last)
             end = Timestamp(milliseconds: last.milliseconds - 1)
         }
@@ -57,35 +57,35 @@ public struct DueFirings: Hashable, Sendable {
     /// Ascending; at most `Limits.firingsAtOnce`.
     public var times: [Timestamp]
     /// Everything up to here is decided: the next look begins after it.
-    public var considered: Timestamp
+    public var evaluatedUpTo: Timestamp
 
     /// - Parameters:
     ///   - last: what the look before has `considered`, or when the schedule was made.
     ///   - now: not before `last`, or nothing is due.
     public init(_ timing: ScheduleTiming, after last: Timestamp, at now: Timestamp, catchUp: CatchUpPolicy) {
         times = []
-        considered = last
+        evaluatedUpTo = last
         guard now > last else { return }
-        let punctual = max(last, Self.tooLate(at: now))
+        let punctual = max(last, Self.lateCutoff(at: now))
         switch catchUp {
-        case .none: considered = punctual
+        case .none: evaluatedUpTo = punctual
         case .one:
-            if let missed = timing.last(after: last, upTo: punctual) { times.append(missed) }
-            considered = punctual
+            if let missed = timing.lastFiring(after: last, upTo: punctual) { times.append(missed) }
+            evaluatedUpTo = punctual
         case .all: break
         }
         while times.count < Limits.firingsAtOnce {
-            guard let next = timing.next(after: considered), next <= now else {
-                considered = now
+            guard let next = timing.next(after: evaluatedUpTo), next <= now else {
+                evaluatedUpTo = now
                 return
             }
             times.append(next)
-            considered = next
+            evaluatedUpTo = next
         }
     }
 
     /// What was due up to here is late.
-    static func tooLate(at now: Timestamp) -> Timestamp {
+    static func lateCutoff(at now: Timestamp) -> Timestamp {
         Timestamp(milliseconds: now.milliseconds - Limits.scheduleGrace - 1)
     }
 

@@ -82,7 +82,7 @@ public struct TimeZoneRules: Hashable, Sendable {
 /// Reads a TZif file. It may be damaged, or none: every length is looked at before it is believed.
 private struct TimeZoneReader {
     private let bytes: [UInt8]
-    private var place = 0
+    private var position = 0
 
     init(_ bytes: [UInt8]) { self.bytes = bytes }
 
@@ -104,12 +104,12 @@ private struct TimeZoneReader {
         guard header.leapCount == 0 else { throw ScheduleError("time zones with leap seconds are not supported") }
         guard header.typeCount > 0 else { throw ScheduleError("the file defines no local time type") }
         var times: [Int64] = []
-        for _ in 0..<header.timeCount { times.append(try number(width)) }
+        for _ in 0..<header.timeCount { times.append(try readInteger(width)) }
         var kinds: [Int] = []
-        for _ in 0..<header.timeCount { kinds.append(Int(try number(1) & 0xFF)) }
+        for _ in 0..<header.timeCount { kinds.append(Int(try readInteger(1) & 0xFF)) }
         var offsets: [Int64] = []
         for _ in 0..<header.typeCount {
-            offsets.append(try number(4))
+            offsets.append(try readInteger(4))
             try skip(2)
         }
         guard kinds.allSatisfy({ $0 < offsets.count }) else {
@@ -134,14 +134,14 @@ private struct TimeZoneReader {
     }
 
     private mutating func readHeader() throws(ScheduleError) -> Header {
-        guard bytes.count >= place + 44, Array(bytes[place..<place + 4]) == Array("TZif".utf8) else {
+        guard bytes.count >= position + 44, Array(bytes[position..<position + 4]) == Array("TZif".utf8) else {
             throw ScheduleError("the file is not in TZif format")
         }
-        let version = bytes[place + 4]
-        place += 20
+        let version = bytes[position + 4]
+        position += 20
         var counts: [Int] = []
         for _ in 0..<6 {
-            let count = try number(4)
+            let count = try readInteger(4)
             guard (0...10_000).contains(count) else {
                 throw ScheduleError("the file header has an invalid entry count (\(count))")
             }
@@ -153,25 +153,25 @@ private struct TimeZoneReader {
     }
 
     private mutating func skip(_ count: Int) throws(ScheduleError) {
-        guard bytes.count - place >= count else { throw ScheduleError("the file is truncated") }
-        place += count
+        guard bytes.count - position >= count else { throw ScheduleError("the file is truncated") }
+        position += count
     }
 
     /// Big-endian, with a sign.
-    private mutating func number(_ width: Int) throws(ScheduleError) -> Int64 {
-        guard bytes.count - place >= width else { throw ScheduleError("the file is truncated") }
+    private mutating func readInteger(_ width: Int) throws(ScheduleError) -> Int64 {
+        guard bytes.count - position >= width else { throw ScheduleError("the file is truncated") }
         var value: UInt64 = 0
-        for byte in bytes[place..<place + width] { value = value << 8 | UInt64(byte) }
-        place += width
+        for byte in bytes[position..<position + width] { value = value << 8 | UInt64(byte) }
+        position += width
         let shift = UInt64(64 - 8 * width)
         return Int64(bitPattern: value << shift) >> Int64(shift)
     }
 
     private mutating func readFooter() throws(ScheduleError) -> [UInt8] {
-        guard place < bytes.count, bytes[place] == UInt8(ascii: "\n"),
-            let end = bytes[(place + 1)...].firstIndex(of: UInt8(ascii: "\n"))
+        guard position < bytes.count, bytes[position] == UInt8(ascii: "\n"),
+            let end = bytes[(position + 1)...].firstIndex(of: UInt8(ascii: "\n"))
         else { throw ScheduleError("the file has no TZ rule on its last line") }
-        return Array(bytes[(place + 1)..<end])
+        return Array(bytes[(position + 1)..<end])
     }
 }
 

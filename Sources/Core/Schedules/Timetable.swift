@@ -48,7 +48,7 @@ public struct Timetable: Sendable {
         public var name: String
         public var version: UInt64
         /// The newest last: at most `Limits.recentFirings`.
-        public var recent: [PastFiring]
+        public var recent: [FiringRecord]
         /// Why its next firing is late, or there is none.
         public var problem: String?
     }
@@ -67,29 +67,29 @@ public struct Timetable: Sendable {
         /// Nil: not known here.
         let timing: ScheduleTiming?
         /// Everything up to here is decided.
-        var considered: Timestamp
+        var evaluatedUpTo: Timestamp
         /// Nil: there is nothing to come.
-        var lookAt: Timestamp?
+        var evaluateAt: Timestamp?
         /// What the last look has found and is not decided yet.
         var pending: ArraySlice<Timestamp> = []
         /// Up to here nothing else has to be decided.
         var horizon: Timestamp
-        var recent: [PastFiring] = []
+        var recent: [FiringRecord] = []
         var problem: String?
         /// The newest last. None of these times is decided again, even if the clock was ahead and they come only now: the keys of
         /// their tasks are free by then.
-        var decided: [Run] = []
+        var decided: [DecidedRange] = []
         /// Why the last of `recent` was missed.
-        var obstacle: String?
+        var missReason: String?
 
-        mutating func remember(_ firing: PastFiring) {
+        mutating func appendRecent(_ firing: FiringRecord) {
             recent.append(firing)
             recent.removeFirst(max(0, recent.count - Limits.recentFirings))
         }
     }
 
     /// From one time to another, with all that the schedule has in between.
-    private struct Run: Sendable {
+    private struct DecidedRange: Sendable {
         let from: Timestamp
         var to: Timestamp
     }
@@ -101,7 +101,7 @@ public struct Timetable: Sendable {
     public init() {}
 
     /// When to look next.
-    public var nextLook: Timestamp? { rows.lazy.compactMap(\.lookAt).min() }
+    public var nextEvaluation: Timestamp? { rows.lazy.compactMap(\.evaluateAt).min() }
 
     /// The schedules that are at home here, ascending by name.
     ///
@@ -109,19 +109,19 @@ public struct Timetable: Sendable {
     ///   known to be.
     public mutating func install(
         _ plans: [Plan], at now: Timestamp,
-        _ look: (Plan) throws(ScheduleError) -> (timing: ScheduleTiming, decided: Timestamp?)
+        _ resolve: (Plan) throws(ScheduleError) -> (timing: ScheduleTiming, decided: Timestamp?)
     ) {
         let known = Dictionary(rows.map { ($0.plan.name, $0) }, uniquingKeysWith: { first, _ in first })
         rows = plans.map { plan in
             if let row = known[plan.name], row.plan == plan { return row }
             var row: Row
             do throws(ScheduleError) {
-                let (timing, decided) = try look(plan)
-                let considered = max(plan.since, min(decided ?? plan.since, now))
-                row = Row(plan: plan, timing: timing, considered: considered, horizon: considered)
-                if !plan.isPaused { row.lookAt = considered }
+                let (timing, decided) = try resolve(plan)
+                let evaluatedUpTo = max(plan.since, min(decided ?? plan.since, now))
+                row = Row(plan: plan, timing: timing, evaluatedUpTo: evaluatedUpTo, horizon: evaluatedUpTo)
+                if !plan.isPaused { row.evaluateAt = evaluatedUpTo }
             } catch {
-                row = Row(plan: plan, timing: nil, considered: plan.since, horizon: plan.since)
+                row = Row(plan: plan, timing: nil, evaluatedUpTo: plan.since, horizon: plan.since)
                 row.problem = error.description
             }
             return row
@@ -129,14 +129,14 @@ public struct Timetable: Sendable {
     }
 
     /// What to decide next. To be followed by `decided` or `failed`, until there is nothing more.
-    public mutating func next(at now: Timestamp) -> Due? {
+    public mutating func nextDue(at now: Timestamp) -> Due? {
         for index in rows.indices {
-            setBack(index, to: now)
-            while let lookAt = rows[index].lookAt, lookAt <= now, let timing = rows[index].timing {
+            rewindIfClockWentBack(index, to: now)
+            while let evaluateAt = rows[index].evaluateAt, evaluateAt <= now, let timing = rows[index].timing {
                 if let time = rows[index].pending.first {
                     return Due(name: rows[index].plan.name, version: rows[index].plan.version, time: time)
                 }
-                look(index, timing, at: now)
+                findDueFirings(index, timing, at: now)
             }
         }
         return nil
@@ -144,40 +144,43 @@ public struct Timetable: Sendable {
 
     /// A clock that was ahead has decided about times that are yet to come: they are decided again when they come. Those that
     /// fired have their tasks, and get no others.
-    private mutating func setBack(_ index: Int, to now: Timestamp) {
+    private mutating func rewindIfClockWentBack(_ index: Int, to now: Timestamp) {
         let latest = max(rows[index].plan.since, now)
-        guard rows[index].lookAt != nil,
-            rows[index].considered.milliseconds - latest.milliseconds > Limits.scheduleGrace
+        guard rows[index].evaluateAt != nil,
+            rows[index].evaluatedUpTo.milliseconds - latest.milliseconds > Limits.scheduleGrace
         else { return }
-        rows[index].considered = latest
+        rows[index].evaluatedUpTo = latest
         rows[index].horizon = latest
         rows[index].pending = []
-        rows[index].lookAt = latest
+        rows[index].evaluateAt = latest
     }
 
-    private mutating func look(_ index: Int, _ timing: ScheduleTiming, at now: Timestamp) {
+    private mutating func findDueFirings(_ index: Int, _ timing: ScheduleTiming, at now: Timestamp) {
         let catchUp = rows[index].plan.catchUp
-        let start = timing.beginning(after: rows[index].considered, at: now, catchUp: catchUp)
+        let start = timing.catchUpStart(after: rows[index].evaluatedUpTo, at: now, catchUp: catchUp)
         let due = DueFirings(timing, after: start, at: now, catchUp: catchUp)
         let decided = rows[index].decided
-        func isOpen(_ time: Timestamp) -> Bool { !decided.contains { $0.from <= time && time <= $0.to } }
+        func isUndecided(_ time: Timestamp) -> Bool { !decided.contains { $0.from <= time && time <= $0.to } }
         switch catchUp {
-        case .none: miss(index, timing.newest(after: start, upTo: DueFirings.tooLate(at: now)).filter(isOpen))
+        case .none:
+            recordMissed(
+                index, timing.recentFirings(after: start, upTo: DueFirings.lateCutoff(at: now)).filter(isUndecided))
         // The last one stands for all.
         case .one: break
-        case .all: miss(index, timing.newest(after: rows[index].considered, upTo: start).filter(isOpen))
+        case .all:
+            recordMissed(index, timing.recentFirings(after: rows[index].evaluatedUpTo, upTo: start).filter(isUndecided))
         }
-        rows[index].pending = due.times.filter(isOpen)[...]
-        rows[index].horizon = due.considered
-        if rows[index].pending.isEmpty { settle(index, timing) }
+        rows[index].pending = due.times.filter(isUndecided)[...]
+        rows[index].horizon = due.evaluatedUpTo
+        if rows[index].pending.isEmpty { scheduleNextEvaluation(index, timing) }
     }
 
-    private mutating func miss(_ index: Int, _ times: [Timestamp]) {
+    private mutating func recordMissed(_ index: Int, _ times: [Timestamp]) {
         guard let last = times.last else { return }
         // They are not looked at again, whatever becomes of the next one.
-        rows[index].considered = max(rows[index].considered, last)
-        for time in times { rows[index].remember(PastFiring(time: time, outcome: .missed)) }
-        rows[index].obstacle = rows[index].problem
+        rows[index].evaluatedUpTo = max(rows[index].evaluatedUpTo, last)
+        for time in times { rows[index].appendRecent(FiringRecord(time: time, outcome: .missed)) }
+        rows[index].missReason = rows[index].problem
         missed.append(Missed(name: rows[index].plan.name, times: times, reason: rows[index].problem))
     }
 
@@ -191,48 +194,48 @@ public struct Timetable: Sendable {
     public var late: [Missed] {
         rows.compactMap { row in
             guard let last = row.recent.last, last.isMissed else { return nil }
-            return Missed(name: row.plan.name, times: [last.time], reason: row.obstacle)
+            return Missed(name: row.plan.name, times: [last.time], reason: row.missReason)
         }
     }
 
     /// Everything that the last look has found is decided.
-    private mutating func settle(_ index: Int, _ timing: ScheduleTiming) {
-        rows[index].considered = max(rows[index].considered, rows[index].horizon)
+    private mutating func scheduleNextEvaluation(_ index: Int, _ timing: ScheduleTiming) {
+        rows[index].evaluatedUpTo = max(rows[index].evaluatedUpTo, rows[index].horizon)
         rows[index].problem = nil
-        rows[index].lookAt = timing.next(after: rows[index].considered)
+        rows[index].evaluateAt = timing.next(after: rows[index].evaluatedUpTo)
     }
 
     /// It is decided, though perhaps not committed yet.
-    public mutating func decided(_ due: Due) {
+    public mutating func markDecided(_ due: Due) {
         guard let index = index(of: due), rows[index].pending.first == due.time else { return }
         rows[index].pending.removeFirst()
-        rows[index].considered = max(rows[index].considered, due.time)
+        rows[index].evaluatedUpTo = max(rows[index].evaluatedUpTo, due.time)
         guard let timing = rows[index].timing else { return }
-        remember(due.time, index, timing)
-        if rows[index].pending.isEmpty { settle(index, timing) }
+        recordDecidedTime(due.time, index, timing)
+        if rows[index].pending.isEmpty { scheduleNextEvaluation(index, timing) }
     }
 
-    private mutating func remember(_ time: Timestamp, _ index: Int, _ timing: ScheduleTiming) {
+    private mutating func recordDecidedTime(_ time: Timestamp, _ index: Int, _ timing: ScheduleTiming) {
         if let last = rows[index].decided.indices.last, timing.next(after: rows[index].decided[last].to) == time {
             rows[index].decided[last].to = time
         } else {
-            rows[index].decided.append(Run(from: time, to: time))
-            rows[index].decided.removeFirst(max(0, rows[index].decided.count - Limits.decidedRuns))
+            rows[index].decided.append(DecidedRange(from: time, to: time))
+            rows[index].decided.removeFirst(max(0, rows[index].decided.count - Limits.decidedRanges))
         }
     }
 
     /// It cannot be decided now.
-    public mutating func failed(_ due: Due, _ problem: String, at now: Timestamp) {
+    public mutating func scheduleRetry(_ due: Due, _ problem: String, at now: Timestamp) {
         guard let index = index(of: due) else { return }
         rows[index].pending = []
         rows[index].problem = problem
-        rows[index].lookAt = Timestamp(milliseconds: now.milliseconds + Limits.firingRetry)
+        rows[index].evaluateAt = Timestamp(milliseconds: now.milliseconds + Limits.firingRetryDelay)
     }
 
     /// What became of it is committed.
-    public mutating func happened(_ firing: PastFiring, to due: Due) {
+    public mutating func recordFiring(_ firing: FiringRecord, for due: Due) {
         guard let index = index(of: due) else { return }
-        rows[index].remember(firing)
+        rows[index].appendRecent(firing)
     }
 
     private func index(of due: Due) -> Int? {
@@ -241,8 +244,8 @@ public struct Timetable: Sendable {
             let middle = (low + high) / 2
             if rows[middle].plan.name < due.name { low = middle + 1 } else { high = middle }
         }
-        let isIt = low < rows.count && rows[low].plan.name == due.name && rows[low].plan.version == due.version
-        return isIt ? low : nil
+        let isMatch = low < rows.count && rows[low].plan.name == due.name && rows[low].plan.version == due.version
+        return isMatch ? low : nil
     }
 
     /// Of one schedule, or of all that are at home here.
@@ -255,7 +258,7 @@ public struct Timetable: Sendable {
 
 extension Limits {
     /// Milliseconds after which a firing is tried again that could not be decided.
-    public static let firingRetry: Int64 = 250
+    public static let firingRetryDelay: Int64 = 250
     /// Each time that a clock jumps, or a node is busy for longer than a firing may be late, begins another one.
-    fileprivate static let decidedRuns = 8
+    fileprivate static let decidedRanges = 8
 }

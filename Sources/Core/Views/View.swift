@@ -90,7 +90,7 @@ public struct View: Hashable, Sendable {
     public var exits: [NodeID]
     /// With two voters: the mark in the registry that makes claims about the next view count (`TieBreaker`). Nil: no
     /// claim counts, only proof.
-    public var tieMark: UInt64?
+    public var tieMarker: UInt64?
     /// The tasks of the ledgers that were deleted, so that the sums of the cluster do not fall.
     public var retired = Retired()
 
@@ -106,7 +106,7 @@ public struct View: Hashable, Sendable {
         number: UInt64, cluster: ClusterID, members: [Member], voters: [StoreHolder], ledgers: [LedgerAssignment],
         nextLedger: LedgerID, shards: [LedgerID], moves: [ShardMove] = [], settings: ClusterSettings,
         losses: [LedgerLoss] = [],
-        exits: [NodeID] = [], tieMark: UInt64? = nil
+        exits: [NodeID] = [], tieMarker: UInt64? = nil
     ) {
         self.number = number
         self.cluster = cluster
@@ -119,7 +119,7 @@ public struct View: Hashable, Sendable {
         self.settings = settings
         self.losses = losses
         self.exits = exits
-        self.tieMark = tieMark
+        self.tieMarker = tieMarker
     }
 
     public func member(_ name: NodeName) -> Member? { members.first { $0.id.name == name } }

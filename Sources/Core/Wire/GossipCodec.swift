@@ -2,7 +2,7 @@ public import ApusMembership
 import ApusPrimitives
 
 /// Why a datagram is refused.
-public enum GossipRefusal: Error, Equatable, Sendable {
+public enum GossipDecodingError: Error, Equatable, Sendable {
     /// Longer than `Limits.datagramBytes`.
     case tooLong(Int)
     /// It does not begin as a gossip datagram does.
@@ -32,29 +32,29 @@ public struct GossipCodec: Sendable {
 
     public func encode(_ message: GossipMessage) -> [UInt8] {
         var writer = ByteWriter(reserving: message.encodedBytes)
-        writer.uint16(Self.magic)
-        writer.uint8(Self.version)
-        writer.uint32(clusterHash)
-        writer.nodeID(message.sender)
-        writer.loadDigest(message.load)
-        writer.varint(message.viewNumber)
-        writer.gossipBody(message.body)
-        writer.array(message.rumors) { $0.rumor($1) }
-        writer.field(1, message.cluster, unless: 0) { $0.uint64($1) }
+        writer.writeUInt16(Self.magic)
+        writer.writeUInt8(Self.version)
+        writer.writeUInt32(clusterHash)
+        writer.writeNodeID(message.sender)
+        writer.writeLoadDigest(message.load)
+        writer.writeVarint(message.viewNumber)
+        writer.writeGossipBody(message.body)
+        writer.writeArray(message.rumors) { $0.writeRumor($1) }
+        writer.writeField(1, message.cluster, unless: 0) { $0.writeUInt64($1) }
         return writer.bytes
     }
 
-    public func decode(_ bytes: ArraySlice<UInt8>) throws(GossipRefusal) -> GossipMessage {
+    public func decode(_ bytes: ArraySlice<UInt8>) throws(GossipDecodingError) -> GossipMessage {
         guard bytes.count <= Limits.datagramBytes else { throw .tooLong(bytes.count) }
         var reader = ByteReader(bytes, now: .zero)
         do throws(WireError) {
-            guard try reader.uint16() == Self.magic else { throw .invalid("magic") }
+            guard try reader.readUInt16() == Self.magic else { throw .invalid("magic") }
         } catch {
             throw .notGossip
         }
         let header: (version: UInt8, cluster: UInt32)
         do throws(WireError) {
-            header = (try reader.uint8(), try reader.uint32())
+            header = (try reader.readUInt8(), try reader.readUInt32())
         } catch {
             throw .malformed(error)
         }
@@ -63,14 +63,15 @@ public struct GossipCodec: Sendable {
         guard header.version == Self.version else { throw .version(header.version) }
         do throws(WireError) {
             var message = GossipMessage(
-                sender: try reader.memberID(), load: try reader.loadDigest(), viewNumber: try reader.varint(),
-                body: try reader.gossipBody(),
-                rumors: try reader.array(upTo: GossipMessage.maximumRumors, "rumors") { reader throws(WireError) in
-                    try reader.rumor()
+                sender: try reader.readMemberID(), load: try reader.readLoadDigest(),
+                viewNumber: try reader.readVarint(),
+                body: try reader.readGossipBody(),
+                rumors: try reader.readArray(upTo: GossipMessage.maximumRumors, "rumors") { reader throws(WireError) in
+                    try reader.readRumor()
                 })
-            try reader.fields(isLast: true) { reader, number throws(WireError) in
+            try reader.readFields(isLast: true) { reader, number throws(WireError) in
                 guard number == 1 else { return false }
-                message.cluster = try reader.uint64()
+                message.cluster = try reader.readUInt64()
                 return true
             }
             return message
@@ -101,72 +102,73 @@ private enum RumorTag {
 }
 
 extension ByteWriter {
-    fileprivate mutating func gossipBody(_ body: GossipMessage.Body) {
+    fileprivate mutating func writeGossipBody(_ body: GossipMessage.Body) {
         switch body {
         case .ping(let sequence, let target):
-            uint8(BodyTag.ping)
-            uint32(sequence)
-            nodeID(target)
+            writeUInt8(BodyTag.ping)
+            writeUInt32(sequence)
+            writeNodeID(target)
         case .pingRequest(let sequence, let target, let targetAddress):
-            uint8(BodyTag.pingRequest)
-            uint32(sequence)
-            nodeID(target)
-            address(targetAddress)
+            writeUInt8(BodyTag.pingRequest)
+            writeUInt32(sequence)
+            writeNodeID(target)
+            writeAddress(targetAddress)
         case .ack(let sequence, let member):
-            uint8(BodyTag.ack)
-            uint32(sequence)
-            nodeID(member)
+            writeUInt8(BodyTag.ack)
+            writeUInt32(sequence)
+            writeNodeID(member)
         case .nack(let sequence):
-            uint8(BodyTag.nack)
-            uint32(sequence)
-        case .join: uint8(BodyTag.join)
-        case .welcome: uint8(BodyTag.welcome)
-        case .gossip: uint8(BodyTag.gossip)
+            writeUInt8(BodyTag.nack)
+            writeUInt32(sequence)
+        case .join: writeUInt8(BodyTag.join)
+        case .welcome: writeUInt8(BodyTag.welcome)
+        case .gossip: writeUInt8(BodyTag.gossip)
         }
     }
 
-    fileprivate mutating func rumor(_ rumor: Rumor) {
-        func common(_ tag: UInt8) {
-            uint8(tag)
-            nodeID(rumor.subject)
-            varint(UInt64(rumor.incarnation.rawValue))
+    fileprivate mutating func writeRumor(_ rumor: Rumor) {
+        func writeRumorHeader(_ tag: UInt8) {
+            writeUInt8(tag)
+            writeNodeID(rumor.subject)
+            writeVarint(UInt64(rumor.incarnation.rawValue))
         }
         switch rumor {
         case .alive(_, _, let profile):
-            common(RumorTag.alive)
-            memberProfile(profile)
+            writeRumorHeader(RumorTag.alive)
+            writeMemberProfile(profile)
         case .suspect(_, _, let accuser, let hasProof):
-            common(hasProof ? RumorTag.suspectWithProof : RumorTag.suspect)
-            nodeName(accuser)
+            writeRumorHeader(hasProof ? RumorTag.suspectWithProof : RumorTag.suspect)
+            writeNodeName(accuser)
         case .dead(_, _, let accuser, let isProven):
-            common(isProven ? RumorTag.deadWithProof : RumorTag.dead)
-            nodeName(accuser)
-        case .left: common(RumorTag.left)
+            writeRumorHeader(isProven ? RumorTag.deadWithProof : RumorTag.dead)
+            writeNodeName(accuser)
+        case .left: writeRumorHeader(RumorTag.left)
         }
     }
 
     /// A row of a push-pull; its instants travel as ages.
-    public mutating func memberRecord(_ record: MemberRecord) {
-        nodeID(record.id)
-        memberProfile(record.profile)
-        uint8(record.state.rawValue)
-        varint(UInt64(record.incarnation.rawValue))
-        instant(record.since)
-        loadDigest(record.load)
-        varint(record.viewNumber)
-        optional(record.heardAt) { $0.instant($1) }
-        bool(record.isExitProven)
+    public mutating func writeMemberRecord(_ record: MemberRecord) {
+        writeNodeID(record.id)
+        writeMemberProfile(record.profile)
+        writeUInt8(record.state.rawValue)
+        writeVarint(UInt64(record.incarnation.rawValue))
+        writeInstant(record.since)
+        writeLoadDigest(record.load)
+        writeVarint(record.viewNumber)
+        writeOptional(record.reportedAt) { $0.writeInstant($1) }
+        writeBool(record.isExitProven)
         endFields()
     }
 }
 
 extension ByteReader {
-    fileprivate mutating func gossipBody() throws(WireError) -> GossipMessage.Body {
-        switch try uint8() {
-        case BodyTag.ping: .ping(sequence: try uint32(), target: try nodeID())
-        case BodyTag.pingRequest: .pingRequest(sequence: try uint32(), target: try nodeID(), address: try address())
-        case BodyTag.ack: .ack(sequence: try uint32(), of: try nodeID())
-        case BodyTag.nack: .nack(sequence: try uint32())
+    fileprivate mutating func readGossipBody() throws(WireError) -> GossipMessage.Body {
+        switch try readUInt8() {
+        case BodyTag.ping: .ping(sequence: try readUInt32(), target: try readNodeID())
+        case BodyTag.pingRequest:
+            .pingRequest(sequence: try readUInt32(), target: try readNodeID(), address: try readAddress())
+        case BodyTag.ack: .ack(sequence: try readUInt32(), of: try readNodeID())
+        case BodyTag.nack: .nack(sequence: try readUInt32())
         case BodyTag.join: .join
         case BodyTag.welcome: .welcome
         case BodyTag.gossip: .gossip
@@ -174,29 +176,30 @@ extension ByteReader {
         }
     }
 
-    fileprivate mutating func rumor() throws(WireError) -> Rumor {
-        let tag = try uint8()
-        let id = try memberID()
-        let incarnation = Incarnation(try varint32("incarnation"))
+    fileprivate mutating func readRumor() throws(WireError) -> Rumor {
+        let tag = try readUInt8()
+        let id = try readMemberID()
+        let incarnation = Incarnation(try readVarint32("incarnation"))
         return switch tag {
-        case RumorTag.alive: .alive(id, incarnation, try memberProfile())
-        case RumorTag.suspect: .suspect(id, incarnation, by: try nodeName(), hasProof: false)
-        case RumorTag.suspectWithProof: .suspect(id, incarnation, by: try nodeName(), hasProof: true)
-        case RumorTag.dead: .dead(id, incarnation, by: try nodeName(), isProven: false)
-        case RumorTag.deadWithProof: .dead(id, incarnation, by: try nodeName(), isProven: true)
+        case RumorTag.alive: .alive(id, incarnation, try readMemberProfile())
+        case RumorTag.suspect: .suspect(id, incarnation, by: try readNodeName(), hasProof: false)
+        case RumorTag.suspectWithProof: .suspect(id, incarnation, by: try readNodeName(), hasProof: true)
+        case RumorTag.dead: .dead(id, incarnation, by: try readNodeName(), isProven: false)
+        case RumorTag.deadWithProof: .dead(id, incarnation, by: try readNodeName(), isProven: true)
         case RumorTag.left: .left(id, incarnation)
         default: throw .invalid("kind of rumor")
         }
     }
 
-    public mutating func memberRecord() throws(WireError) -> MemberRecord {
-        let id = try memberID()
-        let profile = try memberProfile()
-        guard let state = MemberState(rawValue: try uint8()) else { throw .invalid("member state") }
+    public mutating func readMemberRecord() throws(WireError) -> MemberRecord {
+        let id = try readMemberID()
+        let profile = try readMemberProfile()
+        guard let state = MemberState(rawValue: try readUInt8()) else { throw .invalid("member state") }
         let record = MemberRecord(
-            id: id, profile: profile, state: state, incarnation: Incarnation(try varint32("incarnation")),
-            since: try instant(), load: try loadDigest(), viewNumber: try varint(),
-            heardAt: try optional { reader throws(WireError) in try reader.instant() }, isExitProven: try bool())
+            id: id, profile: profile, state: state, incarnation: Incarnation(try readVarint32("incarnation")),
+            since: try readInstant(), load: try readLoadDigest(), viewNumber: try readVarint(),
+            reportedAt: try readOptional { reader throws(WireError) in try reader.readInstant() },
+            isExitProven: try readBool())
         guard !record.isExitProven || !record.state.isLiving else { throw .invalid("exit proof for a live member") }
         try skipFields()
         return record

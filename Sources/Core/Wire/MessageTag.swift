@@ -33,9 +33,9 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     /// Any node to the owner: reads a task's history and the reason why it is waiting.
     case inspect = 14
     /// Any node to the owner: changes, retries or purges a task.
-    case wish = 15
+    case changeTask = 15
     /// Any node to all: retries or purges the dead letters that match a filter.
-    case sweep = 16
+    case changeDeadLetters = 16
     /// Any node to the home of the keys: tasks with keys to accept.
     case keyed = 17
     /// Old home to new home: the keys of shards that are moving.
@@ -51,7 +51,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     /// Any node to any node: drains or removes the node, or changes its log level.
     case order = 20
     /// Any node to all: cancels all unfinished tasks that match a filter.
-    case recall = 21
+    case cancelAll = 21
     /// Any node to the owner: asks whether the dependencies of other tasks have finished.
     case parents = 24
     /// Any node to the owner: reads a workflow and its tasks.
@@ -59,7 +59,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     /// Any node to the owner: adds tasks to a workflow.
     case extend = 26
     /// Any node to the owner: reads the step counts and blocking tasks of up to 100 workflows.
-    case standings = 77
+    case workflowProgress = 77
     /// Any node to the owner: asks which steps a workflow's groups already contain.
     case groupedSteps = 85
     /// Any node to the owner: reads a page of the outcomes of a group.
@@ -79,33 +79,33 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     /// Any node to all: waits until a view, and so a change of settings, is installed everywhere.
     case installed = 53
     /// A worker's node to an owner: renews the worker's leases, acquires new ones, and previews the next tasks.
-    case visit = 54
+    case acquireLeases = 54
     /// A worker's node to an owner: reports the outcomes of the worker's attempts.
     case finish = 55
     /// Executor to owner: reports progress and a checkpoint. The response may tell the attempt to stop.
     case note = 59
     /// Any node to all: reads live statistics, several times a second while a client is watching.
-    case pulse = 62
+    case liveStats = 62
     /// Any node to all: reads the per-second samples of the last seconds.
-    case moments = 63
+    case statsSamples = 63
     /// Any node to a third node: relays a message to a peer that the sender cannot connect to.
-    case detour = 65
+    case relay = 65
     /// Any node to all: lists the hosts that sent requests without an API token in the last hour.
     case tokenless = 70
     /// Any node to all: lists the IDs of a node's cluster keys.
     case keys = 71
     /// Restarted node to all others: counts the large results that have too few replicas.
-    case mending = 72
+    case underReplicatedResults = 72
     /// Any node to all: lists a node's history files and annotations.
-    case sheets = 73
+    case historyInventory = 73
     /// Any node to all: aggregates rows of the named history files.
-    case sums = 74
+    case historyAggregate = 74
     /// Any node to all: reads a page of the task archive.
-    case ended = 75
+    case searchArchive = 75
     /// Any node to all: exchanges the archive entries that are hidden because their tasks were purged or retried.
     case hidden = 76
     /// Replica of a history file to any node: reads the missing bytes of that file.
-    case sheetPart = 69
+    case historyChunk = 69
     /// Any node to all: reads errors, grouped by cause.
     case errors = 79
     /// Any node to all: counts the tasks of a bulk retry by status.

@@ -16,11 +16,11 @@ public import ApusPrimitives
 /// so it asks before one is free.
 public struct Thief: Sendable {
     /// What the node tells of itself.
-    public struct Own: Hashable, Sendable {
+    public struct LocalLoad: Hashable, Sendable {
         public var slots: Int
         public var freeSlots: Int
         /// Slots that will be free before long: what runs in them is of a kind that was measured, and not overdue.
-        public var turningSlots: Int
+        public var soonFreeSlots: Int
         /// Stolen tasks that wait for a slot here.
         public var held: Int
         /// How long these are expected to take, one after the other.
@@ -32,12 +32,12 @@ public struct Thief: Sendable {
         public var isPaused: Bool
 
         public init(
-            slots: Int, freeSlots: Int, turningSlots: Int, held: Int, heldWork: Duration, ready: Int,
+            slots: Int, freeSlots: Int, soonFreeSlots: Int, held: Int, heldWork: Duration, ready: Int,
             headPriority: UInt8, isPaused: Bool
         ) {
             self.slots = slots
             self.freeSlots = freeSlots
-            self.turningSlots = turningSlots
+            self.soonFreeSlots = soonFreeSlots
             self.held = held
             self.heldWork = heldWork
             self.ready = ready
@@ -47,7 +47,7 @@ public struct Thief: Sendable {
     }
 
     /// A request to send.
-    public struct Ask: Hashable, Sendable {
+    public struct Request: Hashable, Sendable {
         public var victim: NodeID
         public var wanted: Int
         /// 1: any.
@@ -61,7 +61,7 @@ public struct Thief: Sendable {
         var isDraining: Bool
         /// What it was last asked for, less what it has granted since.
         var outstanding = 0
-        var askedAt = Instant(nanoseconds: .min)
+        var requestedAt = Instant(nanoseconds: .min)
     }
 
     private var victims: [Victim] = []
@@ -78,7 +78,7 @@ public struct Thief: Sendable {
     }
 
     /// News of a peer's load: gossip, or a digest on a grant.
-    public mutating func learn(_ load: LoadDigest, of id: NodeID) {
+    public mutating func updateLoad(_ load: LoadDigest, of id: NodeID) {
         guard let index = victims.firstIndex(where: { $0.id == id }) else { return }
         victims[index].ready = Int(load.ready)
         victims[index].headPriority = load.headPriority
@@ -86,64 +86,64 @@ public struct Thief: Sendable {
     }
 
     /// `count` tasks came from a victim, whose load is now `load`. If it has more, it has forgotten the request.
-    public mutating func received(_ count: Int, from id: NodeID, load: LoadDigest) {
-        learn(load, of: id)
+    public mutating func recordGrant(_ count: Int, from id: NodeID, load: LoadDigest) {
+        updateLoad(load, of: id)
         guard let index = victims.firstIndex(where: { $0.id == id }) else { return }
         victims[index].outstanding = load.ready > 0 ? 0 : max(0, victims[index].outstanding - count)
     }
 
     /// A task ran for so long. The mean moves by an eighth of the difference.
-    public mutating func measured(_ duration: Duration) {
+    public mutating func recordTaskDuration(_ duration: Duration) {
         meanDuration += (duration - meanDuration) / 8
         meanDuration = max(meanDuration, .microseconds(10))
     }
 
     /// How many tasks the node would take now.
-    func want(_ own: Own) -> Int {
+    func wantedTaskCount(_ local: LocalLoad) -> Int {
         // What is held may be of another kind than what ran last: its time counts, not its number.
         // Nothing is taken to wait behind a task of which nobody knows when it ends.
-        let room = Limits.batchTime * (own.freeSlots + own.turningSlots) - own.heldWork
-        guard room > .zero else { return max(0, own.freeSlots - own.held) }
-        let batch = (room.secondsValue / meanDuration.secondsValue).rounded(.up)
-        return own.freeSlots + min(max(1, Int(batch)), Limits.stolenTasks - min(own.held, Limits.stolenTasks))
+        let spareTime = Limits.batchTime * (local.freeSlots + local.soonFreeSlots) - local.heldWork
+        guard spareTime > .zero else { return max(0, local.freeSlots - local.held) }
+        let batch = (spareTime.secondsValue / meanDuration.secondsValue).rounded(.up)
+        return local.freeSlots + min(max(1, Int(batch)), Limits.stolenTasks - min(local.held, Limits.stolenTasks))
     }
 
     /// Whom to ask for how much now. To be called when a slot becomes free, a grant has come, or news of load; and from
     /// time to time, since requests lapse.
-    public mutating func asks(_ own: Own, at now: Instant) -> [Ask] {
-        guard !own.isPaused, !victims.isEmpty else { return [] }
-        for index in victims.indices where now - victims[index].askedAt >= Limits.parkTime {
+    public mutating func makeRequests(_ local: LocalLoad, at now: Instant) -> [Request] {
+        guard !local.isPaused, !victims.isEmpty else { return [] }
+        for index in victims.indices where now - victims[index].requestedAt >= Limits.stealRequestTimeout {
             victims[index].outstanding = 0
         }
-        if own.ready > 0 { return urgent(own, now) }
-        let wanted = want(own)
-        var asks: [Ask] = []
+        if local.ready > 0 { return highPriorityRequests(local, now) }
+        let wanted = wantedTaskCount(local)
+        var requests: [Request] = []
         let expected = victims.reduce(0) { $0 + ($1.ready > 0 ? $1.outstanding : 0) }
-        if wanted > expected, let index = longer() {
-            ask(index, wanted, 1, now, &asks)
+        if wanted > expected, let index = pickBusierVictim() {
+            addRequest(index, wanted, 1, now, &requests)
         }
-        guard own.freeSlots > 0 else { return asks }
+        guard local.freeSlots > 0 else { return requests }
         // Parked requests: only for what is free, so that a burst does not pile up here.
         for index in victims.indices.prefix(Limits.victims) where victims[index].outstanding == 0 {
-            ask(index, own.freeSlots, 1, now, &asks)
+            addRequest(index, local.freeSlots, 1, now, &requests)
         }
-        return asks
+        return requests
     }
 
-    private mutating func urgent(_ own: Own, _ now: Instant) -> [Ask] {
-        let slots = own.freeSlots > 0 ? own.freeSlots : own.held == 0 ? min(1, own.turningSlots) : 0
+    private mutating func highPriorityRequests(_ local: LocalLoad, _ now: Instant) -> [Request] {
+        let slots = local.freeSlots > 0 ? local.freeSlots : local.held == 0 ? min(1, local.soonFreeSlots) : 0
         guard slots > 0,
             let index = victims.indices.max(by: { victims[$0].headPriority < victims[$1].headPriority }),
-            victims[index].headPriority >= own.headPriority + Limits.priorityGap, victims[index].outstanding == 0,
+            victims[index].headPriority >= local.headPriority + Limits.priorityGap, victims[index].outstanding == 0,
             !victims[index].isDraining
         else { return [] }
-        var asks: [Ask] = []
-        ask(index, slots, own.headPriority + Limits.priorityGap, now, &asks)
-        return asks
+        var requests: [Request] = []
+        addRequest(index, slots, local.headPriority + Limits.priorityGap, now, &requests)
+        return requests
     }
 
     /// The one with more ready tasks of two that are drawn.
-    private mutating func longer() -> Int? {
+    private mutating func pickBusierVictim() -> Int? {
         let candidates = victims.indices.filter { victims[$0].ready > 0 && victims[$0].outstanding == 0 }
         guard let first = candidates.randomElement(using: &generator),
             let second = candidates.randomElement(using: &generator)
@@ -151,16 +151,18 @@ public struct Thief: Sendable {
         return victims[first].ready >= victims[second].ready ? first : second
     }
 
-    private mutating func ask(_ index: Int, _ wanted: Int, _ minimum: UInt8, _ now: Instant, _ asks: inout [Ask]) {
+    private mutating func addRequest(
+        _ index: Int, _ wanted: Int, _ minimum: UInt8, _ now: Instant, _ requests: inout [Request]
+    ) {
         victims[index].outstanding = wanted
-        victims[index].askedAt = now
-        asks.append(Ask(victim: victims[index].id, wanted: wanted, minimumPriority: minimum))
+        victims[index].requestedAt = now
+        requests.append(Request(victim: victims[index].id, wanted: wanted, minimumPriority: minimum))
     }
 }
 
 extension Limits {
     /// A request that finds nothing stays at the victim for so long.
-    public static let parkTime = Duration.seconds(1)
+    public static let stealRequestTimeout = Duration.seconds(1)
     /// Peers at which an idle node parks requests.
     public static let victims = 16
     /// Stolen tasks that wait for a slot.

@@ -44,7 +44,7 @@ public final class Journal: @unchecked Sendable {
     /// Between two attempts when there is no room.
     static let retryDelay = Duration.seconds(1)
     /// After this time without a group, the last one is named: see `JournalCheck`.
-    static let quietTime = Duration.seconds(1)
+    static let watermarkDelay = Duration.seconds(1)
 
     let volume: any Volume
     let scheduler: any Scheduler
@@ -53,32 +53,32 @@ public final class Journal: @unchecked Sendable {
 
     var disk: DiskState
     private var clock: JournalClock
-    private var dates: JournalDates
+    private var clockCorrections: ClockCorrections
     /// Where this process goes on.
-    private let begin: JournalPosition
+    private let startPosition: JournalPosition
     /// The first is being written if `isFirstSealed`.
     var queue: [PendingGroup] = []
-    var isFirstSealed = false
+    var isFirstFinalized = false
     var bufferedBytes = 0
     var waiters = 0
 
     var isBusy = false
-    var isFlushDue = false
-    var wasRemoval = false
-    var waits: Waits = []
+    var isFlushScheduled = false
+    var wasLastStepRemoval = false
+    var deferredSteps: DeferredSteps = []
     var retryTimer: (any ScheduledAction)?
     var syncTimer: (any ScheduledAction)?
     var isSyncDue = false
-    var quietTimer: (any ScheduledAction)?
+    var watermarkTimer: (any ScheduledAction)?
 
     var snapshots: SnapshotState
     var shortage = Shortage()
     var counters = Counters()
     var failure: SystemError?
-    var life = Life.open
+    var lifecycle = Lifecycle.open
     var closeCompletions: [Completion] = []
 
-    enum Life {
+    enum Lifecycle {
         case open
         /// Everything that waits is still written.
         case closing
@@ -86,11 +86,11 @@ public final class Journal: @unchecked Sendable {
     }
 
     /// What is not tried before the next retry.
-    struct Waits: OptionSet {
+    struct DeferredSteps: OptionSet {
         let rawValue: UInt8
-        static let write = Waits(rawValue: 1)
-        static let reserve = Waits(rawValue: 2)
-        static let remove = Waits(rawValue: 4)
+        static let write = DeferredSteps(rawValue: 1)
+        static let reserve = DeferredSteps(rawValue: 2)
+        static let remove = DeferredSteps(rawValue: 4)
     }
 
     /// Opens what `recover` returned, and soon makes sure of the next segment's room. Before the loop runs, or on it.
@@ -110,11 +110,11 @@ public final class Journal: @unchecked Sendable {
         self.settings = settings
         self.observe = observe
         disk = DiskState(recovered)
-        begin = disk.end
-        dates = recovered.dates
+        startPosition = disk.end
+        clockCorrections = recovered.clockCorrections
         clock = JournalClock(boottime: scheduler.boottime, microseconds: scheduler.microsecondsSince1970)
         snapshots = SnapshotState(recovered)
-        flushSoon()
+        scheduleFlush()
     }
 
     // MARK: - Records
@@ -126,18 +126,18 @@ public final class Journal: @unchecked Sendable {
     public func append(_ record: [UInt8]) -> Bool {
         guard record.count <= Limits.journalRecordBytes, canAppend(bytes: record.count) else { return false }
         let begunAt = epoch
-        if openGroup?.takes(record) != true { enqueue(PendingGroup(.records, begunAt: begunAt)) }
+        if openGroup?.canAppend(record) != true { enqueue(PendingGroup(.records, begunAt: begunAt)) }
         let index = queue.count - 1
         bufferedBytes -= queue[index].bytes.count
         queue[index].append(record)
         bufferedBytes += queue[index].bytes.count
-        flushSoon()
+        scheduleFlush()
         return true
     }
 
     /// The last group, while records may join it.
     private var openGroup: PendingGroup? {
-        queue.count > (isFirstSealed ? 1 : 0) && queue[queue.count - 1].kind == .records ? queue.last : nil
+        queue.count > (isFirstFinalized ? 1 : 0) && queue[queue.count - 1].kind == .records ? queue.last : nil
     }
 
     /// What the next record counts its ages from: `JournalItem.record` tells it as `writtenAt`.
@@ -147,14 +147,14 @@ public final class Journal: @unchecked Sendable {
     /// records describe.
     public func canAppend(bytes: Int, records: Int = 1) -> Bool {
         let frames = records * (GroupCodec.headerBytes + GroupCodec.recordHeaderBytes)
-        return failure == nil && life == .open && bufferedBytes + bytes + frames <= Limits.journalBufferBytes
+        return failure == nil && lifecycle == .open && bufferedBytes + bytes + frames <= Limits.journalBufferBytes
     }
 
     /// `completion` is called once, on the loop, never from within this call: with true as soon as everything appended
     /// so far is durable as the policy says; with false if that will never be: the journal failed, or was closed before
     /// it could be written. Completions are called in the order of the calls.
     public func whenDurable(_ completion: @escaping Completion) {
-        if failure != nil || life == .closed {
+        if failure != nil || lifecycle == .closed {
             scheduler.execute { completion(false) }
         } else if queue.isEmpty {
             scheduler.execute { completion(true) }
@@ -178,19 +178,19 @@ public final class Journal: @unchecked Sendable {
     // MARK: - The rest
 
     /// When a group is dated that was begun so long ago.
-    func date(before age: Duration) -> UInt64 {
+    func timestamp(before age: Duration) -> UInt64 {
         clock.microseconds(at: scheduler.boottime) &- UInt64(max(0, age.nanoseconds) / 1000)
     }
 
     /// Notes if the wall clock was set. To be called each second.
-    public func lookAtClock() {
-        guard failure == nil, life == .open,
-            let difference = clock.difference(from: scheduler.microsecondsSince1970, at: scheduler.boottime)
+    public func checkWallClock() {
+        guard failure == nil, lifecycle == .open,
+            let difference = clock.offsetToRecord(from: scheduler.microsecondsSince1970, at: scheduler.boottime)
         else { return }
-        dates.add(difference, from: begin)
+        clockCorrections.add(difference, from: startPosition)
         // Without it ages are as the clock had them: no reason to stop.
-        volume.replace(JournalDates.file, with: dates.bytes) { [observe] result in
-            if case .failure(let error) = result { observe(.datesUnwritten(error)) }
+        volume.replace(ClockCorrections.file, with: clockCorrections.bytes) { [observe] result in
+            if case .failure(let error) = result { observe(.clockCorrectionFailed(error)) }
         }
     }
 
@@ -200,31 +200,33 @@ public final class Journal: @unchecked Sendable {
     public var status: JournalStatus {
         JournalStatus(
             durable: disk.durable, written: disk.end, bytesOnDisk: disk.bytes,
-            segments: disk.segments.count + disk.obsolete.count, bufferedBytes: bufferedBytes, roomLeft: roomLeft,
+            segments: disk.segments.count + disk.obsolete.count, bufferedBytes: bufferedBytes,
+            reservedBytesLeft: reservedBytesLeft,
             bytesWritten: counters.bytes, groups: counters.groups, records: counters.records, syncs: counters.syncs,
-            snapshots: counters.snapshots, shortages: counters.shortages, lastSync: counters.lastSync,
-            worstSync: counters.worstSync, usualSync: counters.usualSync, isFull: isFull,
+            snapshots: counters.snapshots, outOfSpaceErrors: counters.outOfSpaceErrors, lastSync: counters.lastSync,
+            maxSyncTime: counters.maxSyncTime, averageSyncTime: counters.averageSyncTime, isFull: isFull,
             isSnapshotOpen: isSnapshotOpen, failure: failure)
     }
 
     /// Bytes that are sure to fit, since their room is reserved.
-    public var roomLeft: Int {
-        let present = disk.isReserved ? settings.segmentBytes - (disk.present?.bytes ?? settings.segmentBytes) : 0
-        let next = disk.prepared == nil ? 0 : settings.segmentBytes - SegmentHeader.bytes
-        return max(0, max(0, present) + next - bufferedBytes)
+    public var reservedBytesLeft: Int {
+        let inActiveSegment =
+            disk.isReserved ? settings.segmentBytes - (disk.activeSegment?.bytes ?? settings.segmentBytes) : 0
+        let inNextSegment = disk.prepared == nil ? 0 : settings.segmentBytes - SegmentHeader.bytes
+        return max(0, max(0, inActiveSegment) + inNextSegment - bufferedBytes)
     }
 
     /// Writes and syncs what was appended, then closes; what is appended later is refused. `completion` is called once,
     /// on the loop, never from within this call: with true if all is durable, with false if the journal failed or there
     /// is no room.
     public func close(_ completion: @escaping Completion) {
-        guard failure == nil, life != .closed else {
+        guard failure == nil, lifecycle != .closed else {
             let isDurable = failure == nil && queue.isEmpty
             return scheduler.execute { completion(isDurable) }
         }
         closeCompletions.append(completion)
-        life = .closing
-        waits = []  // A last attempt.
-        flushSoon()
+        lifecycle = .closing
+        deferredSteps = []  // A last attempt.
+        scheduleFlush()
     }
 }

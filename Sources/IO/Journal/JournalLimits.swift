@@ -13,13 +13,13 @@ extension Limits {
     /// A segment as read: one may exceed its size by one record that alone is larger.
     static let journalFileBytes = (1 << 30) + journalRecordBytes + 4096
     /// The file of corrected dates.
-    static let journalDateBytes = 1 << 20
+    static let journalClockFileBytes = 1 << 20
     /// Completions that wait before the journal counts as congested.
     public static let journalWaiters = 65_536
     /// Calls of `perform` that wait; beyond that they fail with EBUSY.
     static let volumeCalls = 4096
     /// Bytes that are left to others when a file's room is reserved, or a sixteenth of that if it is less.
-    static let volumeMargin = 4 << 20
+    static let volumeMarginBytes = 4 << 20
     /// Zeros that are written at a time behind the end of a segment. The group that brings them waits for them.
     static let paddingBytes = 256 << 10
     /// Files of a volume that are kept open.

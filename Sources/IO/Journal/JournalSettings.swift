@@ -37,7 +37,7 @@ public struct JournalPosition: Hashable, Comparable, Sendable, CustomStringConve
     public static func < (a: JournalPosition, b: JournalPosition) -> Bool {
         (a.segment, a.offset) < (b.segment, b.offset)
     }
-    public var description: String { "\(SegmentName.of(segment)) offset \(offset)" }
+    public var description: String { "\(SegmentName.fileName(for: segment)) offset \(offset)" }
 }
 
 /// What the journal tells its observer, on the loop.
@@ -49,9 +49,9 @@ public enum JournalEvent: Sendable {
     /// No room could be reserved for the next segment, or a group did not fit: `isFull` is true from now on.
     case full(SystemError)
     /// There is room: `isFull` is false again.
-    case hasRoom
+    case spaceAvailable
     /// What the wall clock was set by cannot be noted: after a restart ages are as the clock has them.
-    case datesUnwritten(SystemError)
+    case clockCorrectionFailed(SystemError)
     /// A snapshot is durable, and this many segments before it are being removed.
     case snapshotEnded(superseded: Int)
 }
@@ -68,7 +68,7 @@ public struct JournalStatus: Hashable, Sendable {
     /// Bytes that wait to be written or are being written.
     public var bufferedBytes: Int
     /// Bytes that are sure to fit, since their room is reserved.
-    public var roomLeft: Int
+    public var reservedBytesLeft: Int
     public var bytesWritten: UInt64 = 0
     /// Groups of records; marks are not counted.
     public var groups: UInt64 = 0
@@ -76,13 +76,13 @@ public struct JournalStatus: Hashable, Sendable {
     public var syncs: UInt64 = 0
     public var snapshots: UInt64 = 0
     /// Attempts at writing or at reserving that failed for lack of room.
-    public var shortages: UInt64 = 0
+    public var outOfSpaceErrors: UInt64 = 0
     /// When the last sync ended; nil before the first.
     public var lastSync: Instant?
     /// From handing a group and its sync to the volume until it was durable. Zero before the first.
-    public var worstSync: Duration = .zero
+    public var maxSyncTime: Duration = .zero
     /// The same, a mean of the last ones.
-    public var usualSync: Duration = .zero
+    public var averageSyncTime: Duration = .zero
     public var isFull: Bool
     public var isSnapshotOpen: Bool
     /// Why the journal has stopped; nil while it works.

@@ -3,22 +3,22 @@ import ApusPrimitives
 
 extension Connection {
     /// Sweeps are no closer together, and deadlines no more exact.
-    static var sweepInterval: Duration { .milliseconds(5) }
+    static var deadlineResolution: Duration { .milliseconds(5) }
 
     // MARK: The dialler's side
 
-    func request(_ frame: Frame, deadline: Instant, _ asker: Asker) {
+    func request(_ frame: Frame, deadline: Instant, _ caller: RequestCaller) {
         let now = links.scheduler.now
-        guard let number = requests.add(asker, deadline: deadline, sentAt: isOpen ? now : nil) else {
-            return links.answer(asker, .failure(.overloaded), from: self)
+        guard let number = requests.add(caller, deadline: deadline, sentAt: isOpen ? now : nil) else {
+            return links.completeRequest(caller, .failure(.overloaded), from: self)
         }
-        if isOpen { enqueue(.request, number: number, frame) } else { wait(number, frame) }
-        sweepNoLater(than: deadline, now: now)
+        if isOpen { enqueue(.request, number: number, frame) } else { enqueueUntilOpen(number, frame) }
+        scheduleDeadlineCheck(by: deadline, now: now)
     }
 
-    func send(_ frame: Frame) { if isOpen { enqueue(.message, number: 0, frame) } else { wait(0, frame) } }
+    func send(_ frame: Frame) { if isOpen { enqueue(.message, number: 0, frame) } else { enqueueUntilOpen(0, frame) } }
 
-    private func wait(_ number: UInt32, _ frame: Frame) {
+    private func enqueueUntilOpen(_ number: UInt32, _ frame: Frame) {
         waiting.append((number, frame))
         waitingBytes += frame.queuedBytes
     }
@@ -38,24 +38,24 @@ extension Connection {
         flush()
     }
 
-    func answered(_ envelope: Envelope) {
+    func handleResponse(_ envelope: Envelope) {
         if let entry = requests.take(envelope.number) {
-            let objection = Objection(envelope.frame)
-            links.answer(
-                entry.asker, objection.map { .failure(.refused($0)) } ?? .success(envelope.frame), from: self)
+            let remoteError = RemoteError(envelope.frame)
+            links.completeRequest(
+                entry.caller, remoteError.map { .failure(.refused($0)) } ?? .success(envelope.frame), from: self)
         } else {
-            links.tally.lateAnswers += 1
+            links.linkCounters.lateResponses += 1
         }
     }
 
-    func endRequests(_ end: LinkEnd) {
-        sweep?.timer.cancel()
-        sweep = nil
+    func failRequests(_ end: LinkEnd) {
+        deadlineTimer?.timer.cancel()
+        deadlineTimer = nil
         waiting = []
         waitingBytes = 0
         for entry in requests.removeAll() {
             let error: PeerError = entry.sentAt == nil ? .unreachable(end) : .linkLost(end)
-            links.answer(entry.asker, .failure(error), from: self)
+            links.completeRequest(entry.caller, .failure(error), from: self)
         }
     }
 
@@ -63,30 +63,30 @@ extension Connection {
 
     /// One timer for all requests of the link, due at the earliest deadline: most requests are answered before theirs,
     /// so it seldom fires.
-    private func sweepNoLater(than deadline: Instant, now: Instant) {
-        let at = max(deadline, now + Self.sweepInterval)
-        if let sweep {
-            guard at < sweep.at else { return }
-            sweep.timer.cancel()
+    private func scheduleDeadlineCheck(by deadline: Instant, now: Instant) {
+        let at = max(deadline, now + Self.deadlineResolution)
+        if let deadlineTimer {
+            guard at < deadlineTimer.at else { return }
+            deadlineTimer.timer.cancel()
         }
-        sweep = (links.scheduler.schedule(after: at - now) { [self] in sweepDeadlines() }, at)
+        deadlineTimer = (links.scheduler.schedule(after: at - now) { [self] in expireRequests() }, at)
     }
 
-    private func sweepDeadlines() {
-        sweep = nil
+    private func expireRequests() {
+        deadlineTimer = nil
         let now = links.scheduler.now
         for entry in requests.expire(at: now) {
-            if let sentAt = entry.sentAt { silence.expired(sentAt: sentAt) }
-            links.answer(entry.asker, .failure(.timedOut(sent: entry.sentAt != nil)), from: self)
+            if let sentAt = entry.sentAt { silence.recordTimeout(sentAt: sentAt) }
+            links.completeRequest(entry.caller, .failure(.timedOut(sent: entry.sentAt != nil)), from: self)
         }
         guard !isEnded else { return }
         var next = requests.earliestDeadline
         if let since = silence.since {
-            let end = since + links.tuning.silence
+            let end = since + links.tuning.silenceTimeout
             guard now < end else { return close(.silent) }
             next = min(next ?? end, end)
         }
-        if let next { sweepNoLater(than: next, now: now) }
+        if let next { scheduleDeadlineCheck(by: next, now: now) }
     }
 
     // MARK: The acceptor's side
@@ -94,15 +94,16 @@ extension Connection {
     /// A second answer to one request goes nowhere, and so does one that nobody waits for any more.
     ///
     /// - Parameter place: what `askedCount` was with the request.
-    func answer(_ frame: Frame, number: UInt32, place: UInt64) {
-        guard isOpen, unanswered.value(of: number, at: links.scheduler.now) == place else { return }
-        unanswered.remove(number)
+    func sendResponse(_ frame: Frame, number: UInt32, sequence: UInt64) {
+        guard isOpen, pendingInboundRequests.value(of: number, at: links.scheduler.now) == sequence else { return }
+        pendingInboundRequests.remove(number)
         var frame = frame
-        if frame.body.count > Envelope.longestBody {
-            let reason = "the response is \(frame.body.count) bytes, which exceeds the limit of \(Envelope.longestBody)"
-            frame = Objection(reason, isCarriedOut: true).frame
+        if frame.body.count > Envelope.maxBodyBytes {
+            let reason =
+                "the response is \(frame.body.count) bytes, which exceeds the limit of \(Envelope.maxBodyBytes)"
+            frame = RemoteError(reason, wasExecuted: true).frame
         }
         enqueue(.response, number: number, frame)
-        if queuedBytes > links.tuning.queueBytes { close(.violation(.answersNotTaken)) }
+        if queuedBytes > links.tuning.queueBytes { close(.violation(.responsesNotRead)) }
     }
 }

@@ -4,11 +4,11 @@ import ApusPrimitives
 /// Who is told what becomes of a connection.
 protocol ConnectionOwner: AnyObject {
     /// Hellos were exchanged and accepted.
-    func opened(_ connection: Connection, version: UInt16)
+    func connectionOpened(_ connection: Connection, version: UInt16)
     /// A request or a message; only on connections that were accepted.
-    func received(_ envelope: Envelope, on connection: Connection)
+    func handleFrame(_ envelope: Envelope, on connection: Connection)
     /// Last call, exactly once, also if it never opened.
-    func ended(_ connection: Connection, _ end: LinkEnd)
+    func connectionEnded(_ connection: Connection, _ end: LinkEnd)
 }
 
 /// One connection between two nodes, from either side's view.
@@ -27,10 +27,10 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         case dialled(expecting: NodeID?)
         case accepted
     }
-    private enum State { case connecting, greeting, open, ended }
+    private enum State { case connecting, handshaking, open, ended }
 
     /// Frames that are taken in one go: then it is somebody else's turn, and nothing more is read until these are done.
-    private static let framesAtOnce = 64
+    private static let framesPerTurn = 64
 
     let number: UInt64
     let role: Role
@@ -56,13 +56,13 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     /// Requests (by number) and messages (0) that wait for the link to open, in order.
     var waiting: [(number: UInt32, Frame)] = []
     var waitingBytes = 0
-    var sweep: (timer: any ScheduledAction, at: Instant)?
-    var silence = Silence()
+    var deadlineTimer: (timer: any ScheduledAction, at: Instant)?
+    var silence = SilenceDetector()
     /// Requests of the other side that we have not answered, and the how manieth each is: numbers come again after 2^32 requests. Some
     /// are never answered, and nobody waits for them any more when they are too old.
-    var unanswered = Table<UInt32, UInt64>(
-        "link_requests", limit: Limits.requestsInFlight, age: Limits.requestPatience, whenFull: .refuse)
-    private(set) var askedCount: UInt64 = 0
+    var pendingInboundRequests = Table<UInt32, UInt64>(
+        "link_requests", limit: Limits.requestsInFlight, age: Limits.requestTimeout, whenFull: .reject)
+    private(set) var inboundRequestCount: UInt64 = 0
 
     init(number: UInt64, role: Role, owner: any ConnectionOwner, links: PeerLinks) {
         self.number = number
@@ -72,7 +72,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     }
 
     var isOpen: Bool { state == .open }
-    var isGreeting: Bool { state == .greeting }
+    var isHandshaking: Bool { state == .handshaking }
     var isAccepted: Bool { if case .accepted = role { true } else { false } }
     /// Whether it is open, or was.
     private(set) var isEstablished = false
@@ -82,31 +82,31 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
 
     func dial(_ address: Address, on network: any StreamNetwork) {
         remote = address
-        links.socketOpened()
+        links.handleSocketOpened()
         setTimer(links.tuning.connectTimeout) {
             $0.close(.unreachable("connection timed out after \($0.links.tuning.connectTimeout)"))
         }
         stream = network.connect(to: address, delegate: self)
     }
 
-    func accepted(_ stream: any ByteStream, from remote: Address?) {
+    func adoptStream(_ stream: any ByteStream, from remote: Address?) {
         self.remote = remote
         self.stream = stream
-        links.socketOpened()
+        links.handleSocketOpened()
         stream.setDelegate(self)
-        greet()
+        startHandshake()
     }
 
-    func connected() {
+    func didConnect() {
         guard state == .connecting else { return }
-        greet()
-        if case .dialled(let expected) = role { say(links.hello(expecting: expected)) }
+        startHandshake()
+        if case .dialled(let expected) = role { sendHello(links.hello(expecting: expected)) }
     }
 
-    private func greet() {
-        state = .greeting
+    private func startHandshake() {
+        state = .handshaking
         setTimer(links.tuning.helloTimeout) { $0.close(.noHello) }
-        stream?.read(true)
+        stream?.setReading(true)
     }
 
     private func setTimer(_ delay: Duration, _ action: @escaping @Sendable (Connection) -> Void) {
@@ -114,32 +114,32 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         timer = links.scheduler.schedule(after: delay) { [self] in action(self) }
     }
 
-    func failed(_ error: SystemError) {
-        finish(state == .connecting ? LinkEnd(connecting: error) : .lost)
+    func didFail(_ error: SystemError) {
+        markEnded(state == .connecting ? LinkEnd(connecting: error) : .lost)
         closeSocket()
-        links.deliver()
+        links.runDeliveries()
     }
 
-    func remoteFinished() {
-        finish(.lost)
+    func remoteDidFinish() {
+        markEnded(.lost)
         closeSocket()
-        links.deliver()
+        links.runDeliveries()
     }
 
     /// Ends it. A peer to which the link was open hears a goodbye if this is our wish and not its fault.
     func close(_ end: LinkEnd) {
         // If we refuse, the other side is to read our hello, which tells it why.
         let isRefused = if case .refused = end { true } else { false }
-        let saysGoodbye = state == .open && (end == .closed || end == .silent || isRefused)
+        let sendsGoodbye = state == .open && (end == .closed || end == .silent || isRefused)
         let isConnected = state != .connecting
-        finish(end)
+        markEnded(end)
         guard stream != nil else { return }
-        if saysGoodbye { outgoing.write(.goodbye, number: 0, Frame(0, [])) }
-        guard isConnected, saysGoodbye || isRefused else { return closeSocket() }
+        if sendsGoodbye { outgoing.write(.goodbye, number: 0, Frame(0, [])) }
+        guard isConnected, sendsGoodbye || isRefused else { return closeSocket() }
         flush()
         // The other side closes it then, or the time is up.
-        stream?.finish()
-        setTimer(links.tuning.goodbye) { $0.closeSocket() }
+        stream?.finishWriting()
+        setTimer(links.tuning.goodbyeTimeout) { $0.closeSocket() }
     }
 
     private func closeSocket() {
@@ -148,96 +148,97 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         timer?.cancel()
         timer = nil
         stream.close()
-        links.socketClosed()
+        links.handleSocketClosed()
     }
 
     /// We have learnt which cluster is ours: a link that began in ignorance may lead to another one.
-    func reconsider() {
-        guard isOpen, let peer, case .failure(let refusal) = links.hello(expecting: peer.node).judge(peer) else {
+    func revalidatePeer() {
+        guard isOpen, let peer, case .failure(let rejection) = links.hello(expecting: peer.node).negotiate(with: peer)
+        else {
             return
         }
-        close(.refused(refusal))
+        close(.refused(rejection))
     }
 
-    private func finish(_ end: LinkEnd) {
+    private func markEnded(_ end: LinkEnd) {
         guard state != .ended else { return }
         state = .ended
         timer?.cancel()
         timer = nil
-        countUnfinished()
-        endRequests(end)
-        owner?.ended(self, end)
+        countIncompleteFrameBytes()
+        failRequests(end)
+        owner?.connectionEnded(self, end)
         owner = nil
     }
 
     // MARK: Reading
 
-    func received(_ bytes: UnsafeRawBufferPointer) {
+    func didReceive(_ bytes: UnsafeRawBufferPointer) {
         guard state != .ended else { return }
-        silence.received(at: links.scheduler.now)
+        silence.recordReceipt(at: links.scheduler.now)
         parser.append(bytes)
-        takeFrames()
+        processFrames()
     }
 
-    private func countUnfinished() {
+    private func countIncompleteFrameBytes() {
         guard isAccepted else { return }
-        let held = isEnded ? 0 : parser.heldBytes
+        let held = isEnded ? 0 : parser.bufferedBytes
         guard held != countedBytes else { return }
         let change = held - countedBytes
         countedBytes = held
-        links.unfinishedBytesChanged(by: change)
+        links.adjustIncompleteFrameBytes(by: change)
     }
 
     /// Of a frame that has not come whole.
-    var hasUnfinishedFrame: Bool { countedBytes > 0 }
+    var hasIncompleteFrame: Bool { countedBytes > 0 }
 
     /// What a frame may have. A stranger may have become a peer since he said hello.
     private func setFrameLimit() {
         guard state == .open, parser.limit < Limits.frameBytes, let peer else { return }
-        parser.limit = !isAccepted || links.isPeer(peer.node.name) ? Limits.frameBytes : Limits.strangerFrameBytes
+        parser.limit = !isAccepted || links.isPeer(peer.node.name) ? Limits.frameBytes : Limits.unknownPeerFrameBytes
     }
 
-    private func takeFrames() {
-        defer { countUnfinished() }
-        var budget = Self.framesAtOnce
+    private func processFrames() {
+        defer { countIncompleteFrameBytes() }
+        var budget = Self.framesPerTurn
         setFrameLimit()
         do throws(Violation) {
             while state != .ended, let envelope = try parser.next() {
-                try receive(envelope)
-                links.deliver()
+                try dispatchFrame(envelope)
+                links.runDeliveries()
                 budget -= 1
                 guard budget == 0 else { continue }
-                stream?.read(false)
+                stream?.setReading(false)
                 return links.scheduler.execute { [self] in
                     guard state != .ended else { return }
-                    stream?.read(true)
-                    takeFrames()
+                    stream?.setReading(true)
+                    processFrames()
                 }
             }
         } catch {
             close(.violation(error))
-            links.deliver()
+            links.runDeliveries()
         }
     }
 
-    private func receive(_ envelope: Envelope) throws(Violation) {
+    private func dispatchFrame(_ envelope: Envelope) throws(Violation) {
         switch (state, role, envelope.kind) {
-        case (.greeting, _, .hello): try greeted(envelope.frame.body)
+        case (.handshaking, _, .hello): try handleHello(envelope.frame.body)
         case (.open, _, .goodbye): close(.goodbye)
-        case (.open, .dialled, .response): answered(envelope)
+        case (.open, .dialled, .response): handleResponse(envelope)
         case (.open, .accepted, .request):
             let now = links.scheduler.now
-            askedCount += 1
-            guard unanswered.value(of: envelope.number, at: now) == nil,
-                unanswered.set(envelope.number, to: askedCount, at: now)
+            inboundRequestCount += 1
+            guard pendingInboundRequests.value(of: envelope.number, at: now) == nil,
+                pendingInboundRequests.set(envelope.number, to: inboundRequestCount, at: now)
             else { throw .tooManyRequests }
-            owner?.received(envelope, on: self)
-        case (.open, .accepted, .message): owner?.received(envelope, on: self)
+            owner?.handleFrame(envelope, on: self)
+        case (.open, .accepted, .message): owner?.handleFrame(envelope, on: self)
         default: throw .unexpected(envelope.kind)
         }
     }
 
-    private func greeted(_ body: [UInt8]) throws(Violation) {
+    private func handleHello(_ body: [UInt8]) throws(Violation) {
         let theirs: Hello
         do {
             theirs = try Hello(decoding: body)
@@ -249,19 +250,19 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         switch role {
         case .dialled(let expected): mine = links.hello(expecting: expected)
         case .accepted:
-            guard links.hasPlace(for: theirs.node.name) else { return close(.overCapacity) }
+            guard links.hasCapacity(for: theirs.node.name) else { return close(.overCapacity) }
             mine = links.hello(expecting: theirs.node)
-            say(mine)
+            sendHello(mine)
         }
-        switch mine.judge(theirs) {
-        case .failure(let refusal): close(.refused(refusal))
+        switch mine.negotiate(with: theirs) {
+        case .failure(let rejection): close(.refused(rejection))
         case .success(let version):
             state = .open
             isEstablished = true
             timer?.cancel()
             timer = nil
             setFrameLimit()
-            owner?.opened(self, version: version)
+            owner?.connectionOpened(self, version: version)
             sendWaiting()
         }
     }
@@ -271,7 +272,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     /// Not taken by the system yet.
     var queuedBytes: Int { waitingBytes + outgoing.count + (stream?.queuedBytes ?? 0) }
 
-    private func say(_ hello: Hello) {
+    private func sendHello(_ hello: Hello) {
         outgoing.write(.hello, number: 0, Frame(0, hello.encoded()))
         flush()
     }
@@ -292,5 +293,5 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         stream?.write(bytes)
     }
 
-    func drained() {}
+    func didDrain() {}
 }

@@ -21,10 +21,10 @@ public enum FrameKind: UInt8, Hashable, Sendable, CaseIterable {
 struct Envelope: Hashable, Sendable {
     static let lengthBytes = 4
     /// Kind, tag and number.
-    static let headBytes = 7
+    static let headerBytes = 7
     /// What a frame adds to its body.
-    static let overheadBytes = lengthBytes + headBytes
-    static let longestBody = Limits.frameBytes - headBytes
+    static let overheadBytes = lengthBytes + headerBytes
+    static let maxBodyBytes = Limits.frameBytes - headerBytes
 
     var kind: FrameKind
     var number: UInt32
@@ -38,7 +38,7 @@ extension Frame {
 
 extension [UInt8] {
     mutating func write(_ kind: FrameKind, number: UInt32, _ frame: Frame) {
-        let length = UInt32(Envelope.headBytes + frame.body.count)
+        let length = UInt32(Envelope.headerBytes + frame.body.count)
         appendBigEndian(length)
         append(kind.rawValue)
         append(UInt8(truncatingIfNeeded: frame.tag >> 8))
@@ -56,7 +56,7 @@ extension [UInt8] {
 /// frame occupies memory only as its bytes arrive.
 struct FrameParser {
     /// More than this is given back when it is empty: a long frame may have been the only one for hours.
-    private static let keptBytes = 64 << 10
+    private static let retainedCapacity = 64 << 10
 
     /// Frames may be this long until the other side has said who it is.
     var limit = Limits.helloBytes
@@ -65,7 +65,7 @@ struct FrameParser {
     private var start = 0
 
     /// Bytes that wait for the rest of their frame.
-    var heldBytes: Int { buffer.count - start }
+    var bufferedBytes: Int { buffer.count - start }
 
     mutating func append(_ bytes: UnsafeRawBufferPointer) {
         if start > 0 {
@@ -77,10 +77,10 @@ struct FrameParser {
 
     /// The next whole frame, or nil if more bytes are needed. After an error the stream cannot be read on.
     mutating func next() throws(Violation) -> Envelope? {
-        guard heldBytes >= Envelope.lengthBytes else { return nil }
+        guard bufferedBytes >= Envelope.lengthBytes else { return nil }
         let length = integer(at: start)
-        guard length >= Envelope.headBytes, length <= limit else { throw .frameLength(length) }
-        guard heldBytes > Envelope.lengthBytes else { return nil }
+        guard length >= Envelope.headerBytes, length <= limit else { throw .frameLength(length) }
+        guard bufferedBytes > Envelope.lengthBytes else { return nil }
         let code = buffer[start + Envelope.lengthBytes]
         guard let kind = FrameKind(rawValue: code) else { throw .unknownKind(code) }
         let end = start + Envelope.lengthBytes + Int(length)
@@ -90,7 +90,7 @@ struct FrameParser {
         let body = Array(buffer[start + Envelope.overheadBytes..<end])
         start = end
         if start == buffer.count {
-            buffer.removeAll(keepingCapacity: buffer.capacity <= Self.keptBytes)
+            buffer.removeAll(keepingCapacity: buffer.capacity <= Self.retainedCapacity)
             start = 0
         }
         return Envelope(kind: kind, number: number, frame: Frame(tag, body))

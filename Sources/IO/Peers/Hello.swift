@@ -22,7 +22,7 @@ public struct VersionRange: Hashable, Sendable, CustomStringConvertible {
     public static let current = VersionRange(only: Format.current)
 
     /// The highest version that both speak, or nil.
-    func common(with other: VersionRange) -> UInt16? {
+    func highestCommonVersion(with other: VersionRange) -> UInt16? {
         let version = min(highest, other.highest)
         return version >= max(lowest, other.lowest) ? version : nil
     }
@@ -50,13 +50,13 @@ struct Hello: Hashable, Sendable {
 
     func encoded() -> [UInt8] {
         var writer = ByteWriter(reserving: 256)
-        writer.uint32(Self.magic)
-        writer.uint16(versions.lowest)
-        writer.uint16(versions.highest)
-        writer.string(clusterName)
-        writer.optional(cluster) { $0.clusterID($1) }
-        writer.nodeID(node)
-        writer.optional(expected) { $0.nodeID($1) }
+        writer.writeUInt32(Self.magic)
+        writer.writeUInt16(versions.lowest)
+        writer.writeUInt16(versions.highest)
+        writer.writeString(clusterName)
+        writer.writeOptional(cluster) { $0.writeClusterID($1) }
+        writer.writeNodeID(node)
+        writer.writeOptional(expected) { $0.writeNodeID($1) }
         return writer.bytes
     }
 
@@ -70,27 +70,27 @@ struct Hello: Hashable, Sendable {
 
     init(decoding bytes: [UInt8]) throws(WireError) {
         var reader = ByteReader(bytes)
-        guard try reader.uint32() == Self.magic else { throw .invalid("magic") }
-        guard let versions = VersionRange(try reader.uint16(), try reader.uint16()) else {
+        guard try reader.readUInt32() == Self.magic else { throw .invalid("magic") }
+        guard let versions = VersionRange(try reader.readUInt16(), try reader.readUInt16()) else {
             throw .invalid("version range")
         }
         self.versions = versions
-        clusterName = try reader.string(upTo: Limits.nameBytes, "cluster name")
-        cluster = try reader.optional { reader throws(WireError) in try reader.clusterID() }
-        node = try reader.nodeID()
-        expected = try reader.optional { reader throws(WireError) in try reader.nodeID() }
+        clusterName = try reader.readString(upTo: Limits.nameBytes, "cluster name")
+        cluster = try reader.readOptional { reader throws(WireError) in try reader.readClusterID() }
+        node = try reader.readNodeID()
+        expected = try reader.readOptional { reader throws(WireError) in try reader.readNodeID() }
     }
 
     /// Whether the sender of this hello talks to the sender of `theirs`, and in which version.
-    func judge(_ theirs: Hello) -> Result<UInt16, Refusal> {
+    func negotiate(with theirs: Hello) -> Result<UInt16, HandshakeRejection> {
         guard theirs.clusterName == clusterName else { return .failure(.clusterName(theirs.clusterName)) }
         if let cluster, let other = theirs.cluster, other != cluster { return .failure(.cluster(other)) }
-        guard let version = versions.common(with: theirs.versions) else {
+        guard let version = versions.highestCommonVersion(with: theirs.versions) else {
             return .failure(.versions(theirs: theirs.versions))
         }
         guard theirs.node != node else { return .failure(.itself) }
         if let expected, expected != theirs.node { return .failure(.wrongNode(actual: theirs.node)) }
-        if let meant = theirs.expected, meant != node { return .failure(.wrongNode(actual: node)) }
+        if let intended = theirs.expected, intended != node { return .failure(.wrongNode(actual: node)) }
         return .success(version)
     }
 }

@@ -22,18 +22,18 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
     let peer: Peer
     private let links: PeerLinks
     private var state = State.ended
-    private var redial: Redial
+    private var redial: RedialBackoff
     /// When the link opened; nil if it is not open.
     private var openedAt: Instant?
-    private var proofUntil: Instant?
+    private var exitProofDeadline: Instant?
     private var reportedFailure: LinkEnd?
 
     init(to peer: Peer, links: PeerLinks, seed: UInt64) {
         self.peer = peer
         self.links = links
-        redial = Redial(seed: seed)
+        redial = RedialBackoff(seed: seed)
         // The first dial of the series is now.
-        _ = redial.next()
+        _ = redial.nextDelay()
         dial()
     }
 
@@ -43,8 +43,8 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
     func request(_ frame: Frame, deadline: Instant, _ completion: @escaping PeerCompletion) {
         switch state {
         case .connected(let connection): connection.request(frame, deadline: deadline, .peer(completion))
-        case .waiting(let reason, _): links.put { _ in completion(.failure(.unreachable(reason))) }
-        case .ended: links.put { _ in completion(.failure(.unreachable(.closed))) }
+        case .waiting(let reason, _): links.enqueueDelivery { _ in completion(.failure(.unreachable(reason))) }
+        case .ended: links.enqueueDelivery { _ in completion(.failure(.unreachable(.closed))) }
         }
     }
 
@@ -62,18 +62,18 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
     }
 
     /// Our identity has changed: the peer has to hear the new one.
-    func dialAgain() { connection?.close(.closed) }
+    func reconnect() { connection?.close(.closed) }
 
     /// We have learnt our cluster's id.
-    func reconsider() { connection?.reconsider() }
+    func revalidatePeer() { connection?.revalidatePeer() }
 
-    func end() {
+    func close() {
         let last = state
         state = .ended
         switch last {
         case .connected(let connection):
             connection.close(.closed)
-            if openedAt != nil { links.put { [peer] in $0?.linkDown(peer.id, .closed) } }
+            if openedAt != nil { links.enqueueDelivery { [peer] in $0?.linkDown(peer.id, .closed) } }
             openedAt = nil
         case .waiting(_, let timer): timer.cancel()
         case .ended: break
@@ -82,46 +82,46 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
 
     // MARK: ConnectionOwner
 
-    func opened(_ connection: Connection, version: UInt16) {
+    func connectionOpened(_ connection: Connection, version: UInt16) {
         openedAt = links.scheduler.now
-        proofUntil = nil
+        exitProofDeadline = nil
         reportedFailure = nil
-        links.put { [peer] in $0?.linkUp(peer.id, version: version) }
+        links.enqueueDelivery { [peer] in $0?.linkUp(peer.id, version: version) }
     }
 
     /// Diallers are asked nothing: `Connection` treats it as a violation.
-    func received(_ envelope: Envelope, on connection: Connection) {}
+    func handleFrame(_ envelope: Envelope, on connection: Connection) {}
 
-    func ended(_ connection: Connection, _ end: LinkEnd) {
+    func connectionEnded(_ connection: Connection, _ end: LinkEnd) {
         guard case .connected(let current) = state, current === connection else { return }
         let now = links.scheduler.now
         let wasOpen = openedAt != nil
         if let openedAt {
-            redial.linkEnded(after: now - openedAt)
+            redial.recordLinkEnd(after: now - openedAt)
             self.openedAt = nil
-            links.put { [peer] in $0?.linkDown(peer.id, end) }
+            links.enqueueDelivery { [peer] in $0?.linkDown(peer.id, end) }
         }
-        judge(end, wasOpen: wasOpen, now: now)
+        evaluateLinkEnd(end, wasOpen: wasOpen, now: now)
         // Never from here: the connection is still ending.
-        let timer = links.scheduler.schedule(after: redial.next()) { [self] in
+        let timer = links.scheduler.schedule(after: redial.nextDelay()) { [self] in
             guard case .waiting = state else { return }
             dial()
         }
         state = .waiting(end, timer)
     }
 
-    private func judge(_ end: LinkEnd, wasOpen: Bool, now: Instant) {
+    private func evaluateLinkEnd(_ end: LinkEnd, wasOpen: Bool, now: Instant) {
         if wasOpen {
-            proofUntil = end == .lost ? now + links.tuning.proof : nil
+            exitProofDeadline = end == .lost ? now + links.tuning.exitProofWindow : nil
             return
         }
         if end != reportedFailure {
             reportedFailure = end
-            links.put { [peer] in $0?.peerEvent(.dialFailed(peer, end)) }
+            links.enqueueDelivery { [peer] in $0?.peerEvent(.dialFailed(peer, end)) }
         }
-        if end == .connectionRefused, let limit = proofUntil {
-            proofUntil = nil
-            if now <= limit { links.put { [peer] in $0?.processGone(peer.id) } }
+        if end == .connectionRefused, let limit = exitProofDeadline {
+            exitProofDeadline = nil
+            if now <= limit { links.enqueueDelivery { [peer] in $0?.processGone(peer.id) } }
         }
     }
 }

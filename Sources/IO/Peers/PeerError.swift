@@ -15,7 +15,7 @@ public enum PeerError: Error, Hashable, Sendable {
     /// The link ended while the request was under way.
     case linkLost(LinkEnd)
     /// The peer has answered why it does not answer.
-    case refused(Objection)
+    case refused(RemoteError)
     /// The transport was shut down, or not started.
     case shutDown
     /// The address to listen on could not be taken.
@@ -26,7 +26,7 @@ public enum PeerError: Error, Hashable, Sendable {
         switch self {
         case .timedOut(let sent): sent
         case .linkLost: true
-        case .refused(let objection): objection.isCarriedOut
+        case .refused(let remoteError): remoteError.wasExecuted
         case .unknownPeer, .unreachable, .overloaded, .tooLarge, .shutDown, .cannotListen: false
         }
     }
@@ -49,7 +49,7 @@ public enum LinkEnd: Hashable, Sendable {
     /// No hello within `LinkTuning.helloTimeout`.
     case noHello
     /// One of the two sides does not want to talk to the other.
-    case refused(Refusal)
+    case refused(HandshakeRejection)
     /// The peer broke the protocol.
     case violation(Violation)
     /// Too many connections are open (`LinkTuning.inboundLinks`), or too many of strangers (`strangerLinks`).
@@ -57,7 +57,7 @@ public enum LinkEnd: Hashable, Sendable {
 }
 
 /// Why a hello is not accepted. Both sides judge by the same rule, so each knows the reason without being told.
-public enum Refusal: Error, Hashable, Sendable {
+public enum HandshakeRejection: Error, Hashable, Sendable {
     /// No version is common. Upgrade the older side, one minor version at a time.
     case versions(theirs: VersionRange)
     /// The cluster has another name: a setting differs, or the address belongs to somebody else.
@@ -81,7 +81,7 @@ public enum Violation: Error, Hashable, Sendable {
     /// More requests are unanswered than `Limits.requestsInFlight`, or two of them have one number.
     case tooManyRequests
     /// The peer asks faster than it takes the answers.
-    case answersNotTaken
+    case responsesNotRead
     /// Too much was held of frames that do not come whole, and of this one nothing came for the longest time.
     case unfinishedFrame
 }

@@ -36,7 +36,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 
     let scheduler: any Scheduler
     let tuning: LinkTuning
-    var tally = LinkCounters()
+    var linkCounters = LinkCounters()
     private let network: any StreamNetwork
     private let address: Address
     private let clusterName: String
@@ -48,14 +48,14 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     private var phase = Phase.notStarted
     private var listener: (any StreamListener)?
     private var delegate: (any PeerDelegate)?
-    private var wanted: [Peer] = []
-    private var wantedNames: Set<NodeName> = []  // Bound: members.
+    private var desiredPeers: [Peer] = []
+    private var desiredNames: Set<NodeName> = []  // Bound: members.
     private var outbound: [NodeID: OutboundLink] = [:]  // Bound: members.
     /// Those that others have dialled, and those for one request.
-    private var others: [UInt64: Connection] = [:]  // Bound: `LinkTuning.inboundLinks` and `temporaryLinks`.
+    private var otherConnections: [UInt64: Connection] = [:]  // Bound: `LinkTuning.inboundLinks` and `temporaryLinks`.
     private var acceptedCount = 0
     /// Of frames on links of others that have not come whole.
-    private var unfinishedBytes = 0
+    private var incompleteFrameBytes = 0
     private var temporaryCount = 0
     private var lastNumber: UInt64 = 0
     /// Connections whose socket is open, also those whose link has ended.
@@ -96,11 +96,11 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         do throws(SystemError) {
             let listener = try network.listen(
                 at: address, onAccept: { [weak self] in self?.accept($0, from: $1) },
-                onFailure: { [weak self] error in self?.put { $0?.peerEvent(.acceptFailed("\(error)")) } })
+                onFailure: { [weak self] error in self?.enqueueDelivery { $0?.peerEvent(.acceptFailed("\(error)")) } })
             self.listener = listener
             self.delegate = delegate
             phase = .running
-            dialWanted()
+            dialDesiredPeers()
             return listener.localAddress
         } catch {
             throw .cannotListen(address, "\(error)")
@@ -110,7 +110,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     public func shutdown() async {
         await withCheckedContinuation { continuation in
             scheduler.execute { [self] in
-                abandon()
+                closeAllLinks()
                 // A goodbye is given `tuning.goodbye` to leave.
                 guard openSockets > 0 else { return finishShutdown { continuation.resume() } }
                 let before = onAllClosed
@@ -133,13 +133,13 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     }
 
     /// Ends every link; whatever is asked for fails, from now on at once.
-    package func abandon() {
+    package func closeAllLinks() {
         guard phase != .closed else { return }
         phase = .closed
-        wanted = []
-        for id in outbound.keys.sorted() { outbound[id]?.end() }
+        desiredPeers = []
+        for id in outbound.keys.sorted() { outbound[id]?.close() }
         outbound = [:]
-        for number in others.keys.sorted() { others[number]?.close(.closed) }
+        for number in otherConnections.keys.sorted() { otherConnections[number]?.close(.closed) }
     }
 
     private func onLoop<Value: Sendable>(_ body: @escaping @Sendable (PeerLinks) -> Value) async -> Value {
@@ -155,26 +155,28 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         let isRenamed = node != self.node
         self.node = node
         self.cluster = cluster
-        dialWanted()
+        dialDesiredPeers()
         // A node that has only learnt its cluster's id stays who it was to those it talks to.
-        for id in outbound.keys.sorted() { isRenamed ? outbound[id]?.dialAgain() : outbound[id]?.reconsider() }
-        for number in others.keys.sorted() { isRenamed ? others[number]?.close(.closed) : others[number]?.reconsider() }
+        for id in outbound.keys.sorted() { isRenamed ? outbound[id]?.reconnect() : outbound[id]?.revalidatePeer() }
+        for number in otherConnections.keys.sorted() {
+            isRenamed ? otherConnections[number]?.close(.closed) : otherConnections[number]?.revalidatePeer()
+        }
     }
 
     public func setPeers(_ peers: [Peer]) {
         guard phase != .closed else { return }
-        wanted = peers.sorted { $0.id < $1.id }
-        wantedNames = Set(peers.map(\.id.name))
-        dialWanted()
+        desiredPeers = peers.sorted { $0.id < $1.id }
+        desiredNames = Set(peers.map(\.id.name))
+        dialDesiredPeers()
     }
 
-    private func dialWanted() {
+    private func dialDesiredPeers() {
         guard phase == .running else { return }
-        let kept = Set(wanted.lazy.filter { $0.id != self.node })
+        let kept = Set(desiredPeers.lazy.filter { $0.id != self.node })
         for id in outbound.keys.sorted() {
-            if let link = outbound[id], !kept.contains(link.peer) { outbound.removeValue(forKey: id)?.end() }
+            if let link = outbound[id], !kept.contains(link.peer) { outbound.removeValue(forKey: id)?.close() }
         }
-        for peer in wanted where peer.id != node && outbound[peer.id] == nil {
+        for peer in desiredPeers where peer.id != node && outbound[peer.id] == nil {
             outbound[peer.id] = OutboundLink(to: peer, links: self, seed: random.next())
         }
     }
@@ -182,11 +184,11 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     public func request(
         _ frame: Frame, to peer: NodeID, within limit: Duration, _ completion: @escaping PeerCompletion
     ) {
-        func fail(_ error: PeerError) { put { _ in completion(.failure(error)) } }
-        guard frame.body.count <= Envelope.longestBody else { return fail(.tooLarge(bytes: frame.body.count)) }
+        func fail(_ error: PeerError) { enqueueDelivery { _ in completion(.failure(error)) } }
+        guard frame.body.count <= Envelope.maxBodyBytes else { return fail(.tooLarge(bytes: frame.body.count)) }
         guard phase == .running else { return fail(.shutDown) }
         guard let link = outbound[peer] else {
-            return fail(wanted.contains { $0.id == peer } ? .unreachable(.closed) : .unknownPeer)
+            return fail(desiredPeers.contains { $0.id == peer } ? .unreachable(.closed) : .unknownPeer)
         }
         guard link.queuedBytes + frame.queuedBytes <= tuning.queueBytes else { return fail(.overloaded) }
         link.request(frame, deadline: deadline(limit), completion)
@@ -194,22 +196,22 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 
     public func request(
         _ frame: Frame, at address: Address, within limit: Duration,
-        _ completion: @escaping @Sendable (Result<Introduction, PeerError>) -> Void
+        _ completion: @escaping @Sendable (Result<IdentifiedResponse, PeerError>) -> Void
     ) {
-        func fail(_ error: PeerError) { put { _ in completion(.failure(error)) } }
-        guard frame.body.count <= Envelope.longestBody else { return fail(.tooLarge(bytes: frame.body.count)) }
+        func fail(_ error: PeerError) { enqueueDelivery { _ in completion(.failure(error)) } }
+        guard frame.body.count <= Envelope.maxBodyBytes else { return fail(.tooLarge(bytes: frame.body.count)) }
         guard phase == .running else { return fail(.shutDown) }
         guard temporaryCount < tuning.temporaryLinks else { return fail(.overloaded) }
         temporaryCount += 1
         let connection = makeConnection(.dialled(expecting: nil), owner: self)
-        others[connection.number] = connection
+        otherConnections[connection.number] = connection
         connection.request(frame, deadline: deadline(limit), .address(completion))
         connection.dial(address, on: network)
     }
 
     @discardableResult
     public func send(_ frame: Frame, to peer: NodeID) -> Bool {
-        guard phase == .running, frame.body.count <= Envelope.longestBody, let link = outbound[peer],
+        guard phase == .running, frame.body.count <= Envelope.maxBodyBytes, let link = outbound[peer],
             link.queuedBytes + frame.queuedBytes <= tuning.queueBytes
         else { return false }
         return link.send(frame)
@@ -218,22 +220,22 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     public func queuedBytes(to peer: NodeID) -> Int { outbound[peer]?.queuedBytes ?? 0 }
 
     private func deadline(_ limit: Duration) -> Instant {
-        scheduler.now + min(max(limit, .zero), Limits.requestPatience)
+        scheduler.now + min(max(limit, .zero), Limits.requestTimeout)
     }
 
     /// What happened since the start; nothing before it and after the end.
     public func counters() async -> LinkCounters {
-        await onLoop { links in links.phase == .running ? links.tally : LinkCounters() }
+        await onLoop { links in links.phase == .running ? links.linkCounters : LinkCounters() }
     }
 
     // MARK: Connections
 
     /// Links to peers, and all other connections.
-    public var count: Int { outbound.count + others.count }
+    public var count: Int { outbound.count + otherConnections.count }
 
     /// Ends connections with a goodbye, so that nobody takes it for the end of a process. Links to peers are dialled again.
     public func close(atMost count: Int = .max, where isUnwanted: (any ByteStream) -> Bool) {
-        let all = outbound.values.compactMap(\.connection) + others.values
+        let all = outbound.values.compactMap(\.connection) + otherConnections.values
         let unwanted = all.filter { !$0.isEnded && $0.stream.map(isUnwanted) == true }
         for connection in unwanted.sorted(by: { $0.number < $1.number }).prefix(count) { connection.close(.closed) }
     }
@@ -250,11 +252,11 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         guard phase == .running else { return stream.close() }
         let connection = makeConnection(.accepted, owner: self)
         acceptedCount += 1
-        others[connection.number] = connection
-        connection.accepted(stream, from: remote)
+        otherConnections[connection.number] = connection
+        connection.adoptStream(stream, from: remote)
         guard acceptedCount > tuning.inboundLinks else { return }
         // Nodes say hello at once. So the oldest gives way that has said nothing, which may be this one.
-        let silent = others.values.filter { $0.isGreeting && $0.isAccepted }.min { $0.number < $1.number }
+        let silent = otherConnections.values.filter { $0.isHandshaking && $0.isAccepted }.min { $0.number < $1.number }
         (silent ?? connection).close(.overCapacity)
     }
 
@@ -262,80 +264,81 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 
     /// Whether this node keeps a link to a process of that name, too. Which generation it is does not matter: a peer may have just
     /// started again.
-    func isPeer(_ name: NodeName) -> Bool { wantedNames.contains(name) }
+    func isPeer(_ name: NodeName) -> Bool { desiredNames.contains(name) }
 
     /// Whether one who says hello may stay: peers may, and of the others a few.
-    func hasPlace(for name: NodeName) -> Bool {
-        isPeer(name) || others.values.count { $0.isOpen && $0.isAccepted && !isPeer($0) } < tuning.strangerLinks
+    func hasCapacity(for name: NodeName) -> Bool {
+        isPeer(name)
+            || otherConnections.values.count { $0.isOpen && $0.isAccepted && !isPeer($0) } < tuning.foreignLinks
     }
 
     private func isPeer(_ connection: Connection) -> Bool { connection.peer.map { isPeer($0.node.name) } ?? false }
 
     /// What a peer sends comes whole soon. So of too many halves that one is given up of which nothing came for the longest time.
-    func unfinishedBytesChanged(by change: Int) {
-        unfinishedBytes += change
-        guard change > 0, unfinishedBytes > tuning.unfinishedBytes else { return }
-        let stalled = others.values.filter(\.hasUnfinishedFrame).min {
+    func adjustIncompleteFrameBytes(by change: Int) {
+        incompleteFrameBytes += change
+        guard change > 0, incompleteFrameBytes > tuning.incompleteFrameBytes else { return }
+        let stalled = otherConnections.values.filter(\.hasIncompleteFrame).min {
             ($0.silence.receivedAt ?? .zero, $0.number) < ($1.silence.receivedAt ?? .zero, $1.number)
         }
         stalled?.close(.violation(.unfinishedFrame))
     }
 
-    func socketOpened() { openSockets += 1 }
+    func handleSocketOpened() { openSockets += 1 }
 
-    func socketClosed() {
+    func handleSocketClosed() {
         openSockets -= 1
         guard openSockets == 0, let onAllClosed else { return }
         self.onAllClosed = nil
         onAllClosed()
     }
 
-    func answer(_ asker: Asker, _ result: Result<Frame, PeerError>, from connection: Connection) {
-        switch asker {
-        case .peer(let completion): put { _ in completion(result) }
+    func completeRequest(_ caller: RequestCaller, _ result: Result<Frame, PeerError>, from connection: Connection) {
+        switch caller {
+        case .peer(let completion): enqueueDelivery { _ in completion(result) }
         case .address(let completion):
-            let introduction = result.flatMap { frame -> Result<Introduction, PeerError> in
+            let response = result.flatMap { frame -> Result<IdentifiedResponse, PeerError> in
                 // It has answered, so it has said hello.
                 guard let peer = connection.peer else { return .failure(.unreachable(.noHello)) }
-                return .success(Introduction(peer: peer.node, cluster: peer.cluster, frame: frame))
+                return .success(IdentifiedResponse(peer: peer.node, cluster: peer.cluster, frame: frame))
             }
-            put { _ in completion(introduction) }
+            enqueueDelivery { _ in completion(response) }
             connection.close(.closed)
         }
     }
 
     // MARK: ConnectionOwner, for those that others dialled and those for one request
 
-    func opened(_ connection: Connection, version: UInt16) {
+    func connectionOpened(_ connection: Connection, version: UInt16) {
         guard case .accepted = connection.role, let peer = connection.peer else { return }
-        tally.accepted += 1
-        put { $0?.peerEvent(.accepted(peer.node)) }
+        linkCounters.accepted += 1
+        enqueueDelivery { $0?.peerEvent(.accepted(peer.node)) }
     }
 
-    func received(_ envelope: Envelope, on connection: Connection) {
+    func handleFrame(_ envelope: Envelope, on connection: Connection) {
         guard let peer = connection.peer?.node else { return }
-        if envelope.kind == .message { return put { $0?.received(message: envelope.frame, from: peer) } }
-        let (number, place) = (envelope.number, connection.askedCount)
+        if envelope.kind == .message { return enqueueDelivery { $0?.received(message: envelope.frame, from: peer) } }
+        let (number, sequence) = (envelope.number, connection.inboundRequestCount)
         let reply: PeerReply = { [weak self, connection = connection.number] frame in
-            self?.others[connection]?.answer(frame, number: number, place: place)
+            self?.otherConnections[connection]?.sendResponse(frame, number: number, sequence: sequence)
         }
-        put { $0?.received(request: envelope.frame, from: peer, reply: reply) }
+        enqueueDelivery { $0?.received(request: envelope.frame, from: peer, reply: reply) }
     }
 
-    func ended(_ connection: Connection, _ end: LinkEnd) {
-        others[connection.number] = nil
+    func connectionEnded(_ connection: Connection, _ end: LinkEnd) {
+        otherConnections[connection.number] = nil
         guard case .accepted = connection.role else {
             temporaryCount -= 1
             return
         }
         acceptedCount -= 1
         if connection.isEstablished, let peer = connection.peer {
-            put { $0?.peerEvent(.acceptedEnded(peer.node, end)) }
+            enqueueDelivery { $0?.peerEvent(.acceptedEnded(peer.node, end)) }
         } else {
             let remote = connection.remote?.description ?? "unknown"
-            put { $0?.peerEvent(.rejected(from: remote, end)) }
+            enqueueDelivery { $0?.peerEvent(.rejected(from: remote, end)) }
         }
-        tally.count(end, established: connection.isEstablished)
+        linkCounters.count(end, established: connection.isEstablished)
     }
 
     // MARK: Turns
@@ -354,14 +357,14 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 
     /// Tells the delegate, or one that asked, but never from within a call of theirs: at the end of the event of a
     /// connection that it belongs to (`deliver`), or after the loop's other jobs.
-    func put(_ delivery: @escaping ((any PeerDelegate)?) -> Void) {
+    func enqueueDelivery(_ delivery: @escaping ((any PeerDelegate)?) -> Void) {
         deliveries.append(delivery)
         guard deliveries.count == 1, !isDelivering else { return }
-        scheduler.execute { [self] in deliver() }
+        scheduler.execute { [self] in runDeliveries() }
     }
 
     /// Only as the last thing that an event of the loop does.
-    func deliver() {
+    func runDeliveries() {
         guard !isDelivering, !deliveries.isEmpty else { return }
         isDelivering = true
         while !deliveries.isEmpty {
@@ -376,6 +379,6 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 extension LinkEnd {
     /// Why a connection could not be made.
     init(connecting error: SystemError) {
-        self = error.isRefused ? .connectionRefused : .unreachable("\(error)")
+        self = error.isConnectionRefused ? .connectionRefused : .unreachable("\(error)")
     }
 }

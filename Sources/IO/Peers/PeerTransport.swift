@@ -18,7 +18,7 @@ public typealias PeerCompletion = @Sendable (Result<Frame, PeerError>) -> Void
 public typealias PeerReply = @Sendable (Frame) -> Void
 
 /// What somebody answered whose name was not known beforehand.
-public struct Introduction: Hashable, Sendable {
+public struct IdentifiedResponse: Hashable, Sendable {
     public let peer: NodeID
     public let cluster: ClusterID?
     public let frame: Frame
@@ -60,7 +60,7 @@ public protocol PeerTransport: AnyObject, Sendable {
     /// fetching a view, and for those whose generation is not known or does not matter.
     func request(
         _ frame: Frame, at address: Address, within limit: Duration,
-        _ completion: @escaping @Sendable (Result<Introduction, PeerError>) -> Void)
+        _ completion: @escaping @Sendable (Result<IdentifiedResponse, PeerError>) -> Void)
 
     /// Tells `peer` something. Best effort.
     /// - Returns: false if it certainly will not arrive: no such peer, no link, or too much is queued already.

@@ -1,9 +1,9 @@
 import ApusPrimitives
 
 /// Who waits for an answer.
-enum Asker {
+enum RequestCaller {
     case peer(PeerCompletion)
-    case address(@Sendable (Result<Introduction, PeerError>) -> Void)
+    case address(@Sendable (Result<IdentifiedResponse, PeerError>) -> Void)
 }
 
 /// The requests of one connection that have no answer yet.
@@ -13,7 +13,7 @@ enum Asker {
 struct RequestTable {
     struct Entry {
         let number: UInt32
-        let asker: Asker
+        let caller: RequestCaller
         let deadline: Instant
         /// When the frame was handed to the connection; nil while it waits for the link.
         var sentAt: Instant?
@@ -27,10 +27,10 @@ struct RequestTable {
     var count: Int { entries.count }
 
     /// - Returns: the number of the request, or nil if too many are under way.
-    mutating func add(_ asker: Asker, deadline: Instant, sentAt: Instant?) -> UInt32? {
+    mutating func add(_ caller: RequestCaller, deadline: Instant, sentAt: Instant?) -> UInt32? {
         guard entries.count < Limits.requestsInFlight else { return nil }
         repeat { lastNumber &+= 1 } while lastNumber == 0 || entries[lastNumber] != nil
-        entries[lastNumber] = Entry(number: lastNumber, asker: asker, deadline: deadline, sentAt: sentAt)
+        entries[lastNumber] = Entry(number: lastNumber, caller: caller, deadline: deadline, sentAt: sentAt)
         earliestDeadline = min(earliestDeadline ?? deadline, deadline)
         return lastNumber
     }

@@ -6,7 +6,7 @@ import ApusPrimitives
 /// `@unchecked`: only touched on the loop.
 final class MemberReader: @unchecked Sendable {
     /// Entries that are read at a time.
-    private static let page = 256
+    private static let pageSize = 256
 
     private let client: RedisClient
     private let prefix: String
@@ -15,7 +15,7 @@ final class MemberReader: @unchecked Sendable {
     private let completion: RegistryCompletion<MemberListing>
     private var names: [NodeName] = []
     /// Named, and not there: their time is up.
-    private var gone: [NodeName] = []
+    private var expiredNames: [NodeName] = []
     private var listing = MemberListing(members: [])
 
     /// - Parameters:
@@ -32,19 +32,19 @@ final class MemberReader: @unchecked Sendable {
         self.completion = completion
     }
 
-    func begin() {
+    func start() {
         client.send(["SMEMBERS", .text(index)]) { [self] result in
             switch result {
             case .failure(let error): completion(.failure(error))
-            case .success(let answer): found(answer)
+            case .success(let reply): handleMemberNames(reply)
             }
         }
     }
 
-    private func found(_ answer: RedisValue) {
-        if case .error(let text) = answer { return completion(.failure(.refused("Redis rejected SMEMBERS: \(text)"))) }
-        guard case .array(let parts) = answer else {
-            return completion(.failure(.malformed("unexpected Redis reply to SMEMBERS: \(answer.kind)")))
+    private func handleMemberNames(_ reply: RedisValue) {
+        if case .error(let text) = reply { return completion(.failure(.refused("Redis rejected SMEMBERS: \(text)"))) }
+        guard case .array(let parts) = reply else {
+            return completion(.failure(.malformed("unexpected Redis reply to SMEMBERS: \(reply.kind)")))
         }
         guard parts.count <= Limits.registryMemberKeys else {
             return completion(
@@ -62,45 +62,45 @@ final class MemberReader: @unchecked Sendable {
     }
 
     /// A member that is there says so again soon: to forget one too many does no harm.
-    private func finish() {
-        guard !gone.isEmpty else { return completion(.success(listing)) }
-        client.send(["SREM", .text(index)] + gone.map { .text($0.rawValue) }) { [self] result in
+    private func pruneAndFinish() {
+        guard !expiredNames.isEmpty else { return completion(.success(listing)) }
+        client.send(["SREM", .text(index)] + expiredNames.map { .text($0.rawValue) }) { [self] result in
             switch result {
-            case .success(.error(let text)): listing.obstacle = .refused("Redis rejected SREM: \(text)")
+            case .success(.error(let text)): listing.cleanupError = .refused("Redis rejected SREM: \(text)")
             case .success: break
-            case .failure(let error): listing.obstacle = error
+            case .failure(let error): listing.cleanupError = error
             }
             completion(.success(listing))
         }
     }
 
     private func readPage(at start: Int) {
-        guard start < names.count else { return finish() }
-        let page = names[start..<min(start + Self.page, names.count)]
+        guard start < names.count else { return pruneAndFinish() }
+        let page = names[start..<min(start + Self.pageSize, names.count)]
         client.send(["MGET"] + page.map { .text(prefix + $0.rawValue) }) { [self] result in
             switch result {
             case .failure(let error): return completion(.failure(error))
-            case .success(let answer):
-                if case .error(let text) = answer {
+            case .success(let reply):
+                if case .error(let text) = reply {
                     return completion(.failure(.refused("Redis rejected MGET: \(text)")))
                 }
-                guard case .array(let values) = answer, values.count == page.count else {
-                    return completion(.failure(.malformed("unexpected Redis reply to MGET: \(answer.kind)")))
+                guard case .array(let values) = reply, values.count == page.count else {
+                    return completion(.failure(.malformed("unexpected Redis reply to MGET: \(reply.kind)")))
                 }
-                for (name, value) in zip(page, values) { receive(value, of: name) }
-                readPage(at: start + Self.page)
+                for (name, value) in zip(page, values) { addEntry(value, of: name) }
+                readPage(at: start + Self.pageSize)
             }
         }
     }
 
-    private func receive(_ value: RedisValue, of name: NodeName) {
+    private func addEntry(_ value: RedisValue, of name: NodeName) {
         switch value {
         case .bytes(let bytes):
             guard let member = MemberEntry.decode(bytes, name: name) else { return listing.malformed += 1 }
             if let cluster, let theirs = member.cluster, theirs != cluster { return listing.foreign += 1 }
             listing.members.append(member)
         // A list or a number at that key, which MGET shows as nothing, or an entry that has just expired.
-        case .null: gone.append(name)
+        case .null: expiredNames.append(name)
         case .integer, .error, .array: listing.malformed += 1
         }
     }

@@ -32,9 +32,9 @@ final class RedisClient: @unchecked Sendable {
         case idle
         case resolving
         case connecting(RedisLink)
-        case greeting(RedisLink)
+        case handshaking(RedisLink)
         case open(RedisLink)
-        case resting
+        case backingOff
         case stopped
     }
 
@@ -51,21 +51,21 @@ final class RedisClient: @unchecked Sendable {
     private var lastError = RegistryError.unavailable("no connection to Redis has been attempted yet")
     private var timer: (any ScheduledAction)?
     private var probeDue = Instant.zero
-    private var hook = 0
+    private var shutdownHook = 0
 
     /// What is known of the store.
     private var runID: [UInt8]?
-    private var hasMet = false
+    private var hasConnectedBefore = false
     private var sentinel: [UInt8]?
     private var digests: [RedisScript: [UInt8]] = [:]  // Bound: scripts.
     /// See `Registry.caution`.
-    private(set) var caution: String?
+    private(set) var warning: String?
     private var memoryDue = Instant.zero
     private var isSharded = false
     /// The servers of a Redis Cluster, as last reported by one of them.
     private var knownServers: [Address] = []
     /// Another shard has been asked since the host was looked up.
-    private var hasFollowed = false
+    private var hasFollowedRedirect = false
     /// Nil: without TLS, or not read yet.
     private var trust: ClientTrust?
 
@@ -93,15 +93,15 @@ final class RedisClient: @unchecked Sendable {
         guard case .idle = state else { preconditionFailure("The Redis client was already started.") }
         self.observer = observer
         guard !loop.isShuttingDown else { return state = .stopped }
-        hook = loop.addShutdownHook { [self] in stop() }
-        sweepLater()
+        shutdownHook = loop.addShutdownHook { [self] in stop() }
+        scheduleHealthCheck()
         resolve()
     }
 
     func stop() {
         let link = link
         if case .stopped = state { return }
-        if case .idle = state {} else { loop.removeShutdownHook(hook) }
+        if case .idle = state {} else { loop.removeShutdownHook(shutdownHook) }
         state = .stopped
         attempt += 1
         timer?.cancel()
@@ -160,23 +160,23 @@ final class RedisClient: @unchecked Sendable {
             }
             return .success(link)
         case .stopped: return .failure(.stopped)
-        case .idle, .resolving, .connecting, .greeting, .resting:
+        case .idle, .resolving, .connecting, .handshaking, .backingOff:
             return .failure(.unavailable("not connected to Redis: \(lastError)"))
         }
     }
 
     private var link: RedisLink? {
         switch state {
-        case .connecting(let link), .greeting(let link), .open(let link): link
-        case .idle, .resolving, .resting, .stopped: nil
+        case .connecting(let link), .handshaking(let link), .open(let link): link
+        case .idle, .resolving, .backingOff, .stopped: nil
         }
     }
 
     private func pipeline(
         _ commands: [[RedisPart]], on link: RedisLink, _ completion: @escaping RegistryCompletion<[RedisValue]>
     ) {
-        let answers = Answers(count: commands.count, completion)
-        for command in commands { link.send(command) { answers.take($0) } }
+        let replies = PipelineReplies(count: commands.count, completion)
+        for command in commands { link.send(command) { replies.add($0) } }
     }
 
     // MARK: - Connecting
@@ -184,17 +184,17 @@ final class RedisClient: @unchecked Sendable {
     private func resolve() {
         state = .resolving
         attempt += 1
-        hasFollowed = false
+        hasFollowedRedirect = false
         guard let tls = url.tls, trust == nil || !tls.files.isEmpty else { return connect(to: candidate) }
         loop.offload {
-            Result { () throws(SystemError) in try tls.trust() }
+            Result { () throws(SystemError) in try tls.loadTrust() }
         } completion: { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
             switch result {
             case .success(let read):
                 trust = read
                 connect(to: candidate)
-            case .failure(let error): rest(after: .unavailable(error.description))
+            case .failure(let error): backOff(after: .unavailable(error.description))
             }
         }
     }
@@ -207,38 +207,40 @@ final class RedisClient: @unchecked Sendable {
             switch result {
             // A host of several addresses is tried at the next one in each cycle.
             case .success(let hosts):
-                dial(Address(host: hosts[failures / candidates.count % hosts.count], port: server.port), called: name)
-            case .failure(let error): rest(after: .unavailable(error.description))
+                dial(
+                    Address(host: hosts[failures / candidates.count % hosts.count], port: server.port), serverName: name
+                )
+            case .failure(let error): backOff(after: .unavailable(error.description))
             }
         }
     }
 
-    private func dial(_ address: Address, called name: String) {
+    private func dial(_ address: Address, serverName name: String) {
         var network: any StreamNetwork = TCPNetwork(on: loop, keepAlive: nil)
         if let trust { network = SecureNetwork(expecting: name, trust: trust, over: network, scheduler: loop) }
         let link = RedisLink(on: loop, to: address, by: network, timeout: settings.timeout) { [weak self, attempt] in
             guard let self, attempt == self.attempt else { return }
-            greet()
+            startHandshake()
         } onClose: { [weak self, attempt] error in
             guard let self, attempt == self.attempt else { return }
-            rest(after: error)
+            backOff(after: error)
         }
         state = .connecting(link)
     }
 
-    private func rest(after error: RegistryError) {
-        state = .resting
+    private func backOff(after error: RegistryError) {
+        state = .backingOff
         attempt += 1
         lastError = error
-        let doubled = settings.firstRest * (1 << min(failures, 20))
-        let rest = min(doubled, settings.longestRest) * Double.random(in: 0.5...1, using: &random)
+        let doubled = settings.initialBackoff * (1 << min(failures, 20))
+        let remaining = min(doubled, settings.maxBackoff) * Double.random(in: 0.5...1, using: &random)
         failures += 1
-        timerForRest(rest)
+        scheduleReconnect(after: remaining)
         observer(.disconnected(error))
     }
 
-    private func timerForRest(_ rest: Duration) {
-        _ = loop.schedule(after: rest) { [weak self, attempt] in
+    private func scheduleReconnect(after remaining: Duration) {
+        _ = loop.schedule(after: remaining) { [weak self, attempt] in
             guard let self, attempt == self.attempt else { return }
             resolve()
         }
@@ -246,9 +248,9 @@ final class RedisClient: @unchecked Sendable {
 
     // MARK: - Greeting
 
-    private func greet() {
+    private func startHandshake() {
         guard case .connecting(let link) = state else { return }
-        state = .greeting(link)
+        state = .handshaking(link)
         var commands: [[RedisPart]] = []
         if let password = url.password {
             commands.append(["AUTH"] + (url.user.map { [.text($0)] } ?? []) + [.text(password)])
@@ -260,34 +262,34 @@ final class RedisClient: @unchecked Sendable {
         for script in RedisScript.allCases { commands.append(["SCRIPT", "LOAD", .text(script.source)]) }
         pipeline(commands, on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
-            greeted(result, by: link)
+            handleHandshakeReplies(result, on: link)
         }
     }
 
-    private func greeted(_ result: Result<[RedisValue], RegistryError>, by link: RedisLink) {
+    private func handleHandshakeReplies(_ result: Result<[RedisValue], RegistryError>, on link: RedisLink) {
         guard case .success(let values) = result else { return }  // Dropped: a broken link reports itself.
-        var rest = values[...]
-        if url.password != nil, let answer = rest.popFirst(), !answer.isOK {
-            return link.close(.refused("Redis at \(link.address) rejected the password with \(answer.kind)"))
+        var remaining = values[...]
+        if url.password != nil, let reply = remaining.popFirst(), !reply.isOK {
+            return link.close(.refused("Redis at \(link.address) rejected the password with \(reply.kind)"))
         }
-        if url.database != 0, let answer = rest.popFirst(), !answer.isOK {
+        if url.database != 0, let reply = remaining.popFirst(), !reply.isOK {
             return link.close(
                 .refused(
-                    "cannot select database \(url.database) in Redis at \(link.address): it replied with \(answer.kind)"
+                    "cannot select database \(url.database) in Redis at \(link.address): it replied with \(reply.kind)"
                 ))
         }
-        let introduction = rest.popFirst()
-        let runID = Self.field("run_id", of: introduction)
+        let serverInfo = remaining.popFirst()
+        let runID = Self.field("run_id", of: serverInfo)
         // An ACL may deny INFO, and compatible servers may omit the run ID. Every connection then counts as one to another store.
-        switch introduction {
+        switch serverInfo {
         case .error?: break
         case .bytes(let info)? where info.contains(UInt8(ascii: ":")): break
         default:
-            let answer = introduction?.kind ?? "nothing"
+            let reply = serverInfo?.kind ?? "nothing"
             return link.close(
-                .refused("Redis at \(link.address) sent an unexpected reply to INFO: \(answer)"))
+                .refused("Redis at \(link.address) sent an unexpected reply to INFO: \(reply)"))
         }
-        let mode = Self.field("redis_mode", of: introduction) ?? Self.field("server_mode", of: introduction)
+        let mode = Self.field("redis_mode", of: serverInfo) ?? Self.field("server_mode", of: serverInfo)
         guard mode != Array("sentinel".utf8) else {
             return link.close(
                 .refused(
@@ -296,26 +298,26 @@ final class RedisClient: @unchecked Sendable {
                     the primary
                     """))
         }
-        caution = Self.caution(about: rest.popFirst(), at: link.address)
-        isSharded = RedisSharding.needsHashTags(probeReply: rest.popFirst(), mode: mode)
+        warning = Self.memoryWarning(about: remaining.popFirst(), at: link.address)
+        isSharded = RedisSharding.needsHashTags(probeReply: remaining.popFirst(), mode: mode)
         // A remembered address may have been reassigned to an unrelated server.
         guard isSharded || candidate == configuredServer else {
             return link.close(.refused("Redis at \(link.address) is no longer part of the Redis Cluster"))
         }
         if !isSharded { knownServers = [] }
         digests = [:]
-        for (script, answer) in zip(RedisScript.allCases, rest) {
+        for (script, reply) in zip(RedisScript.allCases, remaining) {
             // Without a digest the script is sent each time, and an error of Redis comes to light there.
-            if case .bytes(let digest) = answer, digest.count == 40 { digests[script] = digest }
+            if case .bytes(let digest) = reply, digest.count == 40 { digests[script] = digest }
         }
-        let isOtherRun = hasMet && (runID == nil || self.runID != runID)
-        hasMet = true
+        let isOtherRun = hasConnectedBefore && (runID == nil || self.runID != runID)
+        hasConnectedBefore = true
         self.runID = runID
-        lookAtSentinel(on: link) { [weak self, attempt] isFresh in
+        checkSentinel(on: link) { [weak self, attempt] isFresh in
             guard let self, attempt == self.attempt else { return }
             state = .open(link)
             failures = 0
-            probeDue = loop.now + settings.probeEvery
+            probeDue = loop.now + settings.probeInterval
             refreshKnownServers(on: link)
             observer(.connected(isFresh: isFresh || isOtherRun))
         }
@@ -332,8 +334,8 @@ final class RedisClient: @unchecked Sendable {
     }
 
     /// A line of an answer to INFO.
-    static func field(_ name: String, of answer: RedisValue?) -> [UInt8]? {
-        guard case .bytes(let info)? = answer else { return nil }
+    static func field(_ name: String, of reply: RedisValue?) -> [UInt8]? {
+        guard case .bytes(let info)? = reply else { return nil }
         let start = Array((name + ":").utf8)
         for line in info.split(whereSeparator: { $0 == 0x0D || $0 == 0x0A }) where line.starts(with: start) {
             let value = line.dropFirst(start.count)
@@ -343,7 +345,7 @@ final class RedisClient: @unchecked Sendable {
     }
 
     /// Tells whether the store has lost the sentinel, which is there afterwards. Not called back if the link breaks.
-    private func lookAtSentinel(on link: RedisLink, _ completion: @escaping @Sendable (Bool) -> Void) {
+    private func checkSentinel(on link: RedisLink, _ completion: @escaping @Sendable (Bool) -> Void) {
         let value = String(random.next() | 1 << 63, radix: 16)
         let key = RedisPart.text(prefix + "sentinel")
         pipeline([["SET", key, .text(value), "NX"], ["GET", key]], on: link) { [weak self] result in
@@ -353,10 +355,10 @@ final class RedisClient: @unchecked Sendable {
                 sentinel = present
                 completion(isFresh)
             } else if case .error(let text) = values[1], !text.hasPrefix("WRONGTYPE") {
-                if case .greeting = state, !hasFollowed,
+                if case .handshaking = state, !hasFollowedRedirect,
                     let shard = RedisSharding.redirect(in: text, from: link.address)
                 {
-                    hasFollowed = true
+                    hasFollowedRedirect = true
                     // What the link to the first shard still says is of no interest.
                     attempt += 1
                     link.close(.stopped)
@@ -385,35 +387,35 @@ final class RedisClient: @unchecked Sendable {
 
     // MARK: - Sweeping
 
-    private func sweepLater() {
+    private func scheduleHealthCheck() {
         timer = loop.schedule(after: settings.timeout / 8) { [weak self] in
             guard let self else { return }
-            sweep()
+            checkHealth()
             if case .stopped = state { return }
-            sweepLater()
+            scheduleHealthCheck()
         }
     }
 
-    private func sweep() {
-        link?.sweep()
+    private func checkHealth() {
+        link?.checkTimeout()
         guard case .open(let link) = state, loop.now >= probeDue else { return }
-        probeDue = loop.now + settings.probeEvery
-        lookAtSentinel(on: link) { [weak self, attempt] isFresh in
+        probeDue = loop.now + settings.probeInterval
+        checkSentinel(on: link) { [weak self, attempt] isFresh in
             guard let self, attempt == self.attempt, isFresh else { return }
             observer(.emptied)
         }
         guard loop.now >= memoryDue else { return }
-        memoryDue = loop.now + Limits.memoryInterval
+        memoryDue = loop.now + Limits.redisMemoryCheckInterval
         refreshKnownServers(on: link)
         pipeline([["INFO", "memory"]], on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt, case .success(let values) = result else { return }
-            caution = Self.caution(about: values.first, at: link.address)
+            warning = Self.memoryWarning(about: values.first, at: link.address)
         }
     }
 }
 
 /// Collects the answers to a pipeline. Only touched on the loop.
-private final class Answers: @unchecked Sendable {
+private final class PipelineReplies: @unchecked Sendable {
     private let count: Int
     private var values: [RedisValue] = []
     private var completion: RegistryCompletion<[RedisValue]>?
@@ -423,9 +425,9 @@ private final class Answers: @unchecked Sendable {
         self.completion = completion
     }
 
-    func take(_ answer: Result<RedisValue, RegistryError>) {
+    func add(_ reply: Result<RedisValue, RegistryError>) {
         guard let completion else { return }
-        switch answer {
+        switch reply {
         case .success(let value):
             values.append(value)
             guard values.count == count else { return }

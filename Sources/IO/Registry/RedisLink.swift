@@ -17,15 +17,15 @@ import Glibc
 ///
 /// `@unchecked`: only touched on the loop.
 final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
-    typealias Answer = @Sendable (Result<RedisValue, RegistryError>) -> Void
+    typealias ReplyHandler = @Sendable (Result<RedisValue, RegistryError>) -> Void
 
     /// Long enough for the loop to read what has come.
-    private static let secondLook = Duration.milliseconds(10)
+    private static let recheckDelay = Duration.milliseconds(10)
 
     private struct Call {
         let deadline: Instant
         let bytes: Int
-        let answer: Answer
+        let completion: ReplyHandler
     }
 
     private enum State {
@@ -37,7 +37,7 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     let address: Address
     /// Bytes of the commands that wait for their answers.
     private(set) var waitingBytes = 0
-    var waitingCalls: Int { calls.count - answered }
+    var waitingCalls: Int { calls.count - completedCount }
 
     private let loop: EventLoop
     private let timeout: Duration
@@ -51,10 +51,10 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     private var outgoing: [UInt8] = []
     /// In the order of the commands; the first `answered` are gone.
     private var calls: [Call?] = []
-    private var answered = 0
-    private var hasHeard = false
+    private var completedCount = 0
+    private var hasReceivedReply = false
     /// The error that is all that has come: a Redis that does not want a client says why, and hangs up.
-    private var onlyWords: String?
+    private var soleErrorReply: String?
 
     /// Begins to connect. `onOpen` runs once it is done; `onClose` once, when the link is closed, after the last
     /// answer.
@@ -81,12 +81,12 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     deinit { if let reader { redisReaderFree(reader) } }
 
     /// Sends a command. The link has to be open.
-    func send(_ command: [RedisPart], _ answer: @escaping Answer) {
+    func send(_ command: [RedisPart], _ completion: @escaping ReplyHandler) {
         guard case .open = state else {
-            return loop.execute { answer(.failure(.unavailable("not connected to Redis"))) }
+            return loop.execute { completion(.failure(.unavailable("not connected to Redis"))) }
         }
         let bytes = RedisCommand.encode(command)
-        calls.append(Call(deadline: loop.now + timeout, bytes: bytes.count, answer: answer))
+        calls.append(Call(deadline: loop.now + timeout, bytes: bytes.count, completion: completion))
         waitingBytes += bytes.count
         guard outgoing.isEmpty else { return outgoing += bytes }
         outgoing = bytes
@@ -94,11 +94,11 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     }
 
     /// Gives the connection up if it has been silent for too long.
-    func sweep() {
-        guard omission != nil else { return }
+    func checkTimeout() {
+        guard overdueAction != nil else { return }
         // If it was this process that stood still, then the answers are here.
-        _ = loop.schedule(after: Self.secondLook) { [self] in
-            if let omission { close(.timedOut("Redis at \(address) did not \(omission) within \(timeout)")) }
+        _ = loop.schedule(after: Self.recheckDelay) { [self] in
+            if let overdueAction { close(.timedOut("Redis at \(address) did not \(overdueAction) within \(timeout)")) }
         }
     }
 
@@ -111,9 +111,9 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         stream = nil
         outgoing = []
         let now = loop.now
-        let pending = calls[answered...]
+        let pending = calls[completedCount...]
         calls = []
-        answered = 0
+        completedCount = 0
         waitingBytes = 0
         loop.execute { [onClose, address] in
             for case let call? in pending {
@@ -123,60 +123,64 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
                         .disconnected("closed the connection to Redis at \(address): \(reason)")
                     default: reason
                     }
-                call.answer(.failure(error))
+                call.completion(.failure(error))
             }
             onClose(reason)
         }
     }
 
     /// What Redis should have done by now.
-    private var omission: String? {
+    private var overdueAction: String? {
         switch state {
         case .closed: return nil
         case .connecting(let since):
             guard loop.now - since >= timeout else { return nil }
             return isSecure ? "accept a TLS connection" : "accept a connection"
         case .open:
-            guard answered < calls.count, let oldest = calls[answered], oldest.deadline <= loop.now else { return nil }
+            guard completedCount < calls.count, let oldest = calls[completedCount], oldest.deadline <= loop.now else {
+                return nil
+            }
             return "respond"
         }
     }
 
-    private func lose(_ reason: String) {
-        if let onlyWords { return close(.refused("Redis at \(address) rejected the connection: \(onlyWords)")) }
+    private func handleConnectionLoss(_ reason: String) {
+        if let soleErrorReply {
+            return close(.refused("Redis at \(address) rejected the connection: \(soleErrorReply)"))
+        }
         close(.disconnected("lost the connection to Redis at \(address): \(reason)"))
     }
 
     // MARK: - ByteStreamDelegate
 
-    func connected() {
+    func didConnect() {
         guard case .connecting = state else { return }
         state = .open
-        stream?.read(true)
+        stream?.setReading(true)
         onOpen()
     }
 
-    func received(_ bytes: UnsafeRawBufferPointer) {
+    func didReceive(_ bytes: UnsafeRawBufferPointer) {
         guard let reader else { return }
         // A reader that has no memory says so when it is asked for a reply.
         redisReaderFeed(reader, bytes.baseAddress?.assumingMemoryBound(to: CChar.self), bytes.count)
-        answer()
+        dispatchReplies()
         guard reader.pointee.len - reader.pointee.pos > Limits.registryReplyBytes else { return }
         close(.malformed("Redis at \(address) sent a reply larger than \(Limits.registryReplyBytes) bytes"))
     }
 
-    func remoteFinished() { lose("closed by the server") }
+    func remoteDidFinish() { handleConnectionLoss("closed by the server") }
 
-    func drained() {}
+    func didDrain() {}
 
-    func failed(_ error: SystemError) {
+    func didFail(_ error: SystemError) {
         guard error.code != ESHUTDOWN else { return close(.stopped) }
-        guard case .connecting = state else { return lose(error.description) }
+        guard case .connecting = state else { return handleConnectionLoss(error.description) }
         close(.unavailable("cannot reach Redis: \(error)"))
     }
 
     /// Answers the calls whose replies are whole.
-    private func answer() {
+    private func dispatchReplies() {
         while case .open = state {
             var pointer: UnsafeMutableRawPointer?
             guard redisReaderGetReply(reader, &pointer) == REDIS_OK else {
@@ -185,12 +189,12 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
             guard let pointer else { return }
             let value = RedisValue(pointer.assumingMemoryBound(to: redisReply.self).pointee)
             freeReplyObject(pointer)
-            guard let value, let call = nextCall() else {
+            guard let value, let call = takeNextCall() else {
                 return close(.malformed("Redis at \(address) sent a reply without a pending command"))
             }
-            onlyWords = if case .error(let text) = value, !hasHeard { text } else { nil }
-            hasHeard = true
-            call.answer(.success(value))
+            soleErrorReply = if case .error(let text) = value, !hasReceivedReply { text } else { nil }
+            hasReceivedReply = true
+            call.completion(.success(value))
             // What comes after it is only that Redis hangs up.
             if case .error(let text) = value, text.contains("max number of clients") {
                 return close(.refused("Redis at \(address) has reached its client limit: \(text)"))
@@ -202,17 +206,17 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         }
     }
 
-    private func nextCall() -> Call? {
-        guard answered < calls.count, let call = calls[answered] else { return nil }
-        calls[answered] = nil
-        answered += 1
+    private func takeNextCall() -> Call? {
+        guard completedCount < calls.count, let call = calls[completedCount] else { return nil }
+        calls[completedCount] = nil
+        completedCount += 1
         waitingBytes -= call.bytes
-        if answered == calls.count {
+        if completedCount == calls.count {
             calls.removeAll(keepingCapacity: true)
-            answered = 0
-        } else if answered >= 1024, answered * 2 >= calls.count {
-            calls.removeSubrange(..<answered)
-            answered = 0
+            completedCount = 0
+        } else if completedCount >= 1024, completedCount * 2 >= calls.count {
+            calls.removeSubrange(..<completedCount)
+            completedCount = 0
         }
         return call
     }

@@ -26,21 +26,21 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         /// For a connection, and for each answer. When one is missing the connection is given up.
         public var timeout: Duration
         /// How often an open connection is tried, and the store looked at.
-        public var probeEvery: Duration
+        public var probeInterval: Duration
         /// Before the first attempt to reconnect; doubles from one to the next. The longest one is short: a Redis that comes
         /// back empty has to hear of a cluster before somebody founds another one.
-        public var firstRest: Duration
-        public var longestRest: Duration
+        public var initialBackoff: Duration
+        public var maxBackoff: Duration
 
         public init(
-            timeout: Duration = .seconds(2), probeEvery: Duration = .seconds(1),
-            firstRest: Duration = .milliseconds(50),
-            longestRest: Duration = .seconds(1)
+            timeout: Duration = .seconds(2), probeInterval: Duration = .seconds(1),
+            initialBackoff: Duration = .milliseconds(50),
+            maxBackoff: Duration = .seconds(1)
         ) {
             self.timeout = timeout
-            self.probeEvery = probeEvery
-            self.firstRest = firstRest
-            self.longestRest = longestRest
+            self.probeInterval = probeInterval
+            self.initialBackoff = initialBackoff
+            self.maxBackoff = maxBackoff
         }
     }
 
@@ -66,7 +66,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
 
     public var storesResults: Bool { true }
     public var isConnected: Bool { client.isConnected }
-    public var caution: String? { client.caution }
+    public var warning: String? { client.warning }
     public func start(_ observer: @escaping @Sendable (RegistryEvent) -> Void) { client.start(observer) }
     public func stop() { client.stop() }
 
@@ -86,8 +86,8 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
             ]
         ) { result in
             completion(
-                result.flatMap { answers in
-                    Self.expectOK(answers[0]).flatMap { Self.expectInteger(answers[1]).map { _ in } }
+                result.flatMap { replies in
+                    Self.expectOK(replies[0]).flatMap { Self.expectInteger(replies[1]).map { _ in } }
                 })
         }
     }
@@ -103,7 +103,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
 
     public func members(_ completion: @escaping RegistryCompletion<MemberListing>) {
         MemberReader(client, prefix: prefix + "member:", index: prefix + "members", cluster: cluster, completion)
-            .begin()
+            .start()
     }
 
     // MARK: - The cluster's id
@@ -117,10 +117,10 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         // it is there by now.
         client.send([claim, ["GET", founder], ["GET", .text(prefix + "uuid")]]) { result in
             completion(
-                result.flatMap { answers in
-                    let isConfirmed = answers[2] != .null
-                    if !isConfirmed, case .error(let text) = answers[0] { return .failure(.refused(text)) }
-                    return Self.expectCluster(answers[isConfirmed ? 2 : 1]).map {
+                result.flatMap { replies in
+                    let isConfirmed = replies[2] != .null
+                    if !isConfirmed, case .error(let text) = replies[0] { return .failure(.refused(text)) }
+                    return Self.expectCluster(replies[isConfirmed ? 2 : 1]).map {
                         FounderClaim(id: $0, isConfirmed: isConfirmed)
                     }
                 })
@@ -132,9 +132,9 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         let key = RedisPart.text(prefix + "uuid")
         client.send([["SET", key, .text(id.description), "NX"], ["GET", key]]) { result in
             completion(
-                result.flatMap { answers in
-                    if case .error(let text) = answers[0] { return .failure(.refused(text)) }
-                    return Self.expectCluster(answers[1])
+                result.flatMap { replies in
+                    if case .error(let text) = replies[0] { return .failure(.refused(text)) }
+                    return Self.expectCluster(replies[1])
                 })
         }
     }
@@ -142,8 +142,8 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     public func clusterID(_ completion: @escaping RegistryCompletion<ClusterID?>) {
         client.send(["GET", .text(prefix + "uuid")]) { result in
             completion(
-                result.flatMap { answer in
-                    answer == .null ? .success(nil) : Self.expectCluster(answer).map(Optional.some)
+                result.flatMap { reply in
+                    reply == .null ? .success(nil) : Self.expectCluster(reply).map(Optional.some)
                 })
         }
     }
@@ -155,9 +155,9 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         let claim: [RedisPart] = ["SET", key, .text(node.rawValue), "NX", "PX", Self.milliseconds(ttl)]
         client.send([claim, ["GET", key]]) { result in
             completion(
-                result.flatMap { answers in
-                    if case .error(let text) = answers[0] { return .failure(.refused(text)) }
-                    return Self.expectBytes(answers[1]).flatMap { bytes in
+                result.flatMap { replies in
+                    if case .error(let text) = replies[0] { return .failure(.refused(text)) }
+                    return Self.expectBytes(replies[1]).flatMap { bytes in
                         NodeName(String(decoding: bytes, as: UTF8.self)).map { .success($0) }
                             ?? .failure(
                                 .malformed(
@@ -182,11 +182,11 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         let id = result.id.description
         let keys = [prefix + "result:" + id, prefix + "token:" + id]
         let arguments = [
-            .text(Self.sortable(result.token)), .bytes(result.document), Self.milliseconds(result.ttl),
+            .text(Self.sortableString(result.token)), .bytes(result.document), Self.milliseconds(result.ttl),
         ]
-        client.run(.writeResult, keys: keys, arguments: arguments) { answer in
+        client.run(.writeResult, keys: keys, arguments: arguments) { reply in
             completion(
-                answer.flatMap { Self.expectInteger($0) }.flatMap { code in
+                reply.flatMap { Self.expectInteger($0) }.flatMap { code in
                     switch code {
                     case 0: .success(.superseded)
                     case 1: .success(.written)
@@ -200,8 +200,8 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     public func readResult(_ id: TaskID, _ completion: @escaping RegistryCompletion<[UInt8]?>) {
         client.send(["GET", .text(prefix + "result:\(id)")]) { result in
             completion(
-                result.flatMap { answer in
-                    answer == .null ? .success(nil) : Self.expectBytes(answer).map(Optional.some)
+                result.flatMap { reply in
+                    reply == .null ? .success(nil) : Self.expectBytes(reply).map(Optional.some)
                 })
         }
     }
@@ -209,7 +209,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     // MARK: - Forms
 
     /// 10, 20 and 10 digits: the order of these strings is the order of tokens.
-    static func sortable(_ token: Token) -> String {
+    static func sortableString(_ token: FencingToken) -> String {
         func padded(_ number: some FixedWidthInteger, _ width: Int) -> String {
             let digits = String(number)
             return String(repeating: "0", count: width - digits.utf8.count) + digits

@@ -20,12 +20,12 @@ public struct RedisTLS: Hashable, Sendable {
     }
 
     /// Reads the files: not on a loop.
-    func trust() throws(SystemError) -> ClientTrust {
-        let believed = try authorities.map(Self.read)
+    func loadTrust() throws(SystemError) -> ClientTrust {
+        let trusted = try authorities.map(Self.read)
         var own: (chain: [UInt8], key: [UInt8])?
         if let certificate { own = (try Self.read(certificate), try Self.read(key ?? certificate)) }
         do {
-            return try ClientTrust(authorities: believed, own: own)
+            return try ClientTrust(authorities: trusted, clientCertificate: own)
         } catch {
             throw SystemError(operation: "set up TLS for Redis", code: EINVAL, advice: error.description)
         }

@@ -41,14 +41,14 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
         guard query.isEmpty || scheme == "rediss" else {
             throw Invalid(reason: "the Redis URL accepts query parameters only with TLS")
         }
-        tls = scheme == "rediss" ? try Self.files(query.dropFirst()) : nil
+        tls = scheme == "rediss" ? try Self.parseTLSFiles(query.dropFirst()) : nil
 
         var database = 0
         if let slash = rest.firstIndex(of: "/") {
             let digits = rest[rest.index(after: slash)...]
             rest = rest[..<slash]
             if !digits.isEmpty {
-                guard let number = Self.number(digits), number <= Limits.redisDatabase else {
+                guard let number = Self.parseNumber(digits), number <= Limits.redisDatabase else {
                     throw Invalid(reason: "the Redis database \"\(digits.prefix(16))\" is not a non-negative integer")
                 }
                 database = number
@@ -62,15 +62,15 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
             guard let colon = credentials.firstIndex(of: ":") else {
                 throw Invalid(reason: "the Redis URL has a user name but no password")
             }
-            let user = try Self.decoded(credentials[..<colon])
+            let user = try Self.percentDecoded(credentials[..<colon])
             self.user = user.isEmpty ? nil : user
-            password = try Self.decoded(credentials[credentials.index(after: colon)...])
+            password = try Self.percentDecoded(credentials[credentials.index(after: colon)...])
         } else {
             user = nil
             password = nil
         }
 
-        (host, port) = try Self.endpoint(rest)
+        (host, port) = try Self.parseEndpoint(rest)
     }
 
     public var description: String {
@@ -82,7 +82,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
     }
 
     /// No message quotes the query: it may be the rest of a password.
-    private static func files(_ query: Substring) throws(Invalid) -> RedisTLS {
+    private static func parseTLSFiles(_ query: Substring) throws(Invalid) -> RedisTLS {
         var files: [Substring: String] = [:]
         for part in query.split(separator: "&") {
             let words = part.split(separator: "=", maxSplits: 1)
@@ -93,7 +93,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
                         most once
                         """)
             }
-            files[words[0]] = try decoded(words[1])
+            files[words[0]] = try percentDecoded(words[1])
         }
         guard files["key"] == nil || files["cert"] != nil else {
             throw Invalid(reason: "the Redis URL has key=FILE without cert=FILE")
@@ -101,13 +101,13 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
         return RedisTLS(authorities: files["ca"], certificate: files["cert"], key: files["key"])
     }
 
-    private static func endpoint(_ text: Substring) throws(Invalid) -> (String, UInt16) {
+    private static func parseEndpoint(_ text: Substring) throws(Invalid) -> (String, UInt16) {
         var host = text
         var port = defaultPort
         let bracket = text.lastIndex(of: "]")
         if let colon = text.lastIndex(of: ":"), bracket.map({ $0 < colon }) ?? true {
             let digits = text[text.index(after: colon)...]
-            guard let number = number(digits), let value = UInt16(exactly: number), value > 0 else {
+            guard let number = parseNumber(digits), let value = UInt16(exactly: number), value > 0 else {
                 throw Invalid(reason: "the Redis port \"\(digits.prefix(16))\" is not a number between 1 and 65535")
             }
             host = text[..<colon]
@@ -128,7 +128,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
     }
 
     /// Digits only: no sign, at most 9.
-    private static func number(_ text: Substring) -> Int? {
+    private static func parseNumber(_ text: Substring) -> Int? {
         guard !text.isEmpty, text.utf8.count <= 9, text.utf8.allSatisfy({ (0x30...0x39).contains($0) }) else {
             return nil
         }
@@ -140,7 +140,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
         return colon..<text.index(colon, offsetBy: part.count)
     }
 
-    private static func decoded(_ text: Substring) throws(Invalid) -> String {
+    private static func percentDecoded(_ text: Substring) throws(Invalid) -> String {
         var bytes: [UInt8] = []
         var rest = text.utf8[...]
         while let byte = rest.popFirst() {

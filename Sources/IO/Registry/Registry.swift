@@ -17,7 +17,7 @@ public protocol Registry: AnyObject, Sendable {
     var isConnected: Bool { get }
 
     /// What is wrong with a store that is there, for people; nil: nothing is known to be.
-    var caution: String? { get }
+    var warning: String? { get }
 
     /// Connects, and reconnects until `stop`. Once.
     func start(_ observer: @escaping @Sendable (RegistryEvent) -> Void)
@@ -58,7 +58,7 @@ public protocol Registry: AnyObject, Sendable {
 }
 
 extension Registry {
-    public var caution: String? { nil }
+    public var warning: String? { nil }
 }
 
 /// How a call of a registry ends.
@@ -94,7 +94,7 @@ public struct MemberListing: Hashable, Sendable {
     /// Entries that are none.
     public var malformed: Int
     /// Why the names of those that are gone could not be removed; nil: they were, or there are none.
-    public var obstacle: RegistryError?
+    public var cleanupError: RegistryError?
 
     public init(members: [RegisteredMember], foreign: Int = 0, malformed: Int = 0) {
         self.members = members
@@ -107,12 +107,12 @@ public struct MemberListing: Hashable, Sendable {
 public struct StoredResult: Hashable, Sendable {
     public var id: TaskID
     /// Of the attempt that brought the outcome.
-    public var token: Token
+    public var token: FencingToken
     /// JSON.
     public var document: [UInt8]
     public var ttl: Duration
 
-    public init(id: TaskID, token: Token, document: [UInt8], ttl: Duration) {
+    public init(id: TaskID, token: FencingToken, document: [UInt8], ttl: Duration) {
         self.id = id
         self.token = token
         self.document = document

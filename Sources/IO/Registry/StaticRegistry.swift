@@ -18,38 +18,42 @@ public final class StaticRegistry: Registry, @unchecked Sendable {
     public func stop() { isStopped = true }
 
     public func register(_ member: RegisteredMember, ttl: Duration, _ completion: @escaping RegistryCompletion<Void>) {
-        refuse(completion)
+        failUnsupported(completion)
     }
 
-    public func unregister(_ node: NodeID, _ completion: @escaping RegistryCompletion<Void>) { refuse(completion) }
+    public func unregister(_ node: NodeID, _ completion: @escaping RegistryCompletion<Void>) {
+        failUnsupported(completion)
+    }
 
-    public func members(_ completion: @escaping RegistryCompletion<MemberListing>) { refuse(completion) }
+    public func members(_ completion: @escaping RegistryCompletion<MemberListing>) { failUnsupported(completion) }
 
     public func claimFounder(
         _ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>
     ) {
-        refuse(completion)
+        failUnsupported(completion)
     }
 
     public func confirmCluster(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>) {
-        refuse(completion)
+        failUnsupported(completion)
     }
 
-    public func clusterID(_ completion: @escaping RegistryCompletion<ClusterID?>) { refuse(completion) }
+    public func clusterID(_ completion: @escaping RegistryCompletion<ClusterID?>) { failUnsupported(completion) }
 
     public func claimView(
         _ number: UInt64, by node: NodeName, ttl: Duration, _ completion: @escaping RegistryCompletion<NodeName>
     ) {
-        refuse(completion)
+        failUnsupported(completion)
     }
 
     public func writeResult(_ result: StoredResult, _ completion: @escaping RegistryCompletion<WriteOutcome>) {
-        refuse(completion)
+        failUnsupported(completion)
     }
 
-    public func readResult(_ id: TaskID, _ completion: @escaping RegistryCompletion<[UInt8]?>) { refuse(completion) }
+    public func readResult(_ id: TaskID, _ completion: @escaping RegistryCompletion<[UInt8]?>) {
+        failUnsupported(completion)
+    }
 
-    private func refuse<Value>(_ completion: @escaping RegistryCompletion<Value>) {
+    private func failUnsupported<Value>(_ completion: @escaping RegistryCompletion<Value>) {
         let error: RegistryError =
             isStopped
             ? .stopped

@@ -11,13 +11,13 @@ import Glibc
 /// `@unchecked`: only touched on its loop, but for `init` and `ask`.
 public final class HTTPClient: @unchecked Sendable {
     /// Why no connection may be made to an address, as the end of a sentence that names it; nil: it may.
-    public typealias Rule = @Sendable (SocketIP) -> String?
+    public typealias AddressFilter = @Sendable (SocketIP) -> String?
 
-    let rule: Rule?
+    let rule: AddressFilter?
     private let authorities: String?
     private let loop: EventLoop
     private let multi: UnsafeMutableRawPointer
-    private var exchanges: [UnsafeMutableRawPointer: Exchange] = [:]  // Bound: requests that are under way.
+    private var transfers: [UnsafeMutableRawPointer: HTTPTransfer] = [:]  // Bound: requests that are under way.
     private var watchers: [Int32: SocketWatcher] = [:]  // Bound: their sockets.
     private var timer: (any ScheduledAction)?
 
@@ -27,7 +27,8 @@ public final class HTTPClient: @unchecked Sendable {
     ///   - connections: at a time; others wait, and their limits count that.
     ///   - authorities: a file with certificates to believe.
     public init(
-        name: String, rule: Rule? = nil, authorities: String? = nil, connections: Int = OpenFiles.current.requests
+        name: String, rule: AddressFilter? = nil, authorities: String? = nil,
+        connections: Int = OpenFileLimit.current.maxOutboundConnections
     ) throws(SystemError) {
         self.rule = rule
         self.authorities = authorities
@@ -41,17 +42,17 @@ public final class HTTPClient: @unchecked Sendable {
             apus_curl_watch(
                 self.multi,
                 { _, descriptor, what, client, _ in
-                    HTTPClient.of(client).watch(descriptor, what)
+                    HTTPClient.fromPointer(client).updateSocketWatcher(descriptor, what)
                     return 0
                 },
                 { _, milliseconds, client in
-                    HTTPClient.of(client).setTimer(milliseconds)
+                    HTTPClient.fromPointer(client).setTimer(milliseconds)
                     return 0
                 }, Unmanaged.passUnretained(self).toOpaque())
         }
     }
 
-    private static func of(_ pointer: UnsafeMutableRawPointer?) -> HTTPClient {
+    private static func fromPointer(_ pointer: UnsafeMutableRawPointer?) -> HTTPClient {
         guard let pointer else { preconditionFailure("A libcurl callback has no client.") }
         return Unmanaged<HTTPClient>.fromOpaque(pointer).takeUnretainedValue()
     }
@@ -60,7 +61,7 @@ public final class HTTPClient: @unchecked Sendable {
     public func shutdown() async {
         await withCheckedContinuation { continuation in
             loop.execute { [self] in
-                for easy in Array(exchanges.keys) { end(easy, .failure(.cancelled)) }
+                for easy in Array(transfers.keys) { finishTransfer(easy, .failure(.cancelled)) }
                 curl_multi_cleanup(multi)
                 for watcher in watchers.values { watcher.close() }
                 watchers = [:]
@@ -73,62 +74,63 @@ public final class HTTPClient: @unchecked Sendable {
 
     // MARK: Questions
 
-    public func ask(_ question: Question) async throws(NoAnswer) -> Answer {
-        let ticket = Ticket()
+    public func send(_ request: OutboundRequest) async throws(TransferError) -> OutboundResponse {
+        let cancellation = CancellationHandle()
         let result = await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
-                loop.execute { [self] in begin(question, ticket) { continuation.resume(returning: $0) } }
+                loop.execute { [self] in startTransfer(request, cancellation) { continuation.resume(returning: $0) } }
             }
         } onCancel: {
-            loop.execute { [self] in cancel(ticket) }
+            loop.execute { [self] in cancel(cancellation) }
         }
         return try result.get()
     }
 
     /// `@unchecked`: only touched on the loop.
-    private final class Ticket: @unchecked Sendable {
+    private final class CancellationHandle: @unchecked Sendable {
         var easy: UnsafeMutableRawPointer?
         var isCancelled = false
     }
 
-    private func begin(
-        _ question: Question, _ ticket: Ticket, _ done: @escaping (Result<Answer, NoAnswer>) -> Void
+    private func startTransfer(
+        _ request: OutboundRequest, _ cancellation: CancellationHandle,
+        _ done: @escaping (Result<OutboundResponse, TransferError>) -> Void
     ) {
-        guard !ticket.isCancelled else { return done(.failure(.cancelled)) }
-        guard let exchange = Exchange(question, rule: rule, done) else {
+        guard !cancellation.isCancelled else { return done(.failure(.cancelled)) }
+        guard let transfer = HTTPTransfer(request, rule: rule, done) else {
             return done(.failure(.unreachable("libcurl is out of memory")))
         }
-        trustCertificates(in: authorities, for: exchange.easy)
-        exchanges[exchange.easy] = exchange
-        ticket.easy = exchange.easy
-        curl_multi_add_handle(multi, exchange.easy)
+        trustCertificates(in: authorities, for: transfer.easy)
+        transfers[transfer.easy] = transfer
+        cancellation.easy = transfer.easy
+        curl_multi_add_handle(multi, transfer.easy)
     }
 
-    private func cancel(_ ticket: Ticket) {
-        ticket.isCancelled = true
-        if let easy = ticket.easy { end(easy, .failure(.cancelled)) }
+    private func cancel(_ cancellation: CancellationHandle) {
+        cancellation.isCancelled = true
+        if let easy = cancellation.easy { finishTransfer(easy, .failure(.cancelled)) }
     }
 
-    private func end(_ easy: UnsafeMutableRawPointer, _ result: Result<Answer, NoAnswer>) {
-        guard let exchange = exchanges.removeValue(forKey: easy) else { return }
+    private func finishTransfer(_ easy: UnsafeMutableRawPointer, _ result: Result<OutboundResponse, TransferError>) {
+        guard let transfer = transfers.removeValue(forKey: easy) else { return }
         curl_multi_remove_handle(multi, easy)
-        exchange.done(result)
+        transfer.completion(result)
     }
 
     // MARK: libcurl's sockets and timer
 
-    private func watch(_ descriptor: Int32, _ what: Int32) {
+    private func updateSocketWatcher(_ descriptor: Int32, _ what: Int32) {
         guard what != CURL_POLL_REMOVE else {
             watchers.removeValue(forKey: descriptor)?.close()
             return
         }
         if watchers[descriptor] == nil {
             do throws(SystemError) {
-                watchers[descriptor] = try SocketWatcher(on: loop, descriptor: descriptor) { [self] possible in
+                watchers[descriptor] = try SocketWatcher(on: loop, descriptor: descriptor) { [self] readyEvents in
                     var events: Int32 = 0
-                    if possible.contains(.readable) { events |= CURL_CSELECT_IN }
-                    if possible.contains(.writable) { events |= CURL_CSELECT_OUT }
-                    act(descriptor, events)
+                    if readyEvents.contains(.readable) { events |= CURL_CSELECT_IN }
+                    if readyEvents.contains(.writable) { events |= CURL_CSELECT_OUT }
+                    performSocketAction(descriptor, events)
                 }
             } catch {
                 // Its exchange ends at its limit.
@@ -146,15 +148,17 @@ public final class HTTPClient: @unchecked Sendable {
         timer = nil
         guard milliseconds >= 0 else { return }
         // Never from within a call of libcurl.
-        timer = loop.schedule(after: .milliseconds(milliseconds)) { [self] in act(CURL_SOCKET_TIMEOUT, 0) }
+        timer = loop.schedule(after: .milliseconds(milliseconds)) { [self] in
+            performSocketAction(CURL_SOCKET_TIMEOUT, 0)
+        }
     }
 
-    private func act(_ descriptor: Int32, _ events: Int32) {
+    private func performSocketAction(_ descriptor: Int32, _ events: Int32) {
         var running: Int32 = 0
         curl_multi_socket_action(multi, descriptor, events, &running)
         var result = CURLE_OK
         while let done = apus_curl_next_done(multi, &result) {
-            if let exchange = exchanges[done] { end(done, exchange.outcome(result)) }
+            if let transfer = transfers[done] { finishTransfer(done, transfer.makeResult(result)) }
         }
     }
 }

@@ -9,16 +9,16 @@ import Foundation
 /// No connection is used again. After a mail that went wrong nobody knows whose answers are still to come.
 public enum MailClient {
     /// At a time; the files that this process may have open are for others as well.
-    static let room = DispatchSemaphore(value: max(1, OpenFiles.current.requests / 2))
+    static let connectionSlots = DispatchSemaphore(value: max(1, OpenFileLimit.current.maxOutboundConnections / 2))
 
-    public static func send(_ mail: Mail) async throws(NoAnswer) -> MailReply {
-        let exchange = MailExchange(mail)
+    public static func send(_ mail: Mail) async throws(TransferError) -> MailReply {
+        let transfer = MailTransfer(mail)
         let result = await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
-                Thread.detachNewThread { exchange.run { continuation.resume(returning: $0) } }
+                Thread.detachNewThread { transfer.run { continuation.resume(returning: $0) } }
             }
         } onCancel: {
-            exchange.cancel()
+            transfer.cancel()
         }
         return try result.get()
     }
@@ -36,15 +36,15 @@ public struct Mail: Sendable {
     public var password: String?
     /// A file with the only CA certificates to trust, which makes TLS mandatory. Nil: those of the system.
     public var certificates: String?
-    public var connectLimit = Duration.seconds(10)
+    public var connectTimeout = Duration.seconds(10)
     /// For each of the server's answers, and for each part of the mail.
-    public var answerLimit: Duration
+    public var replyTimeout: Duration
     /// For the last one, by which it takes the mail.
-    public var endLimit: Duration
+    public var finalReplyTimeout: Duration
 
     public init(
         _ message: [UInt8], from sender: String, to recipients: [String], by server: String, user: String? = nil,
-        password: String? = nil, certificates: String? = nil, answerLimit: Duration, endLimit: Duration
+        password: String? = nil, certificates: String? = nil, replyTimeout: Duration, finalReplyTimeout: Duration
     ) {
         self.message = message
         self.sender = sender
@@ -53,17 +53,17 @@ public struct Mail: Sendable {
         self.user = user
         self.password = password
         self.certificates = certificates
-        self.answerLimit = answerLimit
-        self.endLimit = endLimit
+        self.replyTimeout = replyTimeout
+        self.finalReplyTimeout = finalReplyTimeout
     }
 }
 
 public enum MailReply: Hashable, Sendable {
-    case taken
+    case accepted
     /// - Parameter text: all that the server says of it, with its code; and whom it concerns, if that is one recipient.
-    case refused(code: Int, text: String)
+    case rejected(code: Int, text: String)
     /// The server rejected the connection, the EHLO name or the login, which says nothing about this mail.
-    case sessionRefused(String)
+    case sessionRejected(String)
     /// It got nothing, since its certificate does not prove who it is; why.
-    case distrusted(String)
+    case untrustedCertificate(String)
 }

@@ -22,7 +22,7 @@ struct BodyParser {
     /// Whether nothing is kept: the request has its answer.
     var isDropped = false { didSet { if isDropped { body = [] } } }
     /// By the header; nil: in chunks.
-    let declared: Int?
+    let declaredLength: Int?
 
     /// Throws for a header that says two things at once: another program on the way could believe the other one.
     init(_ head: RequestHead, limit: Int) throws(RequestFault) {
@@ -36,12 +36,12 @@ struct BodyParser {
             guard codings.count == 1, codings[0].lowercased() == "chunked" else {
                 throw .malformed("unsupported Transfer-Encoding; only chunked is supported")
             }
-            declared = nil
+            declaredLength = nil
             state = .chunkHead
             return
         }
         guard let text = lengths.first else {
-            declared = 0
+            declaredLength = 0
             state = .done
             return
         }
@@ -50,36 +50,36 @@ struct BodyParser {
         }
         // One with more digits than an Int is too large, too.
         guard let length = Int(text), length <= limit else { throw .bodyTooLarge }
-        declared = length
+        declaredLength = length
         state = length == 0 ? .done : .length(length)
     }
 
     var isDone: Bool { if case .done = state { true } else { false } }
 
     /// Takes what belongs to the body off the begin of `bytes`.
-    mutating func take(_ bytes: inout ArraySlice<UInt8>) throws(RequestFault) {
+    mutating func parse(_ bytes: inout ArraySlice<UInt8>) throws(RequestFault) {
         while !bytes.isEmpty {
             switch state {
-            case .length(let rest):
-                let taken = keep(&bytes, rest)
-                state = taken == rest ? .done : .length(rest - taken)
+            case .length(let remaining):
+                let consumed = consumeBodyBytes(&bytes, remaining)
+                state = consumed == remaining ? .done : .length(remaining - consumed)
             case .chunkHead:
-                guard let line = try line(&bytes) else { return }
+                guard let line = try nextLine(&bytes) else { return }
                 let digits = line.prefix { $0 != UInt8(ascii: ";") && $0 != 0x20 && $0 != 0x09 }
                 guard !digits.isEmpty, digits.count <= 8, digits.allSatisfy(Self.isHexadecimal),
                     let size = Int(String(decoding: digits, as: UTF8.self), radix: 16)
                 else { throw .malformed("the chunk size is not a hexadecimal number") }
                 guard count + size <= limit else { throw .bodyTooLarge }
                 state = size == 0 ? .trailer(0) : .chunk(size)
-            case .chunk(let rest):
-                let taken = keep(&bytes, rest)
-                state = taken == rest ? .chunkEnd : .chunk(rest - taken)
+            case .chunk(let remaining):
+                let consumed = consumeBodyBytes(&bytes, remaining)
+                state = consumed == remaining ? .chunkEnd : .chunk(remaining - consumed)
             case .chunkEnd:
-                guard let line = try line(&bytes) else { return }
+                guard let line = try nextLine(&bytes) else { return }
                 guard line.isEmpty else { throw .malformed("a chunk is longer than its declared size") }
                 state = .chunkHead
             case .trailer(let lines):
-                guard let line = try line(&bytes) else { return }
+                guard let line = try nextLine(&bytes) else { return }
                 guard lines < 32 else { throw .headerTooLarge }
                 state = line.isEmpty ? .done : .trailer(lines + 1)
             case .done: return
@@ -87,10 +87,10 @@ struct BodyParser {
         }
     }
 
-    private mutating func keep(_ bytes: inout ArraySlice<UInt8>, _ limit: Int) -> Int {
+    private mutating func consumeBodyBytes(_ bytes: inout ArraySlice<UInt8>, _ limit: Int) -> Int {
         let part = bytes.prefix(limit)
         if !isDropped {
-            if body.isEmpty, let declared { body.reserveCapacity(min(declared, 1 << 20)) }
+            if body.isEmpty, let declaredLength { body.reserveCapacity(min(declaredLength, 1 << 20)) }
             body.append(contentsOf: part)
         }
         count += part.count
@@ -99,7 +99,7 @@ struct BodyParser {
     }
 
     /// The next line without its end; nil if it has not come whole.
-    private func line(_ bytes: inout ArraySlice<UInt8>) throws(RequestFault) -> ArraySlice<UInt8>? {
+    private func nextLine(_ bytes: inout ArraySlice<UInt8>) throws(RequestFault) -> ArraySlice<UInt8>? {
         let end = bytes.firstIndex(of: 10) ?? bytes.endIndex
         guard end - bytes.startIndex <= Self.lineBytes else {
             throw .malformed("a chunk size or trailer line is too long")

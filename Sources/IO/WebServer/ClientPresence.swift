@@ -6,40 +6,41 @@ public final class ClientPresence: Sendable {
     private struct State {
         var hasLeft = false
         var action: (@Sendable () -> Void)?
-        var beginning: Beginning?
+        var earlyResponse: EarlyResponse?
     }
 
     /// What an answer begins with that takes long.
-    struct Beginning: Sendable {
+    struct EarlyResponse: Sendable {
         let response: Response
         /// Not before so many times `ServerSettings.quietTime` have passed.
-        let afterQuietTimes: Int
+        let afterKeepAliveIntervals: Int
     }
 
     private let state = Mutex(State())
 
     /// Nil: there is room for anything.
-    private let askForRoom: (@Sendable (Int, @escaping AnswerRoom.Grant) -> Void)?
+    private let requestReservation: (@Sendable (Int, @escaping ResponseBudget.Grant) -> Void)?
 
     /// Where the connection comes from; nil: the system does not tell.
     public let host: String?
 
     public init(host: String? = nil) {
         self.host = host
-        askForRoom = nil
+        requestReservation = nil
     }
 
-    init(host: String?, askForRoom: @escaping @Sendable (Int, @escaping AnswerRoom.Grant) -> Void) {
+    init(host: String?, requestReservation: @escaping @Sendable (Int, @escaping ResponseBudget.Grant) -> Void) {
         self.host = host
-        self.askForRoom = askForRoom
+        self.requestReservation = requestReservation
     }
 
     /// To be asked before a large answer is made. Waits while clients have too much that they do not read.
     ///
     /// - Parameter bytes: what it takes to make it.
-    public func hasRoom(for bytes: Int) async -> Bool {
-        guard let askForRoom else { return true }
-        return await withCheckedContinuation { continuation in askForRoom(bytes) { continuation.resume(returning: $0) }
+    public func reserveResponseBytes(_ bytes: Int) async -> Bool {
+        guard let requestReservation else { return true }
+        return await withCheckedContinuation { continuation in
+            requestReservation(bytes) { continuation.resume(returning: $0) }
         }
     }
 
@@ -48,12 +49,12 @@ public final class ClientPresence: Sendable {
 
     /// - Parameter action: called once when the client has ended its side, or the server wants to end; at once if that was
     ///   before. Nil takes it back.
-    public func onLeaving(_ action: (@Sendable () -> Void)?) {
-        let isLate = state.withLock { state in
+    public func onDisconnect(_ action: (@Sendable () -> Void)?) {
+        let hasAlreadyLeft = state.withLock { state in
             state.action = state.hasLeft ? nil : action
             return state.hasLeft
         }
-        if isLate { action?() }
+        if hasAlreadyLeft { action?() }
     }
 
     /// Lets the answer begin before it is there, for clients behind proxies: with the status and the header of `response`, and with
@@ -63,16 +64,16 @@ public final class ClientPresence: Sendable {
     /// `response`.
     ///
     /// - Parameter quietTimes: how often `ServerSettings.quietTime` has to pass before.
-    public func mayBegin(with response: Response, afterQuietTimes quietTimes: Int = 1) {
-        state.withLock { $0.beginning = Beginning(response: response, afterQuietTimes: quietTimes) }
+    public func allowEarlyResponse(with response: Response, afterKeepAliveIntervals intervals: Int = 1) {
+        state.withLock { $0.earlyResponse = EarlyResponse(response: response, afterKeepAliveIntervals: intervals) }
     }
 
-    var beginning: Beginning? { state.withLock { $0.beginning } }
+    var earlyResponse: EarlyResponse? { state.withLock { $0.earlyResponse } }
 
     /// Ends the waiting as if the client had left. It still gets its answer.
-    public func dismiss() { left() }
+    public func stopWaiting() { markLeft() }
 
-    func left() {
+    func markLeft() {
         let action = state.withLock { state in
             state.hasLeft = true
             defer { state.action = nil }

@@ -12,37 +12,38 @@ public final class HTTPServer: @unchecked Sendable {
 
     let settings: ServerSettings
     let scheduler: any Scheduler
-    let describe: @Sendable (RequestFault) -> Response
+    let faultResponse: @Sendable (RequestFault) -> Response
     private let network: any StreamNetwork
-    private let isQuick: @Sendable (Request) -> Bool
+    private let runsInline: @Sendable (Request) -> Bool
     private let handler: Handler
     private var listener: (any StreamListener)?
     /// Also those that linger.
     private var connections: [ObjectIdentifier: ServerConnection] = [:]  // Bound: `Settings.connections`.
-    let admission: Admission
-    private var room: AnswerRoom
-    private var roomTimer: (any ScheduledAction)?
+    let admission: AdmissionControl
+    private var responseBudget: ResponseBudget
+    private var budgetTimer: (any ScheduledAction)?
     /// Connections that wait for the rest of a request that has its answer.
-    private var bodyLingerers = 0
+    private var bodyLingerCount = 0
     private var date = (second: UInt64.max, text: "")
-    private(set) var isEnding = false
-    private var onEnd: (@Sendable () -> Void)?
+    private(set) var isShuttingDown = false
+    private var onShutdownComplete: (@Sendable () -> Void)?
 
     /// - Parameters:
     ///   - isQuick: whether the handler computes so little that it may run on the loop; others run on Swift's pool.
     ///   - describe: the answer to what no handler gets to see.
     public init(
         on network: any StreamNetwork, scheduler: any Scheduler, settings: ServerSettings,
-        isQuick: @escaping @Sendable (Request) -> Bool, describe: @escaping @Sendable (RequestFault) -> Response,
+        runsInline: @escaping @Sendable (Request) -> Bool,
+        faultResponse: @escaping @Sendable (RequestFault) -> Response,
         handler: @escaping Handler
     ) {
         self.network = network
         self.scheduler = scheduler
         self.settings = settings
-        admission = Admission(settings)
-        room = AnswerRoom(limit: settings.limits.answersBytes)
-        self.isQuick = isQuick
-        self.describe = describe
+        admission = AdmissionControl(settings)
+        responseBudget = ResponseBudget(limit: settings.limits.responseBudgetBytes)
+        self.runsInline = runsInline
+        self.faultResponse = faultResponse
         self.handler = handler
     }
 
@@ -72,12 +73,12 @@ public final class HTTPServer: @unchecked Sendable {
             scheduler.execute { [self] in
                 listener?.close()
                 listener = nil
-                isEnding = true
-                for connection in connections.values { connection.finish() }
-                shareRoom()
+                isShuttingDown = true
+                for connection in connections.values { connection.handleServerShutdown() }
+                grantWaitingReservations()
                 guard !connections.isEmpty else { return continuation.resume() }
-                let before = onEnd
-                onEnd = {
+                let before = onShutdownComplete
+                onShutdownComplete = {
                     before?()
                     continuation.resume()
                 }
@@ -90,23 +91,27 @@ public final class HTTPServer: @unchecked Sendable {
     private func accept(_ stream: any ByteStream, from host: String?) {
         let connection = ServerConnection(stream, from: host, server: self)
         connections[ObjectIdentifier(connection)] = connection
-        if admission.admit(connection, at: scheduler.now) { connection.start() } else { connection.refuse() }
+        if admission.admit(connection, at: scheduler.now) {
+            connection.start()
+        } else {
+            connection.rejectOverCapacity()
+        }
     }
 
     /// Whether one more may wait for the rest of its request. It says so when it does not any more.
     func beginBodyLinger() -> Bool {
-        guard bodyLingerers < settings.bodyLingerers else { return false }
-        bodyLingerers += 1
+        guard bodyLingerCount < settings.maxBodyLingerConnections else { return false }
+        bodyLingerCount += 1
         return true
     }
 
-    func endBodyLinger() { bodyLingerers -= 1 }
+    func endBodyLinger() { bodyLingerCount -= 1 }
 
-    func closed(_ connection: ServerConnection) {
+    func handleConnectionClosed(_ connection: ServerConnection) {
         connections[ObjectIdentifier(connection)] = nil
-        guard connections.isEmpty, let onEnd else { return }
-        self.onEnd = nil
-        onEnd()
+        guard connections.isEmpty, let onShutdownComplete else { return }
+        self.onShutdownComplete = nil
+        onShutdownComplete()
     }
 
     /// The time, as each answer tells it: caches count its age from there.
@@ -118,47 +123,51 @@ public final class HTTPServer: @unchecked Sendable {
 
     // MARK: Room for answers
 
-    func askForRoom(_ bytes: Int, for connection: ServerConnection, _ grant: @escaping AnswerRoom.Grant) {
+    func reserveResponseBytes(_ bytes: Int, for connection: ServerConnection, _ grant: @escaping ResponseBudget.Grant) {
         guard bytes > settings.limits.smallBodyBytes else { return grant(true) }
-        room.ask(for: bytes, until: scheduler.now + settings.roomPatience) { [self] hasRoom in
-            guard hasRoom else { return grant(false) }
+        responseBudget.requestReservation(for: bytes, until: scheduler.now + settings.responseBudgetTimeout) {
+            [self] isGranted in
+            guard isGranted else { return grant(false) }
             // Who has left while he waited needs none.
             guard !connection.isClosed else {
-                room.take(-bytes)
+                responseBudget.addUsage(-bytes)
                 return grant(false)
             }
-            connection.heldBytes += bytes
+            connection.reservedResponseBytes += bytes
             grant(true)
         }
-        shareRoom()
+        grantWaitingReservations()
     }
 
     /// Whether an answer may be kept that nobody has asked room for.
-    func mayKeep(_ bytes: Int) -> Bool {
-        bytes <= settings.limits.smallBodyBytes || room.taken + bytes <= settings.limits.mostAnswersBytes
+    func canBufferResponse(_ bytes: Int) -> Bool {
+        bytes <= settings.limits.smallBodyBytes
+            || responseBudget.usedBytes + bytes <= settings.limits.maxBufferedResponseBytes
     }
 
     /// A connection has another part of the room than before.
-    func changeRoom(by bytes: Int) {
+    func adjustResponseBudget(by bytes: Int) {
         guard bytes != 0 else { return }
-        room.take(bytes)
-        shareRoom()
+        responseBudget.addUsage(bytes)
+        grantWaitingReservations()
     }
 
-    private func shareRoom() {
+    private func grantWaitingReservations() {
         // A server that ends keeps nobody waiting.
-        for (grant, hasRoom) in room.decide(at: isEnding ? .distantFuture : scheduler.now) { grant(hasRoom) }
-        guard room.isShort, roomTimer == nil else { return }
-        roomTimer = scheduler.schedule(after: .seconds(1)) { [self] in
-            roomTimer = nil
+        for (grant, isGranted) in responseBudget.resolveWaiters(at: isShuttingDown ? .distantFuture : scheduler.now) {
+            grant(isGranted)
+        }
+        guard responseBudget.isUnderPressure, budgetTimer == nil else { return }
+        budgetTimer = scheduler.schedule(after: .seconds(1)) { [self] in
+            budgetTimer = nil
             for connection in connections.values { connection.closeIfStalled() }
-            shareRoom()
+            grantWaitingReservations()
         }
     }
 
-    func answer(_ request: Request, on connection: ServerConnection) {
+    func dispatchRequest(_ request: Request, on connection: ServerConnection) {
         // From the loop to the pool and back costs more than most answers.
-        Task.detached(executorPreference: isQuick(request) ? scheduler.taskExecutor : nil) { [scheduler, handler] in
+        Task.detached(executorPreference: runsInline(request) ? scheduler.taskExecutor : nil) { [scheduler, handler] in
             let response = await handler(request)
             scheduler.execute { connection.respond(response) }
         }

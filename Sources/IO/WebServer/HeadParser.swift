@@ -5,7 +5,7 @@ import HTTPTypes
 struct HeadParser {
     let limits: ServerLimits
     /// Up to here there is no end of the header.
-    private var searched = 0
+    private var searchedBytes = 0
 
     init(_ limits: ServerLimits) { self.limits = limits }
 
@@ -15,19 +15,19 @@ struct HeadParser {
         let start = bytes.firstIndex { $0 != UInt8(ascii: "\r") && $0 != UInt8(ascii: "\n") } ?? bytes.endIndex
         guard start - bytes.startIndex <= 16 else { throw .malformed("too many empty lines before the request line") }
         let text = bytes[start...]
-        guard let end = endOfHead(text, from: max(start, bytes.startIndex + searched)) else {
-            guard !Self.hasEmptyLine(text[max(start, bytes.startIndex + searched)...]) else {
+        guard let end = endOfHead(text, from: max(start, bytes.startIndex + searchedBytes)) else {
+            guard !Self.hasEmptyLine(text[max(start, bytes.startIndex + searchedBytes)...]) else {
                 throw .malformed("lines must end with CRLF")
             }
-            searched = max(0, bytes.count - 3)
+            searchedBytes = max(0, bytes.count - 3)
             // Its last three bytes may be of the empty line, which does not count.
-            try judgeLength(text.dropLast(3))
+            try checkLength(text.dropLast(3))
             return nil
         }
-        searched = 0
+        searchedBytes = 0
         let head = text[..<end]
-        try judgeLength(head)
-        return (try Self.read(head, limits), end + 4 - bytes.startIndex)
+        try checkLength(head)
+        return (try Self.parseHead(head, limits), end + 4 - bytes.startIndex)
     }
 
     /// Where the empty line begins, with the end of the line before it.
@@ -53,7 +53,7 @@ struct HeadParser {
         zip(bytes, bytes.dropFirst()).contains { $0 == 10 && $1 == 10 }
     }
 
-    private func judgeLength(_ head: ArraySlice<UInt8>) throws(RequestFault) {
+    private func checkLength(_ head: ArraySlice<UInt8>) throws(RequestFault) {
         guard head.count > min(limits.headerBytes, limits.targetBytes) else { return }
         let line = head.firstIndex(of: UInt8(ascii: "\r")) ?? head.endIndex
         // The method and the version are short.
@@ -61,18 +61,19 @@ struct HeadParser {
         guard head.endIndex - line <= limits.headerBytes + 4 else { throw .headerTooLarge }
     }
 
-    private static func read(_ head: ArraySlice<UInt8>, _ limits: ServerLimits) throws(RequestFault) -> RequestHead {
-        var lines = Lines(rest: head)
+    private static func parseHead(_ head: ArraySlice<UInt8>, _ limits: ServerLimits) throws(RequestFault) -> RequestHead
+    {
+        var lines = Lines(remaining: head)
         guard let first = try lines.next() else { throw .malformed("the request line is missing") }
         let parts = first.split(separator: UInt8(ascii: " "), omittingEmptySubsequences: false)
         guard parts.count == 3 else { throw .malformed("the request line must have the form METHOD TARGET HTTP/1.1") }
         guard parts[0].count <= 32, let method = HTTPRequest.Method(text(parts[0])) else {
             throw .malformed("the method contains invalid characters")
         }
-        let isCurrent: Bool
+        let isHTTP11: Bool
         switch text(parts[2]) {
-        case "HTTP/1.1": isCurrent = true
-        case "HTTP/1.0": isCurrent = false
+        case "HTTP/1.1": isHTTP11 = true
+        case "HTTP/1.0": isHTTP11 = false
         default: throw .malformed("unsupported HTTP version; use HTTP/1.1 or HTTP/1.0")
         }
         guard !parts[1].isEmpty, parts[1].allSatisfy({ $0 > 0x20 && $0 != 0x7F }) else {
@@ -84,26 +85,26 @@ struct HeadParser {
         while let line = try lines.next() {
             count += 1
             guard count <= limits.headerFields else { throw .headerTooLarge }
-            headers.append(try field(line))
+            headers.append(try parseField(line))
         }
-        let (target, host) = target(text(parts[1]))
+        let (target, host) = splitTarget(text(parts[1]))
         var head = RequestHead(method, target, headers: headers)
         guard headers.count(where: { $0.name == RequestHead.hostField }) <= 1 else {
             throw .malformed("the request has more than one Host header")
         }
         // Who names it twice means the one in the target (RFC 9112, section 3.2.2).
         if let host { head.host = host }
-        guard head.host?.utf8.allSatisfy(isOfHost) ?? true else {
+        guard head.host?.utf8.allSatisfy(isHostCharacter) ?? true else {
             throw .malformed("the Host header must be a host name or IP address, with an optional port")
         }
-        head.isOld = !isCurrent
+        head.isHTTP10 = !isHTTP11
         // Chunks are unknown to HTTP/1.0, so something on the way may have taken them for the body.
         head.isKeepAlive =
-            isKeepAlive(headers, isCurrent: isCurrent) && (isCurrent || !headers.contains(.transferEncoding))
+            isKeepAlive(headers, isHTTP11: isHTTP11) && (isHTTP11 || !headers.contains(.transferEncoding))
         return head
     }
 
-    private static func field(_ line: ArraySlice<UInt8>) throws(RequestFault) -> HTTPField {
+    private static func parseField(_ line: ArraySlice<UInt8>) throws(RequestFault) -> HTTPField {
         guard let colon = line.firstIndex(of: UInt8(ascii: ":")) else {
             throw .malformed("a header line has no colon")
         }
@@ -120,24 +121,24 @@ struct HeadParser {
         return HTTPField(name: name, value: text(value))
     }
 
-    private static func isKeepAlive(_ headers: HTTPFields, isCurrent: Bool) -> Bool {
-        guard headers.contains(.connection) else { return isCurrent }
+    private static func isKeepAlive(_ headers: HTTPFields, isHTTP11: Bool) -> Bool {
+        guard headers.contains(.connection) else { return isHTTP11 }
         let options = headers[values: .connection].flatMap { $0.split(separator: ",") }
             .map { $0.filter { $0 != " " && $0 != "\t" }.lowercased() }
-        return isCurrent ? !options.contains("close") : options.contains("keep-alive")
+        return isHTTP11 ? !options.contains("close") : options.contains("keep-alive")
     }
 
     /// Clients of proxies send scheme and host with it.
-    private static func target(_ text: String) -> (target: String, host: String?) {
+    private static func splitTarget(_ text: String) -> (target: String, host: String?) {
         guard !text.hasPrefix("/"), let scheme = text.range(of: "://") else { return (text, nil) }
-        let rest = text[scheme.upperBound...]
-        let end = rest.firstIndex { $0 == "/" || $0 == "?" } ?? rest.endIndex
-        let path = rest[end...]
-        return (path.hasPrefix("/") ? String(path) : "/" + path, String(rest[..<end]))
+        let remaining = text[scheme.upperBound...]
+        let end = remaining.firstIndex { $0 == "/" || $0 == "?" } ?? remaining.endIndex
+        let path = remaining[end...]
+        return (path.hasPrefix("/") ? String(path) : "/" + path, String(remaining[..<end]))
     }
 
     /// Two that a program on the way has joined by a comma are none.
-    private static func isOfHost(_ byte: UInt8) -> Bool {
+    private static func isHostCharacter(_ byte: UInt8) -> Bool {
         switch byte {
         case 0x30...0x3A, 0x61...0x7A, 0x2D, 0x2E: true
         case 0...0x20: false
@@ -153,20 +154,20 @@ struct HeadParser {
 
     /// Lines that end with CR LF; neither stands alone.
     private struct Lines {
-        var rest: ArraySlice<UInt8>
+        var remaining: ArraySlice<UInt8>
         var isAtEnd = false
 
         mutating func next() throws(RequestFault) -> ArraySlice<UInt8>? {
             guard !isAtEnd else { return nil }
-            let end = rest.firstIndex { $0 == 13 || $0 == 10 } ?? rest.endIndex
-            let line = rest[..<end]
-            if end == rest.endIndex {
+            let end = remaining.firstIndex { $0 == 13 || $0 == 10 } ?? remaining.endIndex
+            let line = remaining[..<end]
+            if end == remaining.endIndex {
                 isAtEnd = true
             } else {
-                guard rest[end] == 13, end + 1 < rest.endIndex, rest[end + 1] == 10 else {
+                guard remaining[end] == 13, end + 1 < remaining.endIndex, remaining[end + 1] == 10 else {
                     throw .malformed("lines must end with CRLF")
                 }
-                rest = rest[(end + 2)...]
+                remaining = remaining[(end + 2)...]
             }
             return line
         }

@@ -7,9 +7,9 @@ public enum RequestFault: Error, Hashable, Sendable {
     case targetTooLong
     case bodyTooLarge
     /// Too much is being received from others: there is no room for this body now. The connection stays.
-    case noRoomForBody
+    case bodyBudgetExhausted
     /// Clients do not read what they have asked for: there is no memory for this answer now. The connection stays.
-    case noRoomForAnswer
+    case responseBudgetExhausted
     case slowHead
     case slowBody
     case tooManyConnections

@@ -10,7 +10,7 @@ public final class ResponseStream: @unchecked Sendable {
     /// What the client sends; dropped if nobody wants it. The bytes are lent for the call.
     public var onReceive: (@Sendable (UnsafeRawBufferPointer) -> Void)?
     /// The server ends: called once, for a last word before `end`. Without it the stream just ends.
-    public var onServerEnding: (@Sendable () -> Void)?
+    public var onServerShutdown: (@Sendable () -> Void)?
 
     init(_ connection: ServerConnection) { self.connection = connection }
 
@@ -18,15 +18,15 @@ public final class ResponseStream: @unchecked Sendable {
     /// Something that was written still waits for the client.
     public var isBehind: Bool { connection?.hasQueuedBytes ?? false }
 
-    public func write(_ bytes: [UInt8]) { connection?.push(bytes) }
+    public func write(_ bytes: [UInt8]) { connection?.writeStreamBytes(bytes) }
 
     /// Closes the connection once the client has taken everything.
     public func end() { connection?.endStream() }
 
-    func ended() {
+    func handleStreamEnded() {
         connection = nil
         let onEnd = onEnd
-        (self.onEnd, onCaughtUp, onServerEnding, onReceive) = (nil, nil, nil, nil)
+        (self.onEnd, onCaughtUp, onServerShutdown, onReceive) = (nil, nil, nil, nil)
         onEnd?()
     }
 }

@@ -17,21 +17,21 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     private enum State {
         case head
         case body(RequestHead, BodyParser)
-        case answering(RequestHead, ClientPresence)
+        case handling(RequestHead, ClientPresence)
         /// - Parameter hasMore: the client has not sent all of its request.
-        case writing(isLast: Bool, hasMore: Bool = false)
+        case writing(isLast: Bool, hasUnreadRequest: Bool = false)
         case streaming(ResponseStream)
-        case lingering(Rest)
+        case lingering(LingerState)
         case closed
     }
 
     /// What a client still sends after its last answer.
-    private struct Rest {
+    private struct LingerState {
         let since: Instant
         /// When something came last.
-        var heard: Instant
+        var lastReceivedAt: Instant
         /// It had not sent all of its request.
-        let isOfBody: Bool
+        let isDrainingBody: Bool
     }
 
     /// Where its client is.
@@ -42,18 +42,18 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     private var clock: ConnectionClock
     private var timer: (any ScheduledAction)?
     private var timerDue: Instant?
-    private var heads: HeadParser
+    private var headParser: HeadParser
     /// Has come, and is not parsed.
     private var input: ArraySlice<UInt8> = []
     private var hasClientFinished = false
     /// How long the client has heard nothing of its answer, in `ServerSettings.quietTime`.
-    private var quietTimes = 0
+    private var keepAliveIntervals = 0
     /// The answer has begun, and its route is still at work.
-    private var hasBegun = false
+    private var hasSentEarlyResponse = false
     /// It has given way: the answer that is being made is its last.
-    private var isGivingWay = false
+    private var isEvicted = false
     /// Its part of the server's room for answers.
-    var heldBytes = 0
+    var reservedResponseBytes = 0
     /// How much of the answer the client had left when it last took something, and when that was seen.
     private var progress: (left: Int, since: Instant)?
 
@@ -62,12 +62,12 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         self.server = server
         self.stream = stream
         clock = ConnectionClock(server.settings, at: server.scheduler.now)
-        heads = HeadParser(server.settings.limits)
+        headParser = HeadParser(server.settings.limits)
     }
 
     private var now: Instant { server.scheduler.now }
     /// No further request is read.
-    private var isEnding: Bool { hasClientFinished || isGivingWay || server.isEnding }
+    private var isClosing: Bool { hasClientFinished || isEvicted || server.isShuttingDown }
     var isClosed: Bool { if case .closed = state { true } else { false } }
     var isIdle: Bool { clock.phase == .idle }
     /// When it began what it does now.
@@ -75,24 +75,24 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
 
     func start() {
         stream.setDelegate(self)
-        stream.read(true)
-        watch()
+        stream.setReading(true)
+        scheduleTimeoutCheck()
     }
 
     /// One too many.
-    func refuse() {
+    func rejectOverCapacity() {
         stream.setDelegate(self)
-        stream.read(true)
-        end(with: server.describe(.tooManyConnections))
+        stream.setReading(true)
+        respondAndClose(with: server.faultResponse(.tooManyConnections))
     }
 
     /// Another client needs its place. A request that has reached its route is still answered, a long poll at once.
-    func giveWay() {
-        isGivingWay = true
+    func evict() {
+        isEvicted = true
         switch state {
-        case .head where isIdle: linger()
-        case .head, .body: end(with: server.describe(.tooManyConnections))
-        case .answering(_, let client): client.left()
+        case .head where isIdle: beginLingering()
+        case .head, .body: respondAndClose(with: server.faultResponse(.tooManyConnections))
+        case .handling(_, let client): client.markLeft()
         case .writing, .streaming: close()
         case .lingering, .closed: break
         }
@@ -108,64 +108,65 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     // MARK: ByteStreamDelegate
 
     /// Only those are asked for that others have made.
-    func connected() {}
+    func didConnect() {}
 
-    func received(_ bytes: UnsafeRawBufferPointer) {
+    func didReceive(_ bytes: UnsafeRawBufferPointer) {
         switch state {
         case .streaming(let handle):
             handle.onReceive?(bytes)
             return
-        case .lingering(var rest):
-            rest.heard = now
-            state = .lingering(rest)
+        case .lingering(var lingerState):
+            lingerState.lastReceivedAt = now
+            state = .lingering(lingerState)
             return
         case .closed: return
-        case .head, .body, .answering, .writing: break
+        case .head, .body, .handling, .writing: break
         }
         if input.isEmpty { input = Array(bytes)[...] } else { input.append(contentsOf: bytes) }
-        read()
+        parseInput()
     }
 
-    func remoteFinished() {
+    func remoteDidFinish() {
         hasClientFinished = true
         switch state {
         // Half a request is none.
         case .head, .body, .streaming, .lingering: close()
-        case .answering(_, let client): client.left()
+        case .handling(_, let client): client.markLeft()
         case .writing, .closed: break
         }
     }
 
-    func drained() {
+    func didDrain() {
         switch state {
-        case .writing(let isLast, let hasMore): answered(isLast: isLast, hasMore: hasMore)
+        case .writing(let isLast, let hasUnreadRequest):
+            handleResponseSent(isLast: isLast, hasUnreadRequest: hasUnreadRequest)
         case .streaming(let stream):
             clock.enter(.streaming, at: now)
             stream.onCaughtUp?()
-        case .head, .body, .answering, .lingering, .closed: break
+        case .head, .body, .handling, .lingering, .closed: break
         }
     }
 
-    func failed(_ error: SystemError) { close() }
+    func didFail(_ error: SystemError) { close() }
 
     // MARK: Requests
 
-    private func read() {
+    private func parseInput() {
         do throws(RequestFault) {
             while true {
                 switch state {
-                case .head: guard try readHead() else { return watch() }
-                case .body: guard try readBody() else { return watch() }
-                case .answering, .writing:
-                    watch()
+                case .head: guard try readHead() else { return scheduleTimeoutCheck() }
+                case .body: guard try readBody() else { return scheduleTimeoutCheck() }
+                case .handling, .writing:
+                    scheduleTimeoutCheck()
                     // More than a few requests ahead is not read, and slows the client down.
-                    if input.count > server.settings.limits.aheadBytes { stream.read(false) }
+                    if input.count > server.settings.limits.readAheadBytes { stream.setReading(false) }
                     return
                 case .streaming, .lingering, .closed: return
                 }
             }
         } catch {
-            end(with: server.describe(error))
+            respondAndClose(with: server.faultResponse(error))
         }
     }
 
@@ -173,10 +174,10 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     private func readHead() throws(RequestFault) -> Bool {
         guard !input.isEmpty else { return false }
         if clock.phase == .idle { clock.enter(.head, at: now) }
-        guard let (head, length) = try heads.parse(input) else { return false }
+        guard let (head, length) = try headParser.parse(input) else { return false }
         input = input.dropFirst(length)
         let body = try BodyParser(head, limit: server.settings.limits.bodyBytes)
-        if !body.isDone, input.isEmpty, !head.isOld, head.headers[.expect]?.lowercased() == "100-continue" {
+        if !body.isDone, input.isEmpty, !head.isHTTP10, head.headers[.expect]?.lowercased() == "100-continue" {
             stream.write(Array("HTTP/1.1 100 Continue\r\n\r\n".utf8))
         }
         clock.enter(.body(0), at: now)
@@ -189,29 +190,29 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         // One owner, or each part that comes would copy the whole.
         state = .closed
         do throws(RequestFault) {
-            try body.take(&input)
+            try body.parse(&input)
         } catch {
             state = .head
             throw error
         }
         // It takes room as it comes: to announce a large one costs a client nothing.
-        if !body.isDropped, !server.admission.keep(body.count, of: self) { body.isDropped = true }
+        if !body.isDropped, !server.admission.reserveBodyBytes(body.count, for: self) { body.isDropped = true }
         guard body.isDone else {
-            clock.progressed(to: body.count)
+            clock.recordBodyProgress(to: body.count)
             state = .body(head, body)
             return false
         }
-        server.admission.release(self)
-        clock.enter(.answering, at: now)
-        quietTimes = 0
+        server.admission.releaseBodyBytes(self)
+        clock.enter(.handling, at: now)
+        keepAliveIntervals = 0
         let client = ClientPresence(host: host) { [self, server] bytes, grant in
-            server.scheduler.execute { server.askForRoom(bytes, for: self, grant) }
+            server.scheduler.execute { server.reserveResponseBytes(bytes, for: self, grant) }
         }
-        state = .answering(head, client)
+        state = .handling(head, client)
         if body.isDropped {
-            respond(server.describe(.noRoomForBody))
+            respond(server.faultResponse(.bodyBudgetExhausted))
         } else {
-            server.answer(Request(head, body: body.body, client: client), on: self)
+            server.dispatchRequest(Request(head, body: body.body, client: client), on: self)
         }
         return true
     }
@@ -220,27 +221,33 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
 
     func respond(_ response: Response) {
         // Its client may have left while the answer was made.
-        guard case .answering(let head, let client) = state else { return hold(0) }
-        if hasBegun { return end(response, of: head, or: client.beginning?.response) }
-        if let begin = response.stream, head.method != .head { return beginStream(response, begin) }
-        let isLast = !head.isKeepAlive || isEnding
-        var response = response
-        if head.method == .get, heldBytes == 0, !server.mayKeep(response.body.count) {
-            response = server.describe(.noRoomForAnswer)
+        guard case .handling(let head, let client) = state else { return setReservedResponseBytes(0) }
+        if hasSentEarlyResponse {
+            return finishEarlyResponse(response, for: head, fallback: client.earlyResponse?.response)
         }
-        write(response, hasBody: head.method != .head, isLast ? .closes : head.isOld ? .staysOld : .stays)
+        if let begin = response.stream, head.method != .head { return beginStream(response, begin) }
+        let isLast = !head.isKeepAlive || isClosing
+        var response = response
+        if head.method == .get, reservedResponseBytes == 0, !server.canBufferResponse(response.body.count) {
+            response = server.faultResponse(.responseBudgetExhausted)
+        }
+        write(
+            response, hasBody: head.method != .head, isLast ? .close : head.isHTTP10 ? .explicitKeepAlive : .keepAlive)
     }
 
     /// Answers what cannot be answered by a route, and ends the connection.
-    private func end(with response: Response) {
-        server.admission.release(self)
-        write(response, hasBody: true, .closes, hasMore: true)
+    private func respondAndClose(with response: Response) {
+        server.admission.releaseBodyBytes(self)
+        write(response, hasBody: true, .close, hasUnreadRequest: true)
     }
 
-    private func write(_ response: Response, hasBody: Bool, _ ending: Response.Ending, hasMore: Bool = false) {
+    private func write(
+        _ response: Response, hasBody: Bool, _ disposition: Response.ConnectionDisposition,
+        hasUnreadRequest: Bool = false
+    ) {
         let mayHaveBody = response.status.code != 204 && response.status.code != 304 && response.stream == nil
         var bytes = response.encodedHead(
-            mayHaveBody ? .length(response.body.count) : .none, ending, date: server.currentDate)
+            mayHaveBody ? .length(response.body.count) : .none, disposition, date: server.currentDate)
         if hasBody, response.body.count <= 64 << 10 {
             bytes += response.body
             stream.write(bytes)
@@ -248,150 +255,155 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
             stream.write(bytes)
             if hasBody { stream.write(response.body) }
         }
-        let isLast = if case .closes = ending { true } else { false }
-        written(hasBody ? response.body.count : 0, isLast: isLast, hasMore: hasMore)
+        let isLast = if case .close = disposition { true } else { false }
+        handleResponseQueued(hasBody ? response.body.count : 0, isLast: isLast, hasUnreadRequest: hasUnreadRequest)
     }
 
     /// - Parameter bytes: of the body.
-    private func written(_ bytes: Int, isLast: Bool, hasMore: Bool = false) {
-        guard stream.queuedBytes > 0 else { return answered(isLast: isLast, hasMore: hasMore) }
-        state = .writing(isLast: isLast, hasMore: hasMore)
+    private func handleResponseQueued(_ bytes: Int, isLast: Bool, hasUnreadRequest: Bool = false) {
+        guard stream.queuedBytes > 0 else {
+            return handleResponseSent(isLast: isLast, hasUnreadRequest: hasUnreadRequest)
+        }
+        state = .writing(isLast: isLast, hasUnreadRequest: hasUnreadRequest)
         clock.enter(.writing(stream.queuedBytes), at: now)
-        watch()
-        hold(bytes > server.settings.limits.smallBodyBytes ? bytes : 0)
+        scheduleTimeoutCheck()
+        setReservedResponseBytes(bytes > server.settings.limits.smallBodyBytes ? bytes : 0)
     }
 
     /// Its route is at work, and the client has heard nothing for a while.
-    private func stayAwake() {
-        quietTimes += 1
-        clock.enter(.answering, at: now)
-        watch()
-        guard case .answering(let head, let client) = state, head.method != .head, let beginning = client.beginning,
-            hasBegun || quietTimes >= beginning.afterQuietTimes
+    private func sendKeepAlivePadding() {
+        keepAliveIntervals += 1
+        clock.enter(.handling, at: now)
+        scheduleTimeoutCheck()
+        guard case .handling(let head, let client) = state, head.method != .head,
+            let earlyResponse = client.earlyResponse,
+            hasSentEarlyResponse || keepAliveIntervals >= earlyResponse.afterKeepAliveIntervals
         else { return }
-        if !hasBegun {
-            hasBegun = true
+        if !hasSentEarlyResponse {
+            hasSentEarlyResponse = true
             // Without chunks the end of the connection is that of the answer.
-            let isLast = !head.isKeepAlive || head.isOld
+            let isLast = !head.isKeepAlive || head.isHTTP10
             stream.write(
-                beginning.response.encodedHead(
-                    head.isOld ? .none : .chunks, isLast ? .closes : .stays, date: server.currentDate))
+                earlyResponse.response.encodedHead(
+                    head.isHTTP10 ? .none : .chunks, isLast ? .close : .keepAlive, date: server.currentDate))
         }
-        stream.write(Array((head.isOld ? " " : "1\r\n \r\n").utf8))
+        stream.write(Array((head.isHTTP10 ? " " : "1\r\n \r\n").utf8))
     }
 
     /// The rest of an answer that has begun.
-    private func end(_ response: Response, of head: RequestHead, or other: Response?) {
-        hasBegun = false
+    private func finishEarlyResponse(_ response: Response, for head: RequestHead, fallback other: Response?) {
+        hasSentEarlyResponse = false
         let body = response.status.kind == .successful ? response.body : other?.body ?? []
-        guard !body.isEmpty, heldBytes > 0 || server.mayKeep(body.count) else {
+        guard !body.isEmpty, reservedResponseBytes > 0 || server.canBufferResponse(body.count) else {
             // Half an answer says that there is none.
-            hold(0)
+            setReservedResponseBytes(0)
             return close()
         }
-        if head.isOld {
+        if head.isHTTP10 {
             stream.write(body)
         } else {
             stream.write(Array("\(String(body.count, radix: 16))\r\n".utf8))
             stream.write(body)
             stream.write(Array("\r\n0\r\n\r\n".utf8))
         }
-        written(body.count, isLast: !head.isKeepAlive || head.isOld || isEnding)
+        handleResponseQueued(body.count, isLast: !head.isKeepAlive || head.isHTTP10 || isClosing)
     }
 
-    private func hold(_ bytes: Int) {
-        let change = bytes - heldBytes
-        heldBytes = bytes
+    private func setReservedResponseBytes(_ bytes: Int) {
+        let change = bytes - reservedResponseBytes
+        reservedResponseBytes = bytes
         progress = nil
-        server.changeRoom(by: change)
+        server.adjustResponseBudget(by: change)
     }
 
     /// There is no room for others, and this client does not read.
     func closeIfStalled() {
-        guard case .writing = state, heldBytes > 0 else { return }
+        guard case .writing = state, reservedResponseBytes > 0 else { return }
         if progress?.left != stream.queuedBytes { progress = (stream.queuedBytes, now) }
-        if let since = progress?.since, now - since >= server.settings.stallPatience { close() }
+        if let since = progress?.since, now - since >= server.settings.stallTimeout { close() }
     }
 
     private func beginStream(_ response: Response, _ begin: @Sendable (ResponseStream) -> Void) {
-        guard !hasClientFinished, !isGivingWay else { return close() }
+        guard !hasClientFinished, !isEvicted else { return close() }
         let handle = ResponseStream(self)
-        hold(0)
+        setReservedResponseBytes(0)
         state = .streaming(handle)
         clock.enter(.streaming, at: now)
         let early = input
         input = []
         // Its machine may vanish without a word.
-        stream.expectConfirmation(within: server.settings.transferGrace)
+        stream.setAcknowledgementTimeout(server.settings.transferGrace)
         // Only to hear that the client leaves.
-        stream.read(true)
-        let ending: Response.Ending = response.status == .switchingProtocols ? .switches : .closes
-        push(response.encodedHead(.none, ending, date: server.currentDate) + response.body)
+        stream.setReading(true)
+        let disposition: Response.ConnectionDisposition = response.status == .switchingProtocols ? .upgrade : .close
+        writeStreamBytes(response.encodedHead(.none, disposition, date: server.currentDate) + response.body)
         begin(handle)
         if !early.isEmpty { early.withUnsafeBytes { handle.onReceive?($0) } }
-        if server.isEnding { finish() }
+        if server.isShuttingDown { handleServerShutdown() }
     }
 
     var hasQueuedBytes: Bool { stream.queuedBytes > 0 }
 
-    func push(_ bytes: [UInt8]) {
+    func writeStreamBytes(_ bytes: [UInt8]) {
         guard case .streaming = state else { return }
         let wasBehind = hasQueuedBytes
         stream.write(bytes)
         // From the first byte that the client does not take: it has to catch up in the time of an answer.
         guard hasQueuedBytes, !wasBehind else { return }
         clock.enter(.writing(stream.queuedBytes), at: now)
-        watch()
+        scheduleTimeoutCheck()
     }
 
     func endStream() {
         guard case .streaming(let handle) = state else { return }
         state = .writing(isLast: true)
-        handle.ended()
-        guard hasQueuedBytes else { return answered(isLast: true) }
+        handle.handleStreamEnded()
+        guard hasQueuedBytes else { return handleResponseSent(isLast: true) }
         clock.enter(.writing(stream.queuedBytes), at: now)
-        watch()
+        scheduleTimeoutCheck()
     }
 
-    private func answered(isLast: Bool, hasMore: Bool = false) {
-        hold(0)
-        guard !isLast else { return linger(hasMore: hasMore) }
+    private func handleResponseSent(isLast: Bool, hasUnreadRequest: Bool = false) {
+        setReservedResponseBytes(0)
+        guard !isLast else { return beginLingering(hasUnreadRequest: hasUnreadRequest) }
         state = .head
         clock.enter(input.isEmpty ? .idle : .head, at: now)
-        stream.read(true)
+        stream.setReading(true)
         guard !input.isEmpty else {
             // An empty slice still holds the bytes of the last request.
             input = []
-            return watch()
+            return scheduleTimeoutCheck()
         }
         // Not from here: a client that sends many requests at once would never let the others have a turn.
-        server.scheduler.execute { [self] in read() }
+        server.scheduler.execute { [self] in parseInput() }
     }
 
     // MARK: The end
 
-    private func linger(hasMore: Bool = false) {
+    private func beginLingering(hasUnreadRequest: Bool = false) {
         guard !hasClientFinished else {
-            stream.finish()
+            stream.finishWriting()
             return close()
         }
-        state = .lingering(Rest(since: now, heard: now, isOfBody: hasMore && server.beginBodyLinger()))
+        state = .lingering(
+            LingerState(since: now, lastReceivedAt: now, isDrainingBody: hasUnreadRequest && server.beginBodyLinger()))
         input = []
-        server.admission.leave(self)
-        stream.finish()
-        stream.read(true)
-        awaitEnd()
+        server.admission.remove(self)
+        stream.finishWriting()
+        stream.setReading(true)
+        checkLingerTimeout()
     }
 
-    private func awaitEnd() {
-        guard case .lingering(let rest) = state else { return }
+    private func checkLingerTimeout() {
+        guard case .lingering(let lingerState) = state else { return }
         let settings = server.settings
         let end =
-            rest.isOfBody && !server.isEnding
-            ? min(rest.heard + settings.bodyLinger, rest.since + settings.longestLinger) : rest.since + settings.linger
+            lingerState.isDrainingBody && !server.isShuttingDown
+            ? min(lingerState.lastReceivedAt + settings.bodyLinger, lingerState.since + settings.maxBodyLinger)
+            : lingerState.since + settings.linger
         guard end > now else { return close() }
         timer?.cancel()
-        timer = server.scheduler.schedule(after: end - now) { [self] in awaitEnd() }
+        timer = server.scheduler.schedule(after: end - now) { [self] in checkLingerTimeout() }
     }
 
     private func close() {
@@ -402,30 +414,30 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         timer = nil
         switch last {
         case .closed: return
-        case .lingering(let rest): if rest.isOfBody { server.endBodyLinger() }
-        case .answering(_, let client): client.left()
-        case .streaming(let handle): handle.ended()
+        case .lingering(let lingerState): if lingerState.isDrainingBody { server.endBodyLinger() }
+        case .handling(_, let client): client.markLeft()
+        case .streaming(let handle): handle.handleStreamEnded()
         case .head, .body, .writing: break
         }
-        server.admission.leave(self)
+        server.admission.remove(self)
         stream.close()
         // A route that is still at work may have made what it has asked room for.
-        if case .answering = last {} else { hold(0) }
-        server.closed(self)
+        if case .handling = last {} else { setReservedResponseBytes(0) }
+        server.handleConnectionClosed(self)
     }
 
     /// The server wants to end: who waits for nothing is let go, who waits for news gets what there is.
-    func finish() {
+    func handleServerShutdown() {
         switch state {
-        case .head where input.isEmpty: linger()
-        case .answering(_, let client): client.left()
+        case .head where input.isEmpty: beginLingering()
+        case .handling(_, let client): client.markLeft()
         case .streaming(let handle):
-            if let lastWord = handle.onServerEnding {
-                handle.onServerEnding = nil
-                lastWord()
+            if let shutdownHandler = handle.onServerShutdown {
+                handle.onServerShutdown = nil
+                shutdownHandler()
             }
             endStream()
-        case .lingering: awaitEnd()
+        case .lingering: checkLingerTimeout()
         case .head, .body, .writing, .closed: break
         }
     }
@@ -434,10 +446,10 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
 
     /// Sees to it that the timer fires no later than the clock's deadline. It may fire earlier, and is set again then: so
     /// that most requests set none.
-    private func watch() {
+    private func scheduleTimeoutCheck() {
         switch state {
         case .closed, .lingering: return
-        case .head, .body, .answering, .writing, .streaming: break
+        case .head, .body, .handling, .writing, .streaming: break
         }
         guard let deadline = clock.deadline else { return }
         if let timerDue, timerDue <= deadline { return }
@@ -446,18 +458,18 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         timer = server.scheduler.schedule(after: deadline - now) { [self] in
             timer = nil
             timerDue = nil
-            check()
+            checkTimeouts()
         }
     }
 
-    private func check() {
-        switch clock.verdict(at: now) {
-        case nil: watch()
-        case .idle: linger()
+    private func checkTimeouts() {
+        switch clock.expiredTimeout(at: now) {
+        case nil: scheduleTimeoutCheck()
+        case .idle: beginLingering()
         case .slowReader: close()
-        case .quiet: stayAwake()
-        case .slowHead: end(with: server.describe(.slowHead))
-        case .slowBody: end(with: server.describe(.slowBody))
+        case .keepAliveDue: sendKeepAlivePadding()
+        case .slowHead: respondAndClose(with: server.faultResponse(.slowHead))
+        case .slowBody: respondAndClose(with: server.faultResponse(.slowBody))
         }
     }
 }

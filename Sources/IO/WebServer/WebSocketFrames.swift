@@ -27,7 +27,7 @@ public struct WebSocketParser: Sendable {
     public init() {}
 
     /// - Returns: the messages that are whole now. Answers to pings are dropped.
-    public mutating func take(_ bytes: some Sequence<UInt8>) throws(Violation) -> [Message] {
+    public mutating func parse(_ bytes: some Sequence<UInt8>) throws(Violation) -> [Message] {
         input.append(contentsOf: bytes)
         var messages: [Message] = []
         while let frame = try nextFrame() {
@@ -46,13 +46,13 @@ public struct WebSocketParser: Sendable {
         guard input.count >= 2 else { return nil }
         // No extension was agreed on, and clients mask what they send.
         guard input[0] & 0x70 == 0, input[1] & 0x80 != 0 else { throw .protocolError }
-        let short = Int(input[1] & 0x7F)
+        let lengthField = Int(input[1] & 0x7F)
         let isControl = input[0] & 0x08 != 0
-        guard !isControl || short <= 125 && input[0] & 0x80 != 0 else { throw .protocolError }
-        guard short != 127 else { throw .tooLong }
-        let start = short == 126 ? 4 : 2
+        guard !isControl || lengthField <= 125 && input[0] & 0x80 != 0 else { throw .protocolError }
+        guard lengthField != 127 else { throw .tooLong }
+        let start = lengthField == 126 ? 4 : 2
         guard input.count >= start else { return nil }
-        let length = short == 126 ? Int(input[2]) << 8 | Int(input[3]) : short
+        let length = lengthField == 126 ? Int(input[2]) << 8 | Int(input[3]) : lengthField
         guard length <= Self.limit else { throw .tooLong }
         guard input.count >= start + 4 + length else { return nil }
         let mask = input[start..<start + 4]
@@ -87,12 +87,12 @@ public struct WebSocketParser: Sendable {
 
 /// What the server sends: never masked, one frame for each message.
 public enum WebSocketFrame {
-    public static func text(_ payload: some Collection<UInt8>) -> [UInt8] { frame(1, payload) }
-    public static func ping() -> [UInt8] { frame(9, []) }
-    public static func pong(_ payload: [UInt8]) -> [UInt8] { frame(10, payload) }
-    public static func close(_ code: UInt16) -> [UInt8] { frame(8, [UInt8(code >> 8), UInt8(code & 0xFF)]) }
+    public static func text(_ payload: some Collection<UInt8>) -> [UInt8] { encodeFrame(1, payload) }
+    public static func ping() -> [UInt8] { encodeFrame(9, []) }
+    public static func pong(_ payload: [UInt8]) -> [UInt8] { encodeFrame(10, payload) }
+    public static func close(_ code: UInt16) -> [UInt8] { encodeFrame(8, [UInt8(code >> 8), UInt8(code & 0xFF)]) }
 
-    private static func frame(_ opcode: UInt8, _ payload: some Collection<UInt8>) -> [UInt8] {
+    private static func encodeFrame(_ opcode: UInt8, _ payload: some Collection<UInt8>) -> [UInt8] {
         let count = payload.count
         var bytes: [UInt8] = [0x80 | opcode]
         bytes.reserveCapacity(count + 10)

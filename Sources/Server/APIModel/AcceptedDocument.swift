@@ -26,13 +26,13 @@ public struct AcceptedDocument: Hashable, Sendable, Decodable {
     public var durability: Durability
     public var createdAt: Timestamp
     /// Only of a request with a unique key: whether a task that was there has taken it in.
-    public var isTakenIn: Bool?
+    public var isCoalesced: Bool?
 
     enum CodingKeys: String, CodingKey {
         case id, status, queue, priority, node, durability
         case taskType = "task_type"
         case createdAt = "created_at"
-        case isTakenIn = "taken_in"
+        case isCoalesced = "taken_in"
     }
 
     public init(_ task: AcceptedTask, of spec: TaskSpec) {
@@ -44,13 +44,13 @@ public struct AcceptedDocument: Hashable, Sendable, Decodable {
         node = task.owner.rawValue
         durability = Durability(level: task.durability.rawValue, holders: task.holders.map(\.rawValue))
         createdAt = task.createdAt
-        isTakenIn = spec.unique == nil || task.isRepeated ? nil : task.isTakenIn
+        isCoalesced = spec.unique == nil || task.isRepeated ? nil : task.isCoalesced
     }
 }
 
 extension AcceptedDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.id, id)
             object.put(.status, status)
             object.put(.taskType, taskType)
@@ -59,7 +59,7 @@ extension AcceptedDocument: JSONWritable {
             object.put(.node, node)
             object.put(.durability, durability)
             object.put(.createdAt, createdAt)
-            if let isTakenIn { object.put(.isTakenIn, isTakenIn) }
+            if let isCoalesced { object.put(.isCoalesced, isCoalesced) }
         }
     }
 }
@@ -68,7 +68,7 @@ extension AcceptedDocument.Durability: JSONWritable {
     private enum CodingKeys: String, CodingKey { case level, holders }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.level, level)
             object.put(.holders, holders)
         }

@@ -23,7 +23,7 @@ public struct BatchDocument: Hashable, Sendable, Decodable, JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.accepted, accepted)
             object.put(.rejected, rejected)
             object.put(.durability, durability)
@@ -45,7 +45,7 @@ extension BatchDocument.Result: Decodable, JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             switch self {
             case .accepted(let id): object.put(.id, id)
             case .rejected(let problem): object.put(.error, problem)

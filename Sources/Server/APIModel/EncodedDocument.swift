@@ -9,8 +9,8 @@ public protocol EncodedDocument: Hashable, Sendable, Codable, JSONWritable {}
 extension EncodedDocument {
     public func write(to json: inout JSONWriter) {
         let encoder = MemberEncoder()
-        do { try encode(to: encoder) } catch { notDerived() }
-        json.object(encoder.members)
+        do { try encode(to: encoder) } catch { trapOnCustomEncoding() }
+        json.writeObject(encoder.members)
     }
 }
 
@@ -26,24 +26,26 @@ private final class MemberEncoder: Encoder {
     var codingPath: [any CodingKey] { [] }
     var userInfo: [CodingUserInfoKey: Any] { [:] }
 
-    func container<Key>(keyedBy type: Key.Type) -> KeyedEncodingContainer<Key> { .init(Members<Key>(encoder: self)) }
-    func unkeyedContainer() -> any UnkeyedEncodingContainer { notDerived() }
-    func singleValueContainer() -> any SingleValueEncodingContainer { notDerived() }
+    func container<Key>(keyedBy type: Key.Type) -> KeyedEncodingContainer<Key> {
+        .init(MemberContainer<Key>(encoder: self))
+    }
+    func unkeyedContainer() -> any UnkeyedEncodingContainer { trapOnCustomEncoding() }
+    func singleValueContainer() -> any SingleValueEncodingContainer { trapOnCustomEncoding() }
 }
 
-private struct Members<Key: CodingKey>: KeyedEncodingContainerProtocol {
+private struct MemberContainer<Key: CodingKey>: KeyedEncodingContainerProtocol {
     let encoder: MemberEncoder
     var codingPath: [any CodingKey] { [] }
 
-    private func put(_ key: Key, _ value: any JSONWritable) {
+    private func appendMember(_ key: Key, _ value: any JSONWritable) {
         encoder.members.append((key.stringValue, MemberEncoder.Value(value: value)))
     }
 
-    func encodeNil(forKey key: Key) { put(key, JSONValue.null) }
+    func encodeNil(forKey key: Key) { appendMember(key, JSONValue.null) }
 
     func encode<Value: Encodable>(_ value: Value, forKey key: Key) {
         guard let value = value as? any JSONWritable else { preconditionFailure("\(Value.self) is not JSONWritable") }
-        put(key, value)
+        appendMember(key, value)
     }
 
     func encodeIfPresent<Value: Encodable>(_ value: Value?, forKey key: Key) {
@@ -51,18 +53,22 @@ private struct Members<Key: CodingKey>: KeyedEncodingContainerProtocol {
     }
 
     // Scalars have requirements of their own, whose defaults leave nil out.
-    func encodeIfPresent(_ value: Bool?, forKey key: Key) { put(key, value) }
-    func encodeIfPresent(_ value: String?, forKey key: Key) { put(key, value) }
-    func encodeIfPresent(_ value: Double?, forKey key: Key) { put(key, value) }
-    func encodeIfPresent(_ value: Int?, forKey key: Key) { put(key, value) }
-    func encodeIfPresent(_ value: Int64?, forKey key: Key) { put(key, value) }
-    func encodeIfPresent(_ value: UInt32?, forKey key: Key) { put(key, value) }
-    func encodeIfPresent(_ value: UInt64?, forKey key: Key) { put(key, value) }
+    func encodeIfPresent(_ value: Bool?, forKey key: Key) { appendMember(key, value) }
+    func encodeIfPresent(_ value: String?, forKey key: Key) { appendMember(key, value) }
+    func encodeIfPresent(_ value: Double?, forKey key: Key) { appendMember(key, value) }
+    func encodeIfPresent(_ value: Int?, forKey key: Key) { appendMember(key, value) }
+    func encodeIfPresent(_ value: Int64?, forKey key: Key) { appendMember(key, value) }
+    func encodeIfPresent(_ value: UInt32?, forKey key: Key) { appendMember(key, value) }
+    func encodeIfPresent(_ value: UInt64?, forKey key: Key) { appendMember(key, value) }
 
-    func nestedContainer<Inner>(keyedBy: Inner.Type, forKey: Key) -> KeyedEncodingContainer<Inner> { notDerived() }
-    func nestedUnkeyedContainer(forKey: Key) -> any UnkeyedEncodingContainer { notDerived() }
-    func superEncoder() -> any Encoder { notDerived() }
-    func superEncoder(forKey: Key) -> any Encoder { notDerived() }
+    func nestedContainer<Inner>(keyedBy: Inner.Type, forKey: Key) -> KeyedEncodingContainer<Inner> {
+        trapOnCustomEncoding()
+    }
+    func nestedUnkeyedContainer(forKey: Key) -> any UnkeyedEncodingContainer { trapOnCustomEncoding() }
+    func superEncoder() -> any Encoder { trapOnCustomEncoding() }
+    func superEncoder(forKey: Key) -> any Encoder { trapOnCustomEncoding() }
 }
 
-private func notDerived() -> Never { preconditionFailure("an EncodedDocument is a struct without its own encode(to:)") }
+private func trapOnCustomEncoding() -> Never {
+    preconditionFailure("an EncodedDocument is a struct without its own encode(to:)")
+}

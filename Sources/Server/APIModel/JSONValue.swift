@@ -15,15 +15,15 @@ public enum JSONValue: Hashable, Sendable, Decodable, JSONWritable {
         let container = try decoder.singleValueContainer()
         if container.decodeNil() {
             self = .null
-        } else if let value = container.value(as: Bool.self) {
+        } else if let value = container.decodeIfPossible(as: Bool.self) {
             self = .bool(value)
-        } else if let value = container.value(as: Int64.self) {
+        } else if let value = container.decodeIfPossible(as: Int64.self) {
             self = .integer(value)
-        } else if let value = container.value(as: Double.self) {
+        } else if let value = container.decodeIfPossible(as: Double.self) {
             self = .number(value)
-        } else if let value = container.value(as: String.self) {
+        } else if let value = container.decodeIfPossible(as: String.self) {
             self = .string(value)
-        } else if let value = container.value(as: [JSONValue].self) {
+        } else if let value = container.decodeIfPossible(as: [JSONValue].self) {
             self = .array(value)
         } else {
             self = .object(try container.decode([String: JSONValue].self))
@@ -33,12 +33,12 @@ public enum JSONValue: Hashable, Sendable, Decodable, JSONWritable {
     /// Objects ascending by key.
     public func write(to json: inout JSONWriter) {
         switch self {
-        case .null: json.null()
+        case .null: json.writeNull()
         case .bool(let value): value.write(to: &json)
         case .integer(let value): value.write(to: &json)
         case .number(let value): value.write(to: &json)
         case .string(let value): value.write(to: &json)
-        case .array(let values): json.array(values)
+        case .array(let values): json.writeArray(values)
         case .object(let members): members.write(to: &json)
         }
     }
@@ -53,7 +53,7 @@ public struct RawJSON: Hashable, Sendable, Decodable, JSONWritable {
     /// What `Decodable` can give back: the same value, spelled anew.
     public init(from decoder: any Decoder) throws { bytes = JSONWriter.bytes(of: try JSONValue(from: decoder)) }
 
-    public func write(to json: inout JSONWriter) { json.raw(bytes) }
+    public func write(to json: inout JSONWriter) { json.writeRaw(bytes) }
 
     public var text: String { String(decoding: bytes, as: UTF8.self) }
 }
@@ -79,7 +79,7 @@ extension JSONValue: ExpressibleByStringLiteral, ExpressibleByIntegerLiteral, Ex
 
 extension SingleValueDecodingContainer {
     /// Nil: the value has another type.
-    fileprivate func value<Value: Decodable>(as type: Value.Type) -> Value? {
+    fileprivate func decodeIfPossible<Value: Decodable>(as type: Value.Type) -> Value? {
         try? decode(type)  // Dropped: that is how the type of a value is found out.
     }
 }

@@ -56,7 +56,7 @@ public struct ProblemDocument: Hashable, Sendable, Decodable {
 
 extension ProblemDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.type, type)
             object.put(.title, title)
             object.put(.status, status)
@@ -72,7 +72,7 @@ extension ProblemDocument.Item: JSONWritable {
     private enum CodingKeys: String, CodingKey { case pointer, detail }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.pointer, pointer)
             object.put(.detail, detail)
         }

@@ -24,7 +24,7 @@ public struct QueuesDocument: Hashable, Sendable, Decodable, JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.queues, queues)
             object.put(.agingSeconds, agingSeconds)
             object.put(.overtakenSeconds, overtakenSeconds)
@@ -58,19 +58,19 @@ public struct QueueDocument: Hashable, Sendable, Decodable, JSONWritable {
     public init(_ queue: QueueSummary) {
         name = queue.name
         depth = Dictionary(uniqueKeysWithValues: TaskStatus.allCases.map { ($0.name, queue.depth[$0] ?? 0) })
-        waiting = queue.waiting?.named
+        waiting = queue.waiting?.keyedByName
         oldestAgeSeconds = queue.oldestAge.map { Double($0.milliseconds) / 1000 }
         settings = QueueSettingsDocument(queue.settings)
         recent = Recent(queue.statistics)
-        heldTypes = queue.heldTypes
+        heldTypes = queue.breakerBlockedTypes
         missing = queue.missing.map(\.rawValue)
     }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.name, name)
             object.put(.depth) { json in
-                json.object(TaskStatus.allCases.map { (key: $0.name, value: depth[$0.name] ?? 0) })
+                json.writeObject(TaskStatus.allCases.map { (key: $0.name, value: depth[$0.name] ?? 0) })
             }
             object.put(.waiting, waiting)
             object.put(.oldestAgeSeconds, oldestAgeSeconds)
@@ -86,7 +86,7 @@ extension QueueDocument {
     /// What was measured in the last minute, or since the nodes began.
     public struct Recent: EncodedDocument {
         /// Seconds; null: there were none.
-        public struct Times: EncodedDocument {
+        public struct DurationStats: EncodedDocument {
             public var p50: Double?
             public var p95: Double?
             public var p99: Double?
@@ -105,9 +105,9 @@ extension QueueDocument {
         public var arrivalRate: Double
         public var completionRate: Double
         /// Until the first start.
-        public var wait: Times
+        public var wait: DurationStats
         /// Of attempts that completed or failed.
-        public var run: Times
+        public var run: DurationStats
 
         enum CodingKeys: String, CodingKey {
             case seconds
@@ -120,8 +120,8 @@ extension QueueDocument {
             seconds = statistics.span.secondsValue
             arrivalRate = seconds > 0 ? Double(statistics.arrivals) / seconds : 0
             completionRate = seconds > 0 ? Double(statistics.completions) / seconds : 0
-            wait = Times(statistics.waits)
-            run = Times(statistics.runs)
+            wait = DurationStats(statistics.waits)
+            run = DurationStats(statistics.runs)
         }
     }
 }

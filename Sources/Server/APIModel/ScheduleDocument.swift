@@ -11,7 +11,7 @@ public struct SchedulesDocument: Hashable, Sendable, Decodable, JSONWritable {
 
     public init(_ reports: [ScheduleReport]) { schedules = reports.map(ScheduleDocument.init) }
 
-    public func write(to json: inout JSONWriter) { json.object(CodingKeys.self) { $0.put(.schedules, schedules) } }
+    public func write(to json: inout JSONWriter) { json.writeObject(CodingKeys.self) { $0.put(.schedules, schedules) } }
 }
 
 /// Answer of `GET /api/schedules/{schedule}`. What can be set has the names and the form in which it is set.
@@ -81,7 +81,7 @@ public struct ScheduleDocument: Hashable, Sendable, Decodable {
         recent = report.recent.reversed().compactMap { firing in
             switch firing.outcome {
             case .fired(let id): Firing(time: firing.time, outcome: "fired", taskID: id)
-            case .leftOut(let id): Firing(time: firing.time, outcome: "left_out", taskID: id)
+            case .skipped(let id): Firing(time: firing.time, outcome: "left_out", taskID: id)
             case .missed: nil
             }
         }
@@ -92,11 +92,11 @@ public struct ScheduleDocument: Hashable, Sendable, Decodable {
     /// The body that sets it as it is.
     public var body: [UInt8] {
         var writer = JSONWriter()
-        writer.object(CodingKeys.self) { putDraft(into: &$0) }
+        writer.writeObject(CodingKeys.self) { writeSettableFields(into: &$0) }
         return writer.bytes
     }
 
-    private func putDraft(into object: inout JSONObjectWriter<CodingKeys>) {
+    private func writeSettableFields(into object: inout JSONObjectWriter<CodingKeys>) {
         object.put(.cron, cron)
         object.put(.timeZone, timeZone)
         object.put(.interval, interval)
@@ -110,9 +110,9 @@ public struct ScheduleDocument: Hashable, Sendable, Decodable {
 
 extension ScheduleDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.name, name)
-            putDraft(into: &object)
+            writeSettableFields(into: &object)
             object.put(.version, version)
             object.put(.createdAt, createdAt)
             object.put(.changedAt, changedAt)

@@ -66,7 +66,7 @@ extension SubmissionDocument: JSONWritable {
 
     /// - Parameter withNulls: also what is nil, but for what a schedule's task cannot have.
     func write(to json: inout JSONWriter, withNulls: Bool) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             func put(_ key: CodingKeys, _ value: (some JSONWritable)?) {
                 if withNulls || value != nil { object.put(key, value) }
             }

@@ -22,14 +22,14 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         public var isRetryable: Bool
         /// What the message says; nil: a node of an earlier version.
         public var cause: String?
-        public var place: String?
+        public var codeLocation: String?
         public var version: String?
         public var trace: String?
         /// Only of a task's own error.
         public var group: String?
 
         enum CodingKeys: String, CodingKey {
-            case type, message, cause, place, version, trace, group
+            case type, message, cause, codeLocation = "place", version, trace, group
             case isRetryable = "retryable"
         }
     }
@@ -179,7 +179,7 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     /// - Parameters:
     ///   - isSummary: without payload and result, for a listing.
     ///   - told: the status of the task that tells of this one's end, if that is known.
-    public init(_ task: TaskSnapshot, isSummary: Bool = false, told: String? = nil) {
+    public init(_ task: TaskSnapshot, isSummary: Bool = false, callbackStatus: String? = nil) {
         let spec = task.spec
         id = task.id
         status = task.status.name
@@ -207,7 +207,7 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         createdAt = task.createdAt
         runAt = task.dueAt
         // The time in which a client may answer begins when the tasks before it have ended.
-        let expiry = spec.isWait && task.parents.contains(nil) ? nil : spec.expiry
+        let expiry = spec.isExternalWait && task.parents.contains(nil) ? nil : spec.expiry
         expiresAt = expiry.map { Timestamp(milliseconds: task.createdAt.milliseconds &+ Int64(clamping: $0)) }
         startedAt = task.startedAt
         finishedAt = task.finishedAt
@@ -223,8 +223,8 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         waiting = task.waiting?.name
         dependsOn = spec.dependencies.parents
         onDependencyFailure = spec.dependencies.isEmpty ? nil : spec.dependencies.onFailure.name
-        parents = Parent.all(spec.dependencies.parents, task.parents)
-        callback = spec.callbackURL.map { Callback(url: $0, taskID: task.deliveryID, status: told) }
+        parents = Parent.list(from: spec.dependencies.parents, task.parents)
+        callback = spec.callbackURL.map { Callback(url: $0, taskID: task.webhookTaskID, status: callbackStatus) }
         unique = spec.unique.map { Unique($0) }
         awaited = task.awaited.isEmpty ? nil : task.awaited.map { Parent($0) }
         group = spec.group
@@ -239,7 +239,7 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
 
 extension TaskDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.id, id)
             object.put(.status, status)
             object.put(.taskType, taskType)
@@ -295,7 +295,7 @@ extension TaskDocument: JSONWritable {
 
 extension TaskDocument.Progress: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.fraction, fraction)
             object.put(.note, note)
             object.put(.at, at)
@@ -314,7 +314,7 @@ extension TaskDocument.Retry: JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.backoff, backoff)
             object.put(.base, base)
             object.put(.max, max)
@@ -324,7 +324,7 @@ extension TaskDocument.Retry: JSONWritable {
 }
 
 extension TaskDocument.Parent: JSONWritable {
-    static func all(_ ids: [TaskID], _ outcomes: [ParentOutcome?]) -> [Self] {
+    static func list(from ids: [TaskID], _ outcomes: [ParentOutcome?]) -> [Self] {
         zip(ids, outcomes).map { Self($0, $1) }
     }
 
@@ -340,7 +340,7 @@ extension TaskDocument.Parent: JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.id, id)
             if let signal { object.put(.signal, signal) }
             if let ref { object.put(.ref, ref) }
@@ -354,7 +354,7 @@ extension TaskDocument.Parent: JSONWritable {
 
 extension TaskDocument.Callback: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.url, url)
             object.put(.taskID, taskID)
             object.put(.status, status)
@@ -367,20 +367,20 @@ extension TaskDocument.Failure: JSONWritable {
         let error = ErrorCause(of: failure)
         self.init(
             type: failure.type, message: failure.message, isRetryable: failure.isRetryable, cause: error.cause,
-            place: error.place?.text, version: error.version, trace: error.trace,
+            codeLocation: error.location?.text, version: error.version, trace: error.trace,
             group: taskType.map { error.group(of: $0).description })
     }
 
     /// For a table: `PaymentError: card expired`.
-    public var line: String { cause == "" ? type : "\(type): \(cause ?? message)" }
+    public var summaryLine: String { cause == "" ? type : "\(type): \(cause ?? message)" }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.type, type)
             object.put(.message, message)
             object.put(.isRetryable, isRetryable)
             object.put(.cause, cause)
-            object.put(.place, place)
+            object.put(.codeLocation, codeLocation)
             object.put(.version, version)
             object.put(.trace, trace)
             object.put(.group, group)

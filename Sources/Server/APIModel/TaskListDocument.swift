@@ -27,7 +27,7 @@ public struct TaskListDocument: Hashable, Sendable, Decodable, JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.tasks, tasks)
             object.put(.nextCursor, nextCursor)
             object.put(.searchedUntil, searchedUntil)

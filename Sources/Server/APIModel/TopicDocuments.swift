@@ -20,7 +20,7 @@ public struct SubscriptionDocument: Hashable, Sendable, Decodable, JSONWritable 
     }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.name, name)
             object.put(.topic, topic)
             object.put(.task, task)
@@ -38,7 +38,7 @@ public struct SubscriptionsDocument: Hashable, Sendable, Decodable, JSONWritable
     public init(_ subscriptions: [Subscription]) { self.subscriptions = subscriptions.map(SubscriptionDocument.init) }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in object.put(.subscriptions, subscriptions) }
+        json.writeObject(CodingKeys.self) { object in object.put(.subscriptions, subscriptions) }
     }
 }
 
@@ -51,7 +51,7 @@ public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
         enum CodingKeys: String, CodingKey { case subscription, id }
 
         public func write(to json: inout JSONWriter) {
-            json.object(CodingKeys.self) { object in
+            json.writeObject(CodingKeys.self) { object in
                 object.put(.subscription, subscription)
                 object.put(.id, id)
             }
@@ -89,7 +89,7 @@ public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.id, id)
             object.put(.topic, topic)
             object.put(.tasks, tasks)

@@ -104,7 +104,7 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
         failedBy = workflow.failedBy.map { refs[$0] ?? $0.description }
         createdAt = root.createdAt
         finishedAt = root.finishedAt
-        callback = root.spec.callbackURL.map { TaskDocument.Callback(url: $0, taskID: root.deliveryID, status: nil) }
+        callback = root.spec.callbackURL.map { TaskDocument.Callback(url: $0, taskID: root.webhookTaskID, status: nil) }
         error = root.failure.map { TaskDocument.Failure($0) }
         tasks = workflow.tasks.map { task in
             Task(task) { refs[$0] ?? $0.description }
@@ -114,7 +114,7 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
         }
         var steps = StepCounts()
         for task in workflow.tasks where task.spec.workflow?.isStep == true && task.spec.group == nil {
-            steps.count(task.status)
+            steps.addStep(withStatus: task.status)
         }
         for group in root.groups { steps.add(group) }
         progress = Progress(steps)
@@ -126,13 +126,13 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
             : roles.contains("callback")
                 ? "calling_back"
                 : roles.contains("compensation")
-                    ? "compensating" : workflow.failedBy != nil ? "failing" : root.openStatus(steps)
+                    ? "compensating" : workflow.failedBy != nil ? "failing" : root.unfinishedWorkflowStatus(steps)
     }
 }
 
 extension TaskSnapshot {
     /// Of a workflow that has not ended.
-    package func openStatus(_ steps: StepCounts?) -> String {
+    package func unfinishedWorkflowStatus(_ steps: StepCounts?) -> String {
         if isCancelRequested { return "failing" }
         return spec.plan?.pausesOnFailure == true && steps?.isStuck == true ? "paused" : "running"
     }
@@ -180,7 +180,7 @@ extension WorkflowDocument.Task {
 
 extension WorkflowDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.id, id)
             object.put(.name, name)
             object.put(.status, status)
@@ -202,7 +202,7 @@ extension WorkflowDocument: JSONWritable {
 
 extension WorkflowDocument.Task: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.ref, ref)
             object.put(.id, id)
             object.put(.role, role)
@@ -222,7 +222,7 @@ extension WorkflowDocument.Task: JSONWritable {
 
 extension WorkflowDocument.Edge: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.from, from)
             object.put(.to, to)
         }
@@ -231,7 +231,7 @@ extension WorkflowDocument.Edge: JSONWritable {
 
 extension WorkflowDocument.Progress: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.total, total)
             object.put(.completed, completed)
             object.put(.failed, failed)
@@ -273,7 +273,7 @@ public struct AcceptedWorkflowDocument: Hashable, Sendable, Decodable {
 
 extension AcceptedWorkflowDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.id, id)
             object.put(.status, status)
             object.put(.node, node)
@@ -285,7 +285,7 @@ extension AcceptedWorkflowDocument: JSONWritable {
 
 extension AcceptedWorkflowDocument.Task: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.ref, ref)
             object.put(.id, id)
         }
@@ -308,7 +308,7 @@ public struct ExtendedWorkflowDocument: Hashable, Sendable, Decodable {
 
 extension ExtendedWorkflowDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.id, id)
             object.put(.tasks, tasks)
         }
@@ -327,7 +327,7 @@ public struct WorkflowListDocument: Hashable, Sendable, Decodable {
         public var finishedAt: Timestamp?
         /// Nil: its owner does not tell.
         public var steps: WorkflowDocument.Progress?
-        public var heldBy: WorkflowHoldDocument?
+        public var heldBy: WorkflowBlockerDocument?
 
         enum CodingKeys: String, CodingKey {
             case id, name, status, node, steps
@@ -347,14 +347,15 @@ public struct WorkflowListDocument: Hashable, Sendable, Decodable {
         case next = "next_cursor"
     }
 
-    public init(_ page: TaskPage, standings: [TaskID: WorkflowStanding]) {
+    public init(_ page: TaskPage, progressByID: [TaskID: WorkflowProgress]) {
         workflows = page.tasks.map { root in
             Item(
                 id: root.id, name: root.spec.metadata.first { $0.key == WorkflowDraft.nameLabel }?.value,
-                status: root.status.isFinal ? root.status.name : root.openStatus(standings[root.id]?.steps),
+                status: root.status.isFinal
+                    ? root.status.name : root.unfinishedWorkflowStatus(progressByID[root.id]?.steps),
                 node: root.owner?.rawValue, createdAt: root.createdAt, finishedAt: root.finishedAt,
-                steps: standings[root.id].map { WorkflowDocument.Progress($0.steps) },
-                heldBy: standings[root.id]?.holds.first.map(WorkflowHoldDocument.init))
+                steps: progressByID[root.id].map { WorkflowDocument.Progress($0.steps) },
+                heldBy: progressByID[root.id]?.blockers.first.map(WorkflowBlockerDocument.init))
         }
         next = page.next
         missing = page.missing.map(\.rawValue)
@@ -363,7 +364,7 @@ public struct WorkflowListDocument: Hashable, Sendable, Decodable {
 
 extension WorkflowListDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.workflows, workflows)
             object.put(.next, next)
             object.put(.missing, missing)
@@ -373,7 +374,7 @@ extension WorkflowListDocument: JSONWritable {
 
 extension WorkflowListDocument.Item: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.id, id)
             object.put(.name, name)
             object.put(.status, status)

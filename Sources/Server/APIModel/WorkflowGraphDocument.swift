@@ -37,7 +37,7 @@ public struct WorkflowGraphDocument: EncodedDocument {
     public var name: String?
     public var status: String
     public var steps: WorkflowDocument.Progress
-    public var heldBy: WorkflowHoldDocument?
+    public var heldBy: WorkflowBlockerDocument?
     public var boxes: [Box]
 
     enum CodingKeys: String, CodingKey {
@@ -47,29 +47,29 @@ public struct WorkflowGraphDocument: EncodedDocument {
     }
 
     /// - Parameter hold: as its owner tells it. Of one that has failed, the document itself tells as much.
-    public init(_ workflow: WorkflowDocument, hold: WorkflowHold?) {
+    public init(_ workflow: WorkflowDocument, blocker: WorkflowBlocker?) {
         id = workflow.id
         name = workflow.name
         status = workflow.status
         steps = workflow.progress
-        heldBy = (hold ?? workflow.failedStep).map(WorkflowHoldDocument.init)
-        boxes = Boxing(workflow.tasks, workflow.groups ?? []).boxes
+        heldBy = (blocker ?? workflow.failedStep).map(WorkflowBlockerDocument.init)
+        boxes = GraphCondenser(workflow.tasks, workflow.groups ?? []).boxes
     }
 }
 
 /// The task that holds a workflow up.
-public struct WorkflowHoldDocument: EncodedDocument {
+public struct WorkflowBlockerDocument: EncodedDocument {
     public var task: TaskID
     public var name: String
     /// The name of a `WorkflowHold.Reason`.
     public var reason: String
     public var text: String
 
-    init(_ hold: WorkflowHold) {
-        task = hold.task
-        name = hold.name
-        reason = "\(hold.reason)"
-        text = hold.text
+    init(_ blocker: WorkflowBlocker) {
+        task = blocker.task
+        name = blocker.name
+        reason = "\(blocker.reason)"
+        text = blocker.text
     }
 }
 
@@ -88,27 +88,28 @@ extension WorkflowDocument.Progress {
 
     init(of tasks: [WorkflowDocument.Task]) {
         var steps = StepCounts()
-        for task in tasks { steps.count(TaskStatus(name: task.status[...]) ?? .pending) }
+        for task in tasks { steps.addStep(withStatus: TaskStatus(name: task.status[...]) ?? .pending) }
         self.init(steps)
     }
 }
 
 extension WorkflowDocument {
-    fileprivate var failedStep: WorkflowHold? {
+    fileprivate var failedStep: WorkflowBlocker? {
         let steps = status == "failed" || status == "paused" ? tasks.filter { $0.role == "step" } : []
-        guard let step = steps.first(where: { $0.ref == failedBy }) ?? steps.first(where: { $0.urgency == 0 }) else {
+        guard let step = steps.first(where: { $0.ref == failedBy }) ?? steps.first(where: { $0.displayRank == 0 })
+        else {
             return nil
         }
         let failure = step.error.map { TaskFailure(type: $0.type, message: $0.message, isRetryable: false) }
-        return WorkflowHold(
+        return WorkflowBlocker(
             .failed, task: step.id, name: step.ref, taskType: step.taskType, queue: "",
-            text: WorkflowHold.text(step.status, after: failure))
+            text: WorkflowBlocker.text(step.status, after: failure))
     }
 }
 
 extension WorkflowDocument.Task {
     /// Which of a box's tasks people look for first: the least.
-    fileprivate var urgency: Int {
+    fileprivate var displayRank: Int {
         switch status {
         case "failed", "expired": 0
         case "completed": 5
@@ -121,8 +122,8 @@ extension WorkflowDocument.Task {
 }
 
 /// Puts tasks into boxes. It knows both by their places.
-private struct Boxing {
-    private struct Kind: Hashable {
+private struct GraphCondenser {
+    private struct GroupingKey: Hashable {
         let role: String
         let type: String
         let after: Set<Int>
@@ -136,40 +137,43 @@ private struct Boxing {
 
     init(_ tasks: [WorkflowDocument.Task], _ stepGroups: [WorkflowDocument.Group]) {
         let steps = tasks.indices.filter { tasks[$0].role == "step" }
-        let places = Dictionary(steps.map { (tasks[$0].ref, $0) }, uniquingKeysWith: { first, _ in first })
+        let taskIndices = Dictionary(steps.map { (tasks[$0].ref, $0) }, uniquingKeysWith: { first, _ in first })
         self.tasks = tasks
         self.stepGroups = stepGroups
         let members = Dictionary(grouping: steps) { tasks[$0].group }
         // All steps of a group have the same parents here, so that they lie in one layer.
         parents = tasks.map { task in
-            let alike = task.group.flatMap { members[$0] }?.map { tasks[$0] } ?? [task]
-            let named = alike.flatMap(\.dependsOn).compactMap { places[$0] }
+            let similarTasks = task.group.flatMap { members[$0] }?.map { tasks[$0] } ?? [task]
+            let named = similarTasks.flatMap(\.dependsOn).compactMap { taskIndices[$0] }
             let others = named.filter { task.group == nil || tasks[$0].group != task.group }
             return Array(Set(others + (task.afterGroup.flatMap { members[$0] } ?? [])))
         }
     }
 
     var boxes: [WorkflowGraphDocument.Box] {
-        let fine = groups
-        let count = min(fine.count, Limits.boxes)
+        let taskGroups = groups
+        let count = min(taskGroups.count, Limits.graphBoxes)
         var members = [[Int]](repeating: [], count: count)
         var boxOf = [Int](repeating: 0, count: tasks.count)
-        for (place, group) in fine.enumerated() {
-            let index = place * count / fine.count
+        for (position, group) in taskGroups.enumerated() {
+            let index = position * count / taskGroups.count
             members[index] += group
             for task in group { boxOf[task] = index }
         }
-        return members.enumerated().map { index, places in
-            let own = places.map { tasks[$0] }
-            let type = own.allSatisfy { $0.taskType == own[0].taskType } ? own[0].taskType : nil
-            let after = Set(places.lazy.flatMap { parents[$0] }.map { boxOf[$0] }.filter { $0 < index })
-            let shown = places.map { (tasks[$0].urgency, $0) }.sorted(by: <).prefix(Limits.tasksOfBox)
-            let whole = stepGroups.filter { group in own.contains { $0.group == group.name } }
-            let isGroup = whole.count == 1 && own.allSatisfy { $0.group != nil }
+        return members.enumerated().map { index, taskIndices in
+            let boxTasks = taskIndices.map { tasks[$0] }
+            let type = boxTasks.allSatisfy { $0.taskType == boxTasks[0].taskType } ? boxTasks[0].taskType : nil
+            let after = Set(taskIndices.lazy.flatMap { parents[$0] }.map { boxOf[$0] }.filter { $0 < index })
+            let shown = taskIndices.map { (tasks[$0].displayRank, $0) }.sorted(by: <).prefix(Limits.listedTasksPerBox)
+            let containedGroups = stepGroups.filter { group in boxTasks.contains { $0.group == group.name } }
+            let isGroup = containedGroups.count == 1 && boxTasks.allSatisfy { $0.group != nil }
             return WorkflowGraphDocument.Box(
-                index: index, name: isGroup ? whole[0].name : Self.name(of: own.map(\.ref), type: type),
-                taskType: type, role: own[0].role, after: after.sorted(),
-                steps: whole.reduce(WorkflowDocument.Progress(of: own.filter { $0.group == nil })) { $0 + $1.steps },
+                index: index,
+                name: isGroup ? containedGroups[0].name : Self.boxName(for: boxTasks.map(\.ref), type: type),
+                taskType: type, role: boxTasks[0].role, after: after.sorted(),
+                steps: containedGroups.reduce(WorkflowDocument.Progress(of: boxTasks.filter { $0.group == nil })) {
+                    $0 + $1.steps
+                },
                 tasks: shown.map { .init(id: tasks[$1].id, name: tasks[$1].ref, status: tasks[$1].status) })
         }
     }
@@ -180,14 +184,14 @@ private struct Boxing {
         var groupOf = [Int](repeating: 0, count: tasks.count)
         for layer in layers {
             let kinds = Dictionary(grouping: layer) { task in
-                tasks[task].group.map { Kind(role: "group", type: $0, after: []) }
-                    ?? Kind(
+                tasks[task].group.map { GroupingKey(role: "group", type: $0, after: []) }
+                    ?? GroupingKey(
                         role: tasks[task].role, type: tasks[task].taskType,
                         after: Set(parents[task].map { groupOf[$0] }))
             }
-            for alike in kinds.values.sorted(by: { $0[0] < $1[0] }) {
-                let isOne = alike.count >= Limits.boxedTasks || tasks[alike[0]].group != nil
-                for group in isOne ? [alike] : alike.map({ [$0] }) {
+            for similarTasks in kinds.values.sorted(by: { $0[0] < $1[0] }) {
+                let sharesBox = similarTasks.count >= Limits.minimumTasksPerBox || tasks[similarTasks[0]].group != nil
+                for group in sharesBox ? [similarTasks] : similarTasks.map({ [$0] }) {
                     for task in group { groupOf[task] = groups.count }
                     groups.append(group)
                 }
@@ -200,38 +204,38 @@ private struct Boxing {
     private var layers: [[Int]] {
         var children = [[Int]](repeating: [], count: tasks.count)
         for task in tasks.indices { for parent in parents[task] { children[parent].append(task) } }
-        var missing = parents.map(\.count)
+        var unvisitedParents = parents.map(\.count)
         var layers: [[Int]] = []
-        var layer = tasks.indices.filter { missing[$0] == 0 }
+        var layer = tasks.indices.filter { unvisitedParents[$0] == 0 }
         while !layer.isEmpty {
             layers.append(layer)
             var next: [Int] = []
             for child in layer.flatMap({ children[$0] }) {
-                missing[child] -= 1
-                if missing[child] == 0 { next.append(child) }
+                unvisitedParents[child] -= 1
+                if unvisitedParents[child] == 0 { next.append(child) }
             }
             layer = next.sorted()
         }
-        return layers + [tasks.indices.filter { missing[$0] > 0 }]
+        return layers + [tasks.indices.filter { unvisitedParents[$0] > 0 }]
     }
 
     /// `pages-0`, `pages-1` and so on are `pages`. Tasks whose names have no word in common are called by their type.
-    private static func name(of refs: [String], type: String?) -> String {
+    private static func boxName(for refs: [String], type: String?) -> String {
         guard let first = refs.first, let last = refs.last, refs.count > 1 else { return refs.first ?? "" }
         guard let type else { return "\(first) ... \(last)" }
         var stem = first[...]
         for ref in refs { stem = stem.prefix(zip(stem, ref).prefix { $0 == $1 }.count) }
-        func endsInWord(_ ref: String) -> Bool { ref.dropFirst(stem.count).first?.isLetter == true }
-        while let end = stem.last, !end.isLetter || refs.contains(where: endsInWord) { stem = stem.dropLast() }
+        func stemEndsMidWord(_ ref: String) -> Bool { ref.dropFirst(stem.count).first?.isLetter == true }
+        while let end = stem.last, !end.isLetter || refs.contains(where: stemEndsMidWord) { stem = stem.dropLast() }
         return stem.isEmpty ? type : String(stem)
     }
 }
 
 extension Limits {
     /// Of the graph of one workflow.
-    public static let boxes = 200
+    public static let graphBoxes = 200
     /// So many tasks of one kind are one box.
-    public static let boxedTasks = 4
+    public static let minimumTasksPerBox = 4
     /// Tasks that a box names.
-    public static let tasksOfBox = 20
+    public static let listedTasksPerBox = 20
 }

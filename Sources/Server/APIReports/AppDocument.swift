@@ -12,11 +12,12 @@ public struct AppDocument: Sendable, JSONWritable {
     private enum CodingKeys: String, CodingKey { case name, types, queues, schedules }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.name, app.name)
-            object.put(.types) { json in json.object(app.types.map { (key: $0.name, value: RawJSON($0.defaults)) }) }
+            object.put(.types) { json in json.writeObject(app.types.map { (key: $0.name, value: RawJSON($0.defaults)) })
+            }
             object.put(.queues) { json in
-                json.object(
+                json.writeObject(
                     app.queues.map { queue in
                         var settings = QueueSettings(name: queue.name)
                         for field in queue.fields { settings.set(field) }
@@ -37,33 +38,33 @@ public struct AppsDocument: Sendable, JSONWritable {
     private enum CodingKeys: String, CodingKey { case apps }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { $0.put(.apps, apps.map(AppDocument.init)) }
+        json.writeObject(CodingKeys.self) { $0.put(.apps, apps.map(AppDocument.init)) }
     }
 }
 
 /// Answer of `PUT` and `DELETE /api/apps/{app}`: what has changed, or would.
 public struct AppReportDocument: Sendable, JSONWritable {
     private let report: AppReport
-    private let isTrial: Bool
+    private let isDryRun: Bool
 
-    public init(_ report: AppReport, isTrial: Bool) {
+    public init(_ report: AppReport, isDryRun: Bool) {
         self.report = report
-        self.isTrial = isTrial
+        self.isDryRun = isDryRun
     }
 
     private enum CodingKeys: String, CodingKey {
         case name, added, changed, removed, kept, overridden
-        case isTrial = "dry_run"
+        case isDryRun = "dry_run"
     }
 
     public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
+        json.writeObject(CodingKeys.self) { object in
             object.put(.name, report.name)
-            object.put(.isTrial, isTrial)
+            object.put(.isDryRun, isDryRun)
             object.put(.added, report.added)
             object.put(.changed, report.changed)
             object.put(.removed, report.removed)
-            object.put(.kept, report.kept)
+            object.put(.kept, report.unchanged)
             object.put(.overridden, report.overridden)
         }
     }

@@ -5,7 +5,7 @@ public import ApusService
 /// Answer of `DELETE /api/tasks`.
 public struct CancelledDocument: EncodedDocument {
     /// They were only counted.
-    public var isTrial: Bool
+    public var isDryRun: Bool
     /// They will not run.
     public var cancelled: Int
     /// They run, and were asked to stop.
@@ -16,14 +16,14 @@ public struct CancelledDocument: EncodedDocument {
     public var missing: [String]
 
     enum CodingKeys: String, CodingKey {
-        case isTrial = "dry_run"
+        case isDryRun = "dry_run"
         case cancelled, stopping
         case nextCursor = "next_cursor"
         case missing
     }
 
-    public init(_ outcome: CancelAllOutcome, isTrial: Bool) {
-        self.isTrial = isTrial
+    public init(_ outcome: CancelAllOutcome, isDryRun: Bool) {
+        self.isDryRun = isDryRun
         cancelled = outcome.cancelled
         stopping = outcome.requested
         nextCursor = outcome.next

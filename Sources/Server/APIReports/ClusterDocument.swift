@@ -20,20 +20,20 @@ public struct ClusterDocument: EncodedDocument {
     public var name: String
     /// 32 hexadecimal digits; nil until the cluster is founded.
     public var id: String?
-    public var answeredBy: String
+    public var respondingNode: String
     public var view: View
     /// Ascending by name: members, those that are gone, and those about to join.
     public var members: [MemberDocument]
     public var ledgers: [LedgerDocument]
-    public var takeovers: [TakeoverDocument]
+    public var failovers: [FailoverDocument]
     /// Tasks that takeovers found in copies.
     public var recovered: UInt64
     /// Tasks that are gone with all their copies; nil if nobody knows how many.
     public var lost: UInt64?
-    public var losses: [LossDocument]
+    public var losses: [LedgerLossDocument]
     /// Of the nodes that answer.
-    public var deadLetters: LettersDocument
-    public var outcomes: OutcomesDocument
+    public var deadLetters: DeadLetterStatsDocument
+    public var outcomes: RetainedOutcomesDocument
     /// About how many bytes of open tasks the nodes hold, and of outcomes that the registry lacks.
     public var queuedBytes: UInt64
     /// What a user should know or do.
@@ -41,12 +41,12 @@ public struct ClusterDocument: EncodedDocument {
     /// What a user should know, though it does not count against `status`; nil: a node of an earlier version has answered.
     public var notices: [String]?
     /// Nil: a node is of an earlier version.
-    public var tasks: TaskSumsDocument?
+    public var tasks: TaskTotalsDocument?
 
     enum CodingKeys: String, CodingKey {
         case status, name, id
-        case answeredBy = "answered_by"
-        case view, members, ledgers, takeovers, recovered, lost, losses
+        case respondingNode = "answered_by"
+        case view, members, ledgers, failovers = "takeovers", recovered, lost, losses
         case deadLetters = "dead_letters"
         case outcomes
         case queuedBytes = "queued_bytes"
@@ -59,23 +59,23 @@ public struct ClusterDocument: EncodedDocument {
         status = Self.isHealthy(report) ? "healthy" : "degraded"
         name = report.name
         id = report.id?.description
-        answeredBy = report.answeredBy.rawValue
+        respondingNode = report.respondingNode.rawValue
         view = View(
-            number: report.viewNumber, digest: digest(report.viewDigest), agree: report.viewsAgree,
+            number: report.viewNumber, digest: hexDigest(report.viewDigest), agree: report.viewsAgree,
             voters: report.voters.map(\.rawValue), copies: report.copies)
         members = report.members.map(MemberDocument.init)
         ledgers = report.ledgers.map(LedgerDocument.init)
-        takeovers = report.takeovers.map(TakeoverDocument.init)
-        losses = report.losses.map(LossDocument.init)
-        deadLetters = LettersDocument(report.letters)
-        outcomes = OutcomesDocument(report.retention)
+        failovers = report.failovers.map(FailoverDocument.init)
+        losses = report.losses.map(LedgerLossDocument.init)
+        deadLetters = DeadLetterStatsDocument(report.deadLetters)
+        outcomes = RetainedOutcomesDocument(report.retention)
         queuedBytes = report.retention.queuedBytes
-        recovered = sum(report.takeovers.map(\.recovered))
+        recovered = saturatingSum(report.failovers.map(\.recovered))
         let lostTasks = report.losses.compactMap(\.tasks)
-        lost = lostTasks.count == report.losses.count ? sum(lostTasks) : nil
+        lost = lostTasks.count == report.losses.count ? saturatingSum(lostTasks) : nil
         warnings = report.warnings
         notices = report.notices
-        tasks = report.tasks.map(TaskSumsDocument.init)
+        tasks = report.tasks.map(TaskTotalsDocument.init)
     }
 
     /// Nothing needs attention: all members alive (or gone as announced), of one view, every ledger available with all its
@@ -88,13 +88,13 @@ public struct ClusterDocument: EncodedDocument {
 }
 
 /// A view's digest: not a number in JSON, since 64 bits do not survive the doubles of many readers.
-func digest(_ value: UInt64) -> String {
+func hexDigest(_ value: UInt64) -> String {
     let digits = String(value, radix: 16)
     return String(repeating: "0", count: 16 - digits.utf8.count) + digits
 }
 
 /// Saturates: the summands come from peers.
-private func sum(_ values: [UInt64]) -> UInt64 {
+private func saturatingSum(_ values: [UInt64]) -> UInt64 {
     values.reduce(0) { total, value in
         let (sum, overflow) = total.addingReportingOverflow(value)
         return overflow ? .max : sum

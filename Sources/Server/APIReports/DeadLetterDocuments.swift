@@ -20,8 +20,8 @@ public struct DeadLetterChangeDocument: EncodedDocument {
 
     public init(_ outcome: DeadLetterChangeOutcome, isPurge: Bool) {
         action = isPurge ? "purged" : "retried"
-        count = outcome.done
-        left = outcome.left
+        count = outcome.changed
+        left = outcome.remaining
         rejected = outcome.rejected
         missing = outcome.missing.map(\.rawValue)
         skipped = []
@@ -30,7 +30,7 @@ public struct DeadLetterChangeDocument: EncodedDocument {
 }
 
 /// The dead letters of a node, or of the cluster.
-public struct LettersDocument: EncodedDocument {
+public struct DeadLetterStatsDocument: EncodedDocument {
     public var count: UInt64
     /// About how many bytes they take.
     public var bytes: UInt64
@@ -39,26 +39,26 @@ public struct LettersDocument: EncodedDocument {
     /// Given up since their nodes' processes began, since there were too many, or they were too old.
     public var dropped: UInt64
 
-    init(_ letters: NodeStatus.Letters) {
-        count = letters.count
-        bytes = letters.bytes
-        oldest = letters.oldest
-        dropped = letters.dropped
+    init(_ deadLetters: NodeStatus.DeadLetters) {
+        count = deadLetters.count
+        bytes = deadLetters.bytes
+        oldest = deadLetters.oldest
+        dropped = deadLetters.dropped
     }
 }
 
 /// What has ended and is kept in the ledgers of the nodes, but for dead letters.
-public struct OutcomesDocument: EncodedDocument {
+public struct RetainedOutcomesDocument: EncodedDocument {
     public var count: UInt64
     /// About how many bytes they take.
     public var bytes: UInt64
     /// Given up before their `result_ttl` since there were too many, though no registry has them, since their nodes'
     /// processes began.
-    public var cut: UInt64
+    public var evicted: UInt64
 
     init(_ retention: NodeStatus.Retention) {
         count = retention.outcomes
         bytes = retention.outcomeBytes
-        cut = retention.cut
+        evicted = retention.evicted
     }
 }

@@ -12,7 +12,7 @@ public struct DeadLetterGroupsDocument: EncodedDocument {
     public var missing: [String]
 
     public init(_ overview: DeadLetterOverview) {
-        groups = overview.groups.groups.prefix(Limits.toldGroups).map { DeadLetterGroupDocument($0) }
+        groups = overview.groups.groups.prefix(Limits.reportedDeadLetterGroups).map { DeadLetterGroupDocument($0) }
         searched = overview.groups.searched
         missing = overview.missing.map(\.rawValue)
     }
@@ -40,8 +40,8 @@ public struct DeadLetterGroupDocument: EncodedDocument {
     }
 
     init(_ group: DeadLetterGroup) {
-        error = group.likeness.error
-        message = group.likeness.message
+        error = group.signature.error
+        message = group.signature.message
         count = group.count
         queues = group.queues.sorted()
         taskTypes = group.taskTypes.sorted()
@@ -53,5 +53,5 @@ public struct DeadLetterGroupDocument: EncodedDocument {
 
 extension Limits {
     /// Groups of dead letters in one answer.
-    public static let toldGroups = 100
+    public static let reportedDeadLetterGroups = 100
 }

@@ -51,16 +51,16 @@ public struct LogLevelDocument: EncodedDocument {
     public var node: String
     public var level: String
     /// Seconds; nil: until the next change.
-    public var time: Double?
+    public var duration: Double?
 
     enum CodingKeys: String, CodingKey {
         case node, level
-        case time = "for"
+        case duration = "for"
     }
 
-    public init(node: NodeName, level: String, time: Duration?) {
+    public init(node: NodeName, level: String, duration: Duration?) {
         self.node = node.rawValue
         self.level = level
-        self.time = time.map { Double($0.milliseconds) / 1000 }
+        self.duration = duration.map { Double($0.milliseconds) / 1000 }
     }
 }

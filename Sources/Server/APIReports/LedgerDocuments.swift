@@ -36,7 +36,7 @@ public struct LedgerDocument: EncodedDocument {
 }
 
 /// A ledger that got a new primary since its old one was gone.
-public struct TakeoverDocument: EncodedDocument {
+public struct FailoverDocument: EncodedDocument {
     public var ledger: UInt32
     public var term: UInt64
     public var from: String
@@ -64,23 +64,23 @@ public struct TakeoverDocument: EncodedDocument {
         case left
     }
 
-    public init(_ takeover: Takeover) {
-        ledger = takeover.ledger.rawValue
-        term = takeover.term.rawValue
-        from = takeover.from.rawValue
-        to = takeover.to.rawValue
-        at = takeover.at
-        recovered = takeover.recovered
-        lastHeard = takeover.course?.lastHeard
-        decidedAt = takeover.course?.decidedAt
-        wasRunning = takeover.course?.wasRunning
-        firstStart = takeover.course?.firstStart
-        left = takeover.course?.left
+    public init(_ failover: Failover) {
+        ledger = failover.ledger.rawValue
+        term = failover.term.rawValue
+        from = failover.from.rawValue
+        to = failover.to.rawValue
+        at = failover.at
+        recovered = failover.recovered
+        lastHeard = failover.progress?.lastContact
+        decidedAt = failover.progress?.detectedAt
+        wasRunning = failover.progress?.interrupted
+        firstStart = failover.progress?.firstStart
+        left = failover.progress?.remaining
     }
 }
 
 /// A ledger of which no copy is left.
-public struct LossDocument: EncodedDocument {
+public struct LedgerLossDocument: EncodedDocument {
     public var ledger: UInt32
     public var primary: String
     /// Number of the view that gave it up.

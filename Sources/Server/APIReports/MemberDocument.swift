@@ -152,22 +152,22 @@ public struct MemberDocument: EncodedDocument {
         failed = status?.failed
         duplicatesDiscarded = status?.duplicatesDiscarded
         stolen = status?.stolen
-        view = View(number: status?.viewNumber, digest: status.map { digest($0.viewDigest) })
+        view = View(number: status?.viewNumber, digest: status.map { hexDigest($0.viewDigest) })
         isVoter = member.isVoter
         dataAgeSeconds = Double(member.dataAge.milliseconds) / 1000
         registry = Registry(isConnected: status?.isRegistryConnected, unwrittenResults: status?.unwrittenResults)
         disk = status.map { Disk($0.disk, $0.files) }
         turns = status?.turns.map(Turns.init)
-        mayStart = status?.standing.mayStart
-        reachesMajority = status?.standing.reachesMajority
-        unready = status?.standing.unreadiness
+        mayStart = status?.readiness.mayStart
+        reachesMajority = status?.readiness.reachesMajority
+        unready = status?.readiness.notReadyReason
     }
 }
 
 extension MemberDocument.Load {
     init(_ load: LoadDigest) {
         ready = load.ready
-        open = load.open
+        open = load.unfinished
         headPriority = Int(load.headPriority)
         oldestAgeSeconds = Double(load.oldestAge) / 10
         freeSlots = Int(load.freeSlots)
@@ -177,9 +177,9 @@ extension MemberDocument.Load {
 
 extension MemberDocument.Turns {
     init(_ turns: NodeStatus.Turns) {
-        usualSeconds = Self.seconds(turns.usual)
+        usualSeconds = Self.seconds(turns.p999)
         longestSeconds = Self.seconds(turns.longest)
-        usualWorkSeconds = Self.seconds(turns.usualWork)
+        usualWorkSeconds = Self.seconds(turns.p999Work)
         longestWorkSeconds = Self.seconds(turns.longestWork)
     }
 

@@ -28,7 +28,7 @@ public struct RecoveryDocument: EncodedDocument {
 
     /// False: a majority is there, the cluster decides by itself, and `recover` is refused.
     public var isNeeded: Bool
-    public var answeredBy: String
+    public var respondingNode: String
     /// Number of the view that things are missing of.
     public var view: UInt64
     public var voters: Int
@@ -43,7 +43,7 @@ public struct RecoveryDocument: EncodedDocument {
 
     enum CodingKeys: String, CodingKey {
         case isNeeded = "needed"
-        case answeredBy = "answered_by"
+        case respondingNode = "answered_by"
         case view, voters, majority
         case missingVoters = "missing_voters"
         case lostLedgers = "lost_ledgers"
@@ -53,13 +53,15 @@ public struct RecoveryDocument: EncodedDocument {
 
     public init(_ report: RecoveryReport, forcedView: UInt64? = nil) {
         isNeeded = report.isNeeded
-        answeredBy = report.answeredBy.rawValue
+        respondingNode = report.respondingNode.rawValue
         view = report.viewNumber
         voters = report.voters
         majority = report.majority
-        missingVoters = report.missingVoters.map { MissingVoter(name: $0.name.rawValue, hasOtherDisk: $0.hasOtherDisk) }
+        missingVoters = report.missingVoters.map {
+            MissingVoter(name: $0.name.rawValue, hasOtherDisk: $0.hasDifferentDisk)
+        }
         lostLedgers = report.lostLedgers.map(Ledger.init)
-        keptLedgers = report.keptLedgers.map(Ledger.init)
+        keptLedgers = report.survivingLedgers.map(Ledger.init)
         self.forcedView = forcedView
     }
 }
@@ -70,6 +72,6 @@ extension RecoveryDocument.Ledger {
         founder = ledger.founder.rawValue
         primary = ledger.primary.rawValue
         replicas = ledger.replicas.map(\.rawValue)
-        living = ledger.living.map(\.rawValue)
+        living = ledger.liveReplicas.map(\.rawValue)
     }
 }

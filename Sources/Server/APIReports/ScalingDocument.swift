@@ -42,13 +42,13 @@ public struct ScalingDocument: EncodedDocument {
     /// - Parameter name: lists only this queue. An unknown queue is listed as idle, because KEDA treats a missing value as an error.
     public init(_ report: ScalingReport, only name: String? = nil) {
         slots = report.slots
-        slotsWanted = report.slotsWanted
+        slotsWanted = report.desiredSlots
         nodes = report.nodes
-        nodesWanted = report.nodesWanted
+        nodesWanted = report.desiredNodes
         queues = report.queues.map { queue in
             Queue(
-                name: queue.name, arrivalRate: queue.arrivalRate, runSeconds: queue.run?.secondsValue,
-                ready: queue.ready, running: queue.running, slotsWanted: queue.slotsWanted)
+                name: queue.name, arrivalRate: queue.arrivalRate, runSeconds: queue.meanRunTime?.secondsValue,
+                ready: queue.ready, running: queue.running, slotsWanted: queue.desiredSlots)
         }
         if let name {
             let idle = Queue(name: name, arrivalRate: 0, runSeconds: nil, ready: 0, running: 0, slotsWanted: 0)

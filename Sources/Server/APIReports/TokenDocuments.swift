@@ -13,7 +13,7 @@ public struct TokenDocument: EncodedDocument {
     public var createdAt: Timestamp
     public var expiresAt: Timestamp?
 
-    public init(_ token: TokenSettings) {
+    public init(_ token: APITokenSettings) {
         name = token.name
         scopes = token.scopes.names
         queues = token.queues
@@ -35,7 +35,7 @@ public struct NewTokenDocument: EncodedDocument {
     public var token: String
     public var settings: TokenDocument
 
-    public init(_ token: String, _ settings: TokenSettings) {
+    public init(_ token: String, _ settings: APITokenSettings) {
         self.token = token
         self.settings = TokenDocument(settings)
     }
@@ -79,7 +79,7 @@ public struct CallerDocument: EncodedDocument {
     public var queues: [String]
     public var types: [String]
 
-    public init(_ token: TokenSettings?) {
+    public init(_ token: APITokenSettings?) {
         name = token?.name
         scopes = (token?.scopes.implied ?? .all).names
         queues = token?.queues ?? []

@@ -37,7 +37,7 @@ public struct WorkerDocument: EncodedDocument {
     /// Where it asked last; nil: only owners of its tasks know it.
     public var node: String?
     /// Seconds since it was heard of.
-    public var silence: Double?
+    public var lastHeardAgeSeconds: Double?
 
     enum CodingKeys: String, CodingKey {
         case name, state, host
@@ -47,24 +47,24 @@ public struct WorkerDocument: EncodedDocument {
         case queues, slots, busy, stuck
         case isShared = "shared_name"
         case running, node
-        case silence = "last_heard_age_seconds"
+        case lastHeardAgeSeconds = "last_heard_age_seconds"
     }
 
     public init(_ worker: WorkerSummary) {
         name = worker.name.rawValue
         state = worker.state.rawValue
-        host = worker.card.host
-        process = worker.card.process
-        app = worker.card.app
-        library = worker.card.library
+        host = worker.info.host
+        process = worker.info.process
+        app = worker.info.app
+        library = worker.info.library
         taskTypes = worker.taskTypes
         queues = worker.queues
         slots = worker.slots
         busy = worker.busy
-        stuck = Int(worker.card.stuck ?? 0)
-        isShared = worker.isShared
-        running = worker.runs.map { Run(taskID: $0.task, taskType: $0.taskType, since: $0.since) }
+        stuck = Int(worker.info.stuck ?? 0)
+        isShared = worker.isNameShared
+        running = worker.runningTasks.map { Run(taskID: $0.task, taskType: $0.taskType, since: $0.since) }
         node = worker.node?.rawValue
-        silence = worker.silence.map { Double($0.milliseconds) / 1000 }
+        lastHeardAgeSeconds = worker.timeSinceContact.map { Double($0.milliseconds) / 1000 }
     }
 }

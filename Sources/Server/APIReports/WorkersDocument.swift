@@ -45,9 +45,9 @@ public struct WorkersDocument: EncodedDocument {
     /// Nil: the node is of an earlier version.
     public var workers: [WorkerDocument]?
 
-    public init(_ workforce: Workforce) {
-        workers = workforce.workers.map(WorkerDocument.init)
-        nodes = workforce.nodes.map { node in
+    public init(_ workerList: WorkerList) {
+        workers = workerList.workers.map(WorkerDocument.init)
+        nodes = workerList.nodes.map { node in
             Node(
                 node: node.node.rawValue, isReachable: node.isReachable, taskTypes: node.taskTypes,
                 slots: node.slots.map(Slot.init))
@@ -58,7 +58,7 @@ public struct WorkersDocument: EncodedDocument {
 }
 
 extension WorkersDocument.Slot {
-    init(_ slot: NodeWorkers.Slot) {
+    init(_ slot: NodeSlots.Slot) {
         self.slot = slot.index
         isBusy = slot.task != nil
         taskID = slot.task

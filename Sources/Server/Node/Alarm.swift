@@ -12,12 +12,12 @@ final class Alarm<Time: Comparable & Sendable>: @unchecked Sendable {
     init(on scheduler: any Scheduler) { self.scheduler = scheduler }
 
     /// - Parameter wait: how far away `due` is.
-    func set(for due: Time, after wait: @autoclosure () -> Duration, _ ring: @escaping @Sendable () -> Void) {
+    func set(for due: Time, after wait: @autoclosure () -> Duration, _ action: @escaping @Sendable () -> Void) {
         if let pending, pending.due <= due { return }
         cancel()
         let timer = scheduler.schedule(after: max(wait(), .zero)) { [self] in
             pending = nil
-            ring()
+            action()
         }
         pending = (due, timer)
     }

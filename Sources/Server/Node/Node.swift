@@ -19,10 +19,10 @@ public final class Node: Sendable {
     private let loop: EventLoop
     private let lock: DirectoryLock
     private let core: NodeCore
-    private let spareMemory: SpareMemory
+    private let spareMemory: MemoryTrimmer
     private let workFiles: WorkFiles
     /// For what serves the node's clients.
-    public let clients: any StreamNetwork
+    public let clientNetwork: any StreamNetwork
 
     /// Takes the data folder, reads what is in it, and writes down the generation of this start.
     ///
@@ -55,17 +55,17 @@ public final class Node: Sendable {
         }
         let stored = try StoredNode(configuration, volume: volume, on: loop, seed: random.next(), logger: logger)
         // A new node has nothing to go on with, and would wait for room where nobody sees it.
-        if stored.journal.isNew { try volume.check(configuration.journalSegmentBytes) }
+        if stored.journal.isNew { try volume.checkFreeSpace(configuration.journalSegmentBytes) }
         // Links and clients of hosts that vanished would fill the limits of both; half a minute and three probes end them.
         let network = TCPNetwork(
             on: loop, keepAlive: TCPNetwork.KeepAlive(idle: .seconds(30), interval: .seconds(10), probes: 3))
-        let door = try Door(configuration, view: stored.record.view, scheduler: loop)
-        let links = door.makeLinks(
+        let authenticator = try PeerAuthenticator(configuration, view: stored.record.view, scheduler: loop)
+        let links = authenticator.makeLinks(
             PeerLinks.Settings(
                 address: configuration.peer, clusterName: configuration.cluster,
                 node: NodeCore.identity(configuration, stored), cluster: stored.record.view?.cluster,
                 seed: random.next()), on: network)
-        clients = network
+        clientNetwork = network
         let registry: any Registry =
             if let url {
                 RedisRegistry(on: loop, url: url, cluster: configuration.cluster, seed: random.next())
@@ -73,21 +73,21 @@ public final class Node: Sendable {
                 StaticRegistry(scheduler: loop)
             }
         let discards = DispatchQueue(label: "apus.discard", qos: .utility)
-        spareMemory = SpareMemory(on: discards)
-        workFiles = WorkFiles(configuration.workDirectory, age: configuration.fileAge, logger: logger)
+        spareMemory = MemoryTrimmer(on: discards)
+        workFiles = WorkFiles(configuration.workDirectory, age: configuration.fileRetention, logger: logger)
         var platform = NodePlatform(
-            scheduler: loop, transport: links, door: door, registry: registry, volume: volume,
+            scheduler: loop, transport: links, authenticator: authenticator, registry: registry, volume: volume,
             results: DiskVolume(configuration.dataDirectory, on: loop),
-            past: PastPlatform(in: configuration.dataDirectory),
+            history: HistoryPlatform(in: configuration.dataDirectory),
             openGossip: { received, unreachable in
                 try UDPSocket(
                     on: loop, bind: configuration.gossip, onReceive: { received($0, $1) },
                     // Only a refused port says something about the process: a pulled cable says nothing.
                     onUnreachable: { address, error in if error.code == ECONNREFUSED { unreachable(address) } })
             }, observePauses: { threshold, report in loop.observePauses(longerThan: threshold, report) },
-            lastTurn: { loop.lastTurn.monotonic }, turns: { loop.turns },
-            discard: { remains in discards.async { remains.free() } }, ownHosts: ownAddresses(),
-            handlerExecutor: nil, suspects: Suspects(in: configuration.dataDirectory, logger: logger),
+            lastTurn: { loop.lastTurn.monotonic }, turns: { loop.turnStats },
+            discard: { garbage in discards.async { garbage.release() } }, ownHosts: localInterfaceAddresses(),
+            handlerExecutor: nil, suspects: CrashSuspects(in: configuration.dataDirectory, logger: logger),
             seed: random.next())
         platform.workFiles = workFiles
         core = NodeCore(configuration, on: platform, stored: stored, handlers: handlers, logger: logger)
@@ -101,10 +101,10 @@ public final class Node: Sendable {
 
     /// Listens to peers and gossip, and begins to join. Returns before the node is a member: `service.unreadiness` tells.
     /// - Parameter before: runs first, on a loop that runs; nobody hears of a node for which it throws.
-    public func start(before: () async throws -> Void = {}) async throws {
+    public func start(prepare: () async throws -> Void = {}) async throws {
         loop.start()
         do {
-            try await before()
+            try await prepare()
             try await core.start()
             workFiles.start(on: loop)
         } catch {
@@ -117,8 +117,8 @@ public final class Node: Sendable {
     /// is left is taken over like that of a node that died.
     ///
     /// - Parameter beforeFarewell: runs while the node is still a member, and can therefore still forward requests.
-    public func leave(within limit: Duration, beforeFarewell: () async -> Void = {}) async {
-        await core.leave(within: limit, beforeFarewell: beforeFarewell)
+    public func leave(within limit: Duration, beforeLeaving: () async -> Void = {}) async {
+        await core.leave(within: limit, beforeLeaving: beforeLeaving)
     }
 
     /// The name service says now where the seeds are: they are asked.
@@ -134,13 +134,13 @@ public final class Node: Sendable {
     }
 
     /// Why the node cannot even hand over what it has; nil as long as it can, also when a client has asked it to leave.
-    public var breakdown: String? { core.breakdown }
+    public var fatalFailure: String? { core.fatalFailure }
 
     /// `failure` returns: nobody needs to know any more.
-    public func stopWaiting() { core.stopWaiting() }
+    public func cancelStopWait() { core.cancelStopWait() }
 
     /// Returns when the node cannot go on, and why.
-    public func failure() async -> String { await core.failure() }
+    public func waitForStopReason() async -> String { await core.waitForStopReason() }
 }
 
 extension UDPSocket: DatagramChannel {}

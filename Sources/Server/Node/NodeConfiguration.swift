@@ -33,11 +33,11 @@ public struct NodeConfiguration: Sendable {
     /// When an entry of the journal counts as durable.
     public var sync: SyncPolicy
     /// What a node does that has lost the other half of a cluster of two, and knows of no tie-breaker.
-    public var onSplit: SplitPolicy
+    public var onPartition: PartitionPolicy
     /// The cluster keys at the start; nil: it has none. A cluster that is founded with a key lets nobody else in.
     public var keys: KeyRing?
     /// Somebody has said that the network is trusted: the node does not warn that it is open, and joins without a key.
-    public var isOpen = false
+    public var isTrustedNetwork = false
     /// The second address for clients, which refuses changes.
     public var readOnlyHTTP: Address?
     /// This node requires tokens regardless of the cluster's setting.
@@ -51,7 +51,7 @@ public struct NodeConfiguration: Sendable {
     /// Queues that have metrics of their own: the first ones that the node meets.
     public var metricsQueues = 50
     /// What the register of ended tasks may take on the disk; 0: there is none.
-    public var registerBytes = 256 << 20
+    public var archiveBytes = 256 << 20
     /// Where plots link to: a URL with `{type}`, `{queue}`, `{from}` and `{to}` in it.
     public var grafana: String?
     /// Whether the journal writes through io_uring where the kernel allows it.
@@ -62,7 +62,7 @@ public struct NodeConfiguration: Sendable {
     public var tasksPerStep = Limits.tasksPerStep
     /// Each record and message is read as soon as it is written, and the node ends if it cannot be: in debug builds and in the
     /// simulator. Others would find out when they need it.
-    public var readsBack = Self.isDebugBuild
+    public var verifiesEncoding = Self.isDebugBuild
     /// About how many bytes the idempotency keys of a ledger may take; nil: as follows from `maxQueuedBytes`.
     public var maxKeyBytes: Int?
     /// Ledgers of nodes that have gone, beyond which new nodes go on with the oldest.
@@ -70,21 +70,21 @@ public struct NodeConfiguration: Sendable {
     /// How much a ledger keeps of what has ended.
     public var retention = Retention()
     /// Images and mails that tasks have left in the work folder are removed after so long; nil: never.
-    public var fileAge: Duration?
+    public var fileRetention: Duration?
     /// A type that no worker has served for so long is forgotten.
-    public var typeMemory = Limits.workerTypeMemory
+    public var typeRetention = Limits.workerTypeRetention
     /// Milliseconds for which the firing of a schedule is known by its key.
-    public var firingMemory = Limits.firingMemory
+    public var firingKeyRetention = Limits.firingKeyMilliseconds
     /// Nodes that have gone are forgotten after so long.
-    public var memberMemory = Duration.seconds(86_400)
+    public var memberRetention = Duration.seconds(86_400)
     /// Of all its loggers. Nil: the program that the node is in has loggers of its own.
     public var logLevel: SharedLogLevel?
     /// What is lost of the log; nil: it is not this program's.
-    public var logLoss: (@Sendable () -> LogLoss)?
+    public var logLoss: (@Sendable () -> DroppedLogLines)?
     /// Of HTTPS; nil: clients speak plainly. On the loop.
     public var certificate: (@Sendable () -> CertificateState)?
     /// Told of every end of a task that this node owns, once it is committed, and of some again after a takeover. On the loop.
-    public var whenEnded: (@Sendable (TaskRecord, _ now: Timestamp) -> Void)?
+    public var onTaskFinished: (@Sendable (TaskRecord, _ now: Timestamp) -> Void)?
 
     private static var isDebugBuild: Bool {
         #if DEBUG
@@ -94,7 +94,7 @@ public struct NodeConfiguration: Sendable {
         #endif
     }
 
-    public enum SplitPolicy: String, Sendable, CaseIterable {
+    public enum PartitionPolicy: String, Sendable, CaseIterable {
         /// Goes on alone if the other process is proven to be gone.
         case survive
         /// Waits for the other in any case.
@@ -105,7 +105,7 @@ public struct NodeConfiguration: Sendable {
         name: NodeName, cluster: String, http: Address, peer: Address, gossip: Address, advertise: String,
         dataDirectory: String, workDirectory: String, seeds: [Seed], slots: Int,
         maxQueued: Int, maxQueuedBytes: Int = 1 << 30, copies: UInt8 = 2,
-        sync: SyncPolicy = .always, onSplit: SplitPolicy = .survive
+        sync: SyncPolicy = .always, onPartition: PartitionPolicy = .survive
     ) {
         self.name = name
         self.cluster = cluster
@@ -121,6 +121,6 @@ public struct NodeConfiguration: Sendable {
         self.maxQueuedBytes = maxQueuedBytes
         self.copies = copies
         self.sync = sync
-        self.onSplit = onSplit
+        self.onPartition = onPartition
     }
 }

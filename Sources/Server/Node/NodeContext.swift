@@ -14,7 +14,7 @@ final class NodeContext: Sendable {
     let scheduler: any Scheduler
     let loop: NodeLoop
     let transport: any PeerTransport
-    let door: Door
+    let authenticator: PeerAuthenticator
     let registry: any Registry
     let volume: any Volume
     /// For large results.
@@ -22,29 +22,29 @@ final class NodeContext: Sendable {
     /// When the loop last turned. From any thread.
     let lastTurn: @Sendable () -> Instant
     /// On the loop.
-    let turns: @Sendable () -> LoopTurns
-    let discard: @Sendable (Remains) -> Void
+    let turns: @Sendable () -> LoopTurnStats
+    let discard: @Sendable (DeferredRelease) -> Void
     /// The addresses of this machine; nil: every machine's word counts as that of this one. See `Membership.Settings`.
     let ownHosts: Set<String>?
     /// Where handlers run; nil: Swift's global pool.
     let handlerExecutor: (any TaskExecutor)?
     /// What may end a process; nil: nobody looks.
-    let suspects: Suspects?
+    let suspects: CrashSuspects?
     let workFiles: WorkFiles?
     let logger: Logger
     let profile: MemberProfile
     let meters: NodeMeters
     let ignored: IgnoredErrors
     let missingLinks = MissingLinks()
-    let attendance = Attendance()
-    let tokenless = TokenlessHosts()
+    let workerPresence = WorkerPresence()
+    let tokenless = UnauthenticatedHosts()
     /// Open while this node has a permit, also when it drains.
     let permit = PermitWindow()
-    let intrusions = Intrusions()
-    let arrival = Arrival()
-    let typeSearch = TypeSearch()
-    let began: Instant
-    let distances = Distances()
+    let unauthenticatedPeers = UnauthenticatedPeerLog()
+    let startupReadiness = StartupReadiness()
+    let typeSearch = TypeLookupLimiter()
+    let startedAt: Instant
+    let roundTripTimes = RoundTripTimes()
 
     private struct Shared {
         var identity: NodeID
@@ -58,7 +58,7 @@ final class NodeContext: Sendable {
             "dismissed_nodes", limit: Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
         /// Processes that are to be linked, and are not: since when.
         var unlinked: [NodeID: Instant] = [:]  // Bound: members.
-        var detours: UInt64 = 0
+        var relayCount: UInt64 = 0
         var peers: [NodeName: NodeID] = [:]  // Bound: members.
         var stores: [NodeName: StoreID] = [:]  // Bound: members.
         /// A node that is away for less than a day is expected back, and its tasks are taken.
@@ -72,14 +72,14 @@ final class NodeContext: Sendable {
         var settings: ClusterSettings?
         var seeds: [Seed]
 
-        mutating func sumTypes(at now: Instant) {
-            typesOfOthers = taskTypes.all(at: now).reduce(into: []) { $0.formUnion($1.value.types) }
+        mutating func recomputeTypesOfOthers(at now: Instant) {
+            typesOfOthers = taskTypes.unexpiredEntries(at: now).reduce(into: []) { $0.formUnion($1.value.types) }
         }
     }
     private let shared: Mutex<Shared>
     /// No lock guards it, since every call between actors reads it: it is set before anything runs, and taken away when
     /// nothing does any more.
-    nonisolated(unsafe) private var composed: Colleagues?
+    nonisolated(unsafe) private var storedComponents: NodeComponents?
 
     init(
         configuration: NodeConfiguration, identity: NodeID, profile: MemberProfile, platform: NodePlatform,
@@ -89,9 +89,9 @@ final class NodeContext: Sendable {
         self.profile = profile
         scheduler = platform.scheduler
         loop = NodeLoop(platform.scheduler)
-        began = platform.scheduler.now
+        startedAt = platform.scheduler.now
         transport = platform.transport
-        door = platform.door
+        authenticator = platform.authenticator
         registry = platform.registry
         volume = platform.volume
         resultFiles = platform.results
@@ -149,16 +149,16 @@ final class NodeContext: Sendable {
     }
 
     /// The other actors: set once, before anything runs.
-    var colleagues: Colleagues {
+    var components: NodeComponents {
         get {
-            guard let composed else { preconditionFailure("not yet composed") }
-            return composed
+            guard let storedComponents else { preconditionFailure("not yet composed") }
+            return storedComponents
         }
-        set { composed = newValue }
+        set { storedComponents = newValue }
     }
 
     /// The actors refer to each other by way of this: without it they are freed.
-    func dissolve() { composed = nil }
+    func releaseComponents() { storedComponents = nil }
 
     // MARK: Links
 
@@ -178,10 +178,10 @@ final class NodeContext: Sendable {
     /// Nil: it is linked, or not to be.
     func unlinkedSince(_ process: NodeID) -> Instant? { shared.withLock { $0.unlinked[process] } }
     /// Counts messages that go another way.
-    func nextDetour() -> UInt64 {
+    func nextRelayNumber() -> UInt64 {
         shared.withLock { shared in
-            shared.detours += 1
-            return shared.detours
+            shared.relayCount += 1
+            return shared.relayCount
         }
     }
 
@@ -194,7 +194,7 @@ final class NodeContext: Sendable {
         shared.withLock { shared in shared.peers[name].map { shared.links[name] == $0 } ?? false }
     }
     func isLinked(_ id: NodeID) -> Bool { shared.withLock { $0.links[id.name] == id } }
-    func linkUp(_ id: NodeID) {
+    func recordLinkUp(_ id: NodeID) {
         shared.withLock { shared in
             shared.links[id.name] = id
             shared.unlinked[id] = nil
@@ -216,20 +216,20 @@ final class NodeContext: Sendable {
     func setTaskTypes(_ types: Set<String>, in queues: [String], of id: NodeID) {
         shared.withLock { [now] shared in
             shared.taskTypes.set(id.name, to: (id, types, queues), at: now)
-            shared.sumTypes(at: now)
+            shared.recomputeTypesOfOthers(at: now)
         }
     }
     /// Forgets what nodes could run that have been away for long. Those that are here say it once, with their link.
-    func forgetDeparted() {
+    func expireDepartedNodes() {
         shared.withLock { [now] shared in
             for name in shared.links.keys.sorted() { shared.taskTypes.renew(name, at: now) }
-            shared.taskTypes.expire(at: now)
-            shared.sumTypes(at: now)
+            shared.taskTypes.removeExpired(at: now)
+            shared.recomputeTypesOfOthers(at: now)
         }
     }
-    var tables: [TableFigure] {
+    var tableStats: [TableStats] {
         shared.withLock { [now] shared in
-            [shared.taskTypes.figure(at: now), shared.lostLinks.figure(at: now), shared.dismissed.figure(at: now)]
+            [shared.taskTypes.stats(at: now), shared.lostLinks.stats(at: now), shared.dismissed.stats(at: now)]
         }
     }
     /// What any other node can run, or could when it was last heard of, a day ago at most.
@@ -240,7 +240,7 @@ final class NodeContext: Sendable {
         set { shared.withLock { $0.typesOfWorkers = newValue } }
     }
     /// - Parameter isLost: the other side closed it without a word.
-    func linkDown(_ id: NodeID, isLost: Bool) {
+    func recordLinkDown(_ id: NodeID, isLost: Bool) {
         shared.withLock { [now] shared in
             if isLost {
                 shared.lostLinks.set(id.name, to: now, at: now)
@@ -257,7 +257,7 @@ final class NodeContext: Sendable {
         shared.withLock { [now] in $0.dismissed.value(of: process, at: now) != nil }
     }
     /// When a link to a process of this name was last closed by its side, without a word.
-    func lostLink(to name: NodeName) -> Instant? {
+    func linkLossTime(to name: NodeName) -> Instant? {
         shared.withLock { [now] shared in shared.lostLinks.value(of: name, at: now) }
     }
     /// How often a link came or went.

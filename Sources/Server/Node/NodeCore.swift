@@ -12,9 +12,9 @@ import Synchronization
 package final class NodeCore: Sendable {
     let context: NodeContext
     private let platform: NodePlatform
-    private let stopping = Mutex(Stopping())
+    private let stopState = Mutex(StopState())
 
-    private struct Stopping {
+    private struct StopState {
         var reason: String?
         var waiters: [CheckedContinuation<String, Never>] = []
     }
@@ -41,18 +41,18 @@ package final class NodeCore: Sendable {
         context = NodeContext(
             configuration: configuration, identity: Self.identity(configuration, stored), profile: profile,
             platform: platform, logger: logger)
-        context.colleagues = Colleagues(
-            membership: MembershipActor(context, known: stored.record.view, seed: random.next()),
-            views: ViewKeeper(context, record: stored.record, former: stored.former, seed: random.next()),
+        context.components = NodeComponents(
+            membership: GossipActor(context, known: stored.record.view, seed: random.next()),
+            views: ViewDriver(context, record: stored.record, former: stored.previousGeneration, seed: random.next()),
             queue: OwnedQueue(context, taskTypes: Set(handlers.map(\.taskType)), seed: random.next()),
             replicas: Replicas(context, recovered: stored.ledgers, closed: stored.closed),
-            ledgers: LedgerKeeper(context, recovered: stored.journal),
-            fence: PermitKeeper(context, known: stored.record.view),
+            ledgerWriter: LedgerWriter(context, recovered: stored.journal),
+            fence: PermitManager(context, known: stored.record.view),
             slots: SlotPool(context, handlers: handlers, seed: random.next()),
-            registry: RegistryLink(context, candidate: ClusterID(high: random.next(), low: random.next())),
+            registry: RegistryActor(context, candidate: ClusterID(high: random.next(), low: random.next())),
             results: ResultStore(context, files: stored.results),
-            desk: WorkerRequests(context, types: stored.workerTypes), activity: ActivityLog(context),
-            past: PastKeeper(context, on: platform.past, recovered: stored.ledgers), node: self)
+            workerRequests: WorkerRequests(context, types: stored.workerTypes), activity: LiveStatsRecorder(context),
+            history: HistoryRecorder(context, on: platform.history, recovered: stored.ledgers), node: self)
     }
 
     package var service: any ClusterService { NodeService(context) }
@@ -62,22 +62,24 @@ package final class NodeCore: Sendable {
 
     /// Listens to peers and gossip, and begins to join. Returns before the node is a member: `service.unreadiness` tells.
     package func start() async throws {
-        await context.colleagues.ledgers.open(on: context.loop)
+        await context.components.ledgerWriter.open(on: context.loop)
         // Before any primary can ask.
         await onLoop { [context] in
-            context.door.onRefusal = { [weak context] reason in
-                context?.ignore(reason, at: .clusterKey, "the connection was closed", isComplaint: false)
+            context.authenticator.onRejection = { [weak context] reason in
+                context?.ignore(reason, at: .clusterKey, "the connection was closed", raisesWarning: false)
             }
             guard let view = context.view else { return }
-            context.replicas.recall(view)
+            context.replicas.restoreView(view)
         }
-        _ = try await context.transport.start(delegate: Switchboard(context))
+        _ = try await context.transport.start(delegate: RPCDispatcher(context))
         try await onLoop { [self] in
-            let actors = context.colleagues
+            let actors = context.components
             let channel = try platform.openGossip(
                 { bytes, address in actors.membership.onLoop { $0.receive(bytes, from: address) } },
                 { address in actors.membership.onLoop { $0.handle(.portUnreachable(address)) } })
-            platform.observePauses(Limits.fencePause) { [context] gap in context.fence.paused(for: gap) }
+            platform.observePauses(Limits.permitPauseThreshold) { [context] gap in
+                context.fence.handlePause(lasting: gap)
+            }
             actors.membership.onLoop { $0.start(channel) }
             context.views.start()
             context.fence.start()
@@ -85,17 +87,17 @@ package final class NodeCore: Sendable {
             actors.slots.onLoop { $0.start() }
             actors.registry.onLoop { $0.start() }
             context.results.start()
-            actors.desk.onLoop { $0.start() }
+            actors.workerRequests.onLoop { $0.start() }
             context.activity.start()
-            context.past.start()
-            for notice in context.openNotices { context.logger.warning("\(notice)") }
+            context.history.start()
+            for notice in context.unauthenticatedNotices { context.logger.warning("\(notice)") }
         }
         context.logger.info("node started", metadata: ["generation": "\(context.identity.generation)"])
     }
 
     func setSeeds(_ seeds: [Seed]) {
         context.seeds = seeds
-        context.scheduler.execute { [actors = context.colleagues] in
+        context.scheduler.execute { [actors = context.components] in
             actors.membership.onLoop { $0.handle(.join(seeds: seeds.flatMap(\.addresses))) }
         }
     }
@@ -104,42 +106,42 @@ package final class NodeCore: Sendable {
     /// is left is taken over like that of a node that died. Returns at once when the node cannot go on: see `breakdown`.
     ///
     /// - Parameter beforeFarewell: runs while the node is still a member, and can therefore still forward requests.
-    package func leave(within limit: Duration, beforeFarewell: () async -> Void = {}) async {
-        let actors = context.colleagues
+    package func leave(within limit: Duration, beforeLeaving: () async -> Void = {}) async {
+        let actors = context.components
         let deadline = context.now + limit
         await onLoop {
             actors.queue.onLoop { $0.drain() }
             actors.slots.onLoop { $0.drain() }
         }
         // Twice in a row: a voter that had not heard of the drain may just be giving this node a new ledger.
-        var done = 0
-        while done < 2, context.now < deadline {
+        var idleChecks = 0
+        while idleChecks < 2, context.now < deadline {
             let isDone = await onLoop { [context] in
                 // Without anybody to commit with, outcomes cannot be settled: nothing is left to wait for but the handlers.
                 let isSettled = actors.slots.onLoop {
-                    $0.isIdle || !$0.isBusy && !context.views.hasCompany
+                    $0.isIdle || !$0.isBusy && !context.views.hasLivePeer
                 }
                 return isSettled && !context.views.isNeeded && actors.registry.onLoop { $0.isIdle }
                     && (context.results.count == 0 || !actors.queue.onLoop { $0.isHandingOver })
             }
-            done = isDone ? done + 1 : 0
+            idleChecks = isDone ? idleChecks + 1 : 0
             // A state to be reached, looked at twenty times a second: nobody is waiting for the result more urgently.
-            await pause(.milliseconds(50))
+            await sleep(for: .milliseconds(50))
         }
         // A node that breaks down says nothing: the others find out, as when it is killed.
-        guard breakdown == nil else { return }
-        await beforeFarewell()
+        guard fatalFailure == nil else { return }
+        await beforeLeaving()
         await actors.membership.leave()
         context.logger.info("left the cluster")
     }
 
     /// Stops the actors, makes the journal durable, and closes the links. The loop has to run until this returns.
     package func stop() async {
-        let actors = context.colleagues
+        let actors = context.components
         await onLoop { [context] in
             actors.registry.onLoop { $0.stop() }
             context.results.stop()
-            actors.desk.onLoop { $0.stop() }
+            actors.workerRequests.onLoop { $0.stop() }
             context.activity.stop()
             actors.slots.onLoop { $0.stop() }
             context.fence.stop()
@@ -148,43 +150,45 @@ package final class NodeCore: Sendable {
             actors.membership.onLoop { $0.stop() }
             context.registry.stop()
         }
-        await actors.ledgers.close(on: context.loop)
-        await actors.past.close(on: context.loop)
+        await actors.ledgerWriter.close(on: context.loop)
+        await actors.history.close(on: context.loop)
         await context.transport.shutdown()
     }
 
     /// The node cannot go on. The first reason counts, but for those of a node that leaves in good order.
-    func stopBecause(_ reason: String) {
-        let waiters = stopping.withLock { stopping -> [CheckedContinuation<String, Never>] in
-            guard stopping.reason.map({ Self.isInGoodOrder($0) }) ?? true else { return [] }
-            stopping.reason = reason
-            defer { stopping.waiters = [] }
-            return stopping.waiters
+    func requestStop(_ reason: String) {
+        let waiters = stopState.withLock { stopState -> [CheckedContinuation<String, Never>] in
+            guard stopState.reason.map({ Self.isGracefulStop($0) }) ?? true else { return [] }
+            stopState.reason = reason
+            defer { stopState.waiters = [] }
+            return stopState.waiters
         }
         for waiter in waiters { waiter.resume(returning: reason) }
     }
 
     /// The reason if a client has asked for it.
-    package static let askedToLeave = "asked to leave"
+    package static let leaveRequestedByClient = "asked to leave"
 
-    private static let toldToLeave = "told to leave"
-    private static func isInGoodOrder(_ reason: String) -> Bool { reason == askedToLeave || reason == toldToLeave }
+    private static let leaveRequestedLocally = "told to leave"
+    private static func isGracefulStop(_ reason: String) -> Bool {
+        reason == leaveRequestedByClient || reason == leaveRequestedLocally
+    }
 
     /// `failure` returns: nobody needs to know any more.
-    package func stopWaiting() { stopBecause(Self.toldToLeave) }
+    package func cancelStopWait() { requestStop(Self.leaveRequestedLocally) }
 
     /// Why the node cannot even hand over what it has; nil as long as it can.
-    package var breakdown: String? { stopReason.flatMap { Self.isInGoodOrder($0) ? nil : $0 } }
+    package var fatalFailure: String? { stopReason.flatMap { Self.isGracefulStop($0) ? nil : $0 } }
 
     /// Why the node cannot go on; nil as long as it can.
-    package var stopReason: String? { stopping.withLock { $0.reason } }
+    package var stopReason: String? { stopState.withLock { $0.reason } }
 
     /// Returns when the node cannot go on, and why.
-    package func failure() async -> String {
+    package func waitForStopReason() async -> String {
         await withCheckedContinuation { continuation in
-            let reason = stopping.withLock { stopping -> String? in
-                if stopping.reason == nil { stopping.waiters.append(continuation) }
-                return stopping.reason
+            let reason = stopState.withLock { stopState -> String? in
+                if stopState.reason == nil { stopState.waiters.append(continuation) }
+                return stopState.reason
             }
             if let reason { continuation.resume(returning: reason) }
         }
@@ -192,11 +196,11 @@ package final class NodeCore: Sendable {
 
     /// Nothing of the node runs any more: its actors, which refer to each other in a circle, are freed. A process of its own
     /// need not do this; the simulator ends thousands of nodes.
-    package func dissolve() { context.dissolve() }
+    package func releaseComponents() { context.releaseComponents() }
 
     // MARK: The loop
 
-    private func pause(_ duration: Duration) async {
+    private func sleep(for duration: Duration) async {
         await withCheckedContinuation { continuation in
             context.scheduler.execute { [context] in
                 _ = context.scheduler.schedule(after: duration) { continuation.resume() }
@@ -231,64 +235,64 @@ extension NodeCore {
 
     /// Whether it would start a task now: the view lists it, a majority lets it, and it does not drain.
     package var mayStart: Bool {
-        isConfirmed && !context.colleagues.queue.onLoop { $0.isDraining }
+        isConfirmed && !context.components.queue.onLoop { $0.isDraining }
             && context.fence.isValid
     }
 
     /// The ledgers that this node serves: term, what it knows to be committed, and the tasks.
-    package var served: [ServedLedger] {
-        context.colleagues.queue.onLoop { queue in
-            queue.owner.ownedLedgers.compactMap { queue.owner.served($0) }
+    package var servedLedgers: [ServedLedger] {
+        context.components.queue.onLoop { queue in
+            queue.owner.ownedLedgers.compactMap { queue.owner.servedLedger($0) }
         }
     }
 
     /// See `TaskOwner.derivedFault`.
-    package var derivedFault: String? { context.colleagues.queue.onLoop { $0.owner.derivedFault() } }
+    package var derivedFault: String? { context.components.queue.onLoop { $0.owner.firstInvariantViolation() } }
 
     /// Why a task that this node owns does not run.
     package func waitCause(of id: TaskID) -> WaitCause? {
-        context.colleagues.queue.onLoop { queue in
+        context.components.queue.onLoop { queue in
             queue.owner.task(id).map { queue.owner.waitCause(of: $0, at: context.now) }
         }
     }
 
     /// What this node, as its home, says is in the way of a schedule's next firing; nil: nothing, or it is no schedule's home.
     package func problem(ofSchedule name: String) -> String? {
-        context.colleagues.queue.onLoop { $0.schedules(name).first?.problem }
+        context.components.queue.onLoop { $0.scheduleStatuses(name).first?.problem }
     }
 
     /// The copies that this node keeps as a backup, ascending.
     package var copies: [LedgerCopy] { context.replicas.copies }
 
     /// Bytes that it holds and has not written yet.
-    package var unwrittenBytes: Int { context.ledgers.journal.status.bufferedBytes }
+    package var unwrittenBytes: Int { context.ledgerWriter.journal.status.bufferedBytes }
 
     /// Whom it knows, itself among them, and whether they live.
-    package var membersKnown: [(id: NodeID, isLiving: Bool)] {
-        context.colleagues.membership.onLoop { membership in membership.members.map { ($0.id, $0.state.isLiving) } }
+    package var knownMembers: [(id: NodeID, isLiving: Bool)] {
+        context.components.membership.onLoop { membership in membership.members.map { ($0.id, $0.state.isLiving) } }
     }
 
     /// How much there is here of what comes and goes, by what that is.
-    package var sizes: [String: Int] {
-        let queue = context.colleagues.queue.onLoop { queue in
-            Dictionary(queue.tables.map { ($0.name, $0.entries) }, uniquingKeysWith: { first, _ in first }).merging(
+    package var collectionSizes: [String: Int] {
+        let queue = context.components.queue.onLoop { queue in
+            Dictionary(queue.tableStats.map { ($0.name, $0.entries) }, uniquingKeysWith: { first, _ in first }).merging(
                 [
                     "tasks": queue.owner.ownedLedgers.reduce(0) {
-                        $0 + (queue.owner.served($1)?.copy.state.tasks.count ?? 0)
+                        $0 + (queue.owner.servedLedger($1)?.copy.state.tasks.count ?? 0)
                     },
-                    "keys": queue.owner.keys.count, "outcomes": queue.owner.outcomes.count,
-                    "open tasks": queue.owner.openCount,
+                    "keys": queue.owner.keySummary.count, "outcomes": queue.owner.outcomeSummary.count,
+                    "open tasks": queue.owner.unfinishedCount,
                 ], uniquingKeysWith: { first, _ in first })
         }
         let others = [
             "copied tasks": copies.reduce(0) { $0 + $1.state.tasks.count }, "ledgers": view?.ledgers.count ?? 0,
-            "journal bytes": context.ledgers.journal.status.bytesOnDisk,
+            "journal bytes": context.ledgerWriter.journal.status.bytesOnDisk,
         ]
         return queue.merging(others, uniquingKeysWith: { first, _ in first })
     }
 
     /// Whom it takes for nodes of another cluster of the same name.
-    package var strangersKnown: [NodeName] {
-        context.colleagues.membership.onLoop { $0.strangers.map(\.name) }
+    package var foreignNodeNames: [NodeName] {
+        context.components.membership.onLoop { $0.foreignNodes.map(\.name) }
     }
 }

@@ -29,47 +29,48 @@ package struct NodePlatform: Sendable {
 
     package var scheduler: any Scheduler
     package var transport: any PeerTransport
-    package var door: Door
+    package var authenticator: PeerAuthenticator
     package var registry: any Registry
     package var volume: any Volume
     /// For large results, in the same folder: they do not hold up the journal.
     package var results: any Volume
-    package var past: PastPlatform
+    package var history: HistoryPlatform
     package var openGossip: OpenGossip
     package var observePauses: ObservePauses
     /// When the loop last turned. From any thread.
     package var lastTurn: @Sendable () -> Instant
     /// How long the loop's turns take. On the loop.
-    package var turns: @Sendable () -> LoopTurns
+    package var turns: @Sendable () -> LoopTurnStats
     /// Gives memory back that would hold up the loop: a ledger may have a million tasks.
-    package var discard: @Sendable (Remains) -> Void
+    package var discard: @Sendable (DeferredRelease) -> Void
     /// The addresses of this machine; nil: every machine's word counts as that of this one. See `Membership.Settings`.
     package var ownHosts: Set<String>?  // Bound: addresses of this machine.
     /// Where handlers run; nil: Swift's global pool.
     package var handlerExecutor: (any TaskExecutor)?
     /// Nil: what ends one process is tried in the next one. So it is in the simulator, whose nodes share one.
-    package var suspects: Suspects?
+    package var suspects: CrashSuspects?
     /// Nil: there is no folder that handlers write to.
     var workFiles: WorkFiles?
     /// For every generator of the node.
     package var seed: UInt64
 
     package init(
-        scheduler: any Scheduler, transport: any PeerTransport, door: Door, registry: any Registry, volume: any Volume,
-        results: any Volume, past: PastPlatform,
+        scheduler: any Scheduler, transport: any PeerTransport, authenticator: PeerAuthenticator,
+        registry: any Registry, volume: any Volume,
+        results: any Volume, history: HistoryPlatform,
         openGossip: @escaping OpenGossip, observePauses: @escaping ObservePauses,
-        lastTurn: @escaping @Sendable () -> Instant, turns: @escaping @Sendable () -> LoopTurns,
-        discard: @escaping @Sendable (Remains) -> Void, ownHosts: Set<String>?,
-        handlerExecutor: (any TaskExecutor)?, suspects: Suspects? = nil, seed: UInt64
+        lastTurn: @escaping @Sendable () -> Instant, turns: @escaping @Sendable () -> LoopTurnStats,
+        discard: @escaping @Sendable (DeferredRelease) -> Void, ownHosts: Set<String>?,
+        handlerExecutor: (any TaskExecutor)?, suspects: CrashSuspects? = nil, seed: UInt64
     ) {
         self.suspects = suspects
         self.scheduler = scheduler
         self.transport = transport
-        self.door = door
+        self.authenticator = authenticator
         self.registry = registry
         self.volume = volume
         self.results = results
-        self.past = past
+        self.history = history
         self.openGossip = openGossip
         self.observePauses = observePauses
         self.lastTurn = lastTurn

@@ -19,40 +19,41 @@ public protocol ClusterService: Sendable {
     /// Looks a task up in the whole cluster. With `wait`, returns as soon as it has an outcome, or after that time.
     ///
     /// - Parameter hasRoom: asked before a large result is brought here, with its bytes. If there is none, the task is unavailable.
-    func task(_ id: TaskID, wait: Duration?, hasRoom: @Sendable (Int) async -> Bool) async -> TaskLookup
+    func task(_ id: TaskID, wait: Duration?, hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup
 
     /// The state of a task at an earlier time.
-    func task(_ id: TaskID, at time: Timestamp) async throws(Untold) -> EarlierLookup
+    func task(_ id: TaskID, at time: Timestamp) async throws(TaskLookupError) -> HistoricalLookup
 
     /// Newest first, from the whole cluster.
-    func tasks(_ query: TaskQuery) async -> TaskPage
+    func tasks(matching query: TaskQuery) async -> TaskPage
 
     /// Cancels a task that waits; asks the executor to stop one that runs.
-    func cancel(_ id: TaskID) async throws(Untold) -> CancelOutcome
+    func cancel(_ id: TaskID) async throws(TaskLookupError) -> CancelOutcome
 
     /// Cancels all open tasks that fit, but for workflows; or only counts them. `limit` does not matter.
-    func cancelAll(_ query: TaskQuery, isTrial: Bool) async -> CancelAllOutcome
+    func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelAllOutcome
 
     /// Changes a task that waits, or runs one that has ended again, or forgets a dead letter.
-    func carryOut(_ wish: TaskChange, for id: TaskID) async throws(Untold) -> TaskChangeOutcome
+    func applyChange(_ change: TaskChange, to id: TaskID) async throws(TaskLookupError) -> TaskChangeOutcome
     /// Ends a task that waits for a client. Only the first answer counts.
-    func answer(_ id: TaskID, with answer: ClientAnswer) async throws(Untold) -> AnswerOutcome
+    func completeExternally(_ id: TaskID, with completion: ExternalCompletionRequest) async throws(TaskLookupError)
+        -> ExternalCompletionOutcome
     /// Has a view say that all members read what nodes of Apus 1.1 cannot. It returns at once if one does.
     ///
     /// - Returns: why that cannot be now; nil: it is so.
-    func useNewWords() async -> SubmissionRefusal?
+    func raiseFeatureLevel() async -> SubmissionRejection?
     /// Runs dead letters of the whole cluster again, or forgets them.
-    func changeDeadLetters(_ sweep: DeadLetterChange) async -> DeadLetterChangeOutcome
+    func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeOutcome
     /// The dead letters that fit, by what they have in common.
-    func letterGroups(_ query: TaskQuery) async -> DeadLetterOverview
+    func deadLetterGroups(matching query: TaskQuery) async -> DeadLetterOverview
     /// Errors by their cause, of a queue or a type if the query names one.
-    func errors(_ query: TaskQuery) async -> ErrorOverview
+    func errorGroups(matching query: TaskQuery) async -> ErrorOverview
     /// Groups tasks that were just retried one by one, so that `outcome(of:)` can count them. Nil if there are none.
     func trackRetry(of ids: [TaskID]) async -> RetryID?
     func outcome(of retry: RetryID) async -> RetryOutcome
-    func troubles() async -> TroubleReport
+    func alerts() async -> AlertReport
     /// What has happened to a task, and why it does not run.
-    func story(of id: TaskID) async throws(Untold) -> TaskStory
+    func diagnosis(of id: TaskID) async throws(TaskLookupError) -> TaskDiagnosis
 
     /// What clients can submit: the types that there are handlers for, ascending.
     var taskTypes: [String] { get }
@@ -66,123 +67,124 @@ public protocol ClusterService: Sendable {
     func currentSettings() async -> ClusterSettings?
     /// Changes them for the whole cluster. Returns once every node goes by the new ones, or can start and accept nothing
     /// before it does.
-    func change(_ operation: SettingsOperation) async -> SettingsOutcome
+    func changeSettings(_ operation: SettingsOperation) async -> SettingsOutcome
 
     /// Of the newest view that this node has, also from before it started; nil: it has none. It is asked for each request.
     var tokenRules: TokenRules? { get }
     /// Whether this node has a permit, so that no change of the settings was answered that it does not know.
-    var knowsNewestSettings: Bool { get }
+    var hasLatestSettings: Bool { get }
     /// Nil: all members can read a view that tells of tokens.
-    func hindranceToTokens() async -> Hindrance?
+    func upgradeBlockerForTokens() async -> UpgradeBlocker?
     /// Remembers for an hour that this host has asked without a token.
-    func noteTokenless(_ host: String)
-    func tokenless() async -> TokenlessReport
+    func recordUnauthenticatedRequest(from host: String)
+    func unauthenticatedClients() async -> UnauthenticatedClientReport
 
     /// Makes a schedule, or changes it.
     func setSchedule(_ draft: ScheduleDraft) async -> ScheduleOutcome
     /// All of them, ascending by name, or the one of this name, with what their homes know.
-    func schedules(_ name: String?) async -> [ScheduleReport]
+    func schedules(named name: String?) async -> [ScheduleReport]
 
     /// Sets what an app says in its code, and takes back what it does not say any more.
     ///
     /// - Parameter isTrial: only tells what that would change.
-    func declare(_ app: AppDraft, isTrial: Bool) async -> AppOutcome
+    func declareApp(_ app: AppDraft, isDryRun: Bool) async -> AppOutcome
     /// Takes back all that the app has said. One that is not there is no error.
-    func deleteApp(_ name: String, isTrial: Bool) async -> AppOutcome
+    func deleteApp(_ name: String, isDryRun: Bool) async -> AppOutcome
 
     /// Accepts a workflow: all its tasks, or nothing.
-    func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmission
+    func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome
     /// Adds tasks to a workflow that is open: all of them, or none.
-    func extend(_ id: TaskID, with more: WorkflowDraft) async throws(Untold) -> WorkflowExtension
+    func extendWorkflow(_ id: TaskID, with more: WorkflowDraft) async throws(TaskLookupError)
+        -> WorkflowExtensionOutcome
     /// A workflow with the state of all its tasks.
-    func workflow(_ id: TaskID) async throws(Untold) -> WorkflowSnapshot
+    func workflow(_ id: TaskID) async throws(TaskLookupError) -> WorkflowSnapshot
     /// Those of the refs that steps of the workflow's groups have.
-    func groupedSteps(_ refs: [String], of workflow: TaskID) async throws(Untold) -> [String: TaskID]
+    func groupedSteps(_ refs: [String], of workflow: TaskID) async throws(TaskLookupError) -> [String: TaskID]
     /// Of a task with `TaskSpec.hasPagedParents`, as long as its workflow is open.
-    func parents(of task: TaskID, after cursor: TaskID?) async throws(Untold) -> ParentPage
+    func parents(of task: TaskID, after cursor: TaskID?) async throws(TaskLookupError) -> ParentPage
     /// How far these workflows are. Those whose owners do not tell are left out.
-    func standings(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowStanding]
+    func workflowProgress(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowProgress]
 
     /// One page of a backup.
     ///
     /// - Parameter cursor: `next` of the page before, from any node; nil: the first page.
-    func export(after cursor: String?, onlySettings: Bool) async throws(BackupFailure) -> BackupPage
+    func exportBackup(after cursor: String?, onlySettings: Bool) async throws(BackupFailure) -> BackupPage
     /// Takes in whole lines of a backup. Returns when they are committed.
-    func restore(_ lines: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport
+    func restoreBackup(_ lines: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport
 
     /// Gives tasks to a worker: a program outside of the cluster that runs them.
-    func lease(_ request: LeaseRequest) async -> LeaseAnswer
+    func leaseTasks(_ request: LeaseRequest) async -> LeaseResponse
     /// How such a worker's attempts ended: the verdicts stand in the order of the outcomes. Returns when they are committed.
-    func settle(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict]
+    func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict]
 
     /// `settle`, for a worker that asks for more. It gets tasks if their leases can share the commit of the outcomes; if not, `lease` has them.
-    func settle(
-        _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], asking request: LeaseRequest
+    func reportOutcomes(
+        _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
     ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask])
     /// Says how long nobody may hear of their worker from now on.
     ///
     /// - Returns: those that it does not have any more; nil: their owners cannot be asked.
-    func extend(_ leases: [WorkerLease], by silence: Duration) async -> [StoppedLease]?
+    func extendLeases(_ leases: [WorkerLease], by leaseDuration: Duration) async -> [StoppedLease]?
     /// How far such a worker's attempt is, and what it leaves for the next one. Returns once that is committed.
     ///
     /// - Returns: nil: the task's owner cannot be asked.
-    func note(_ news: AttemptNews, of lease: WorkerLease) async -> AttemptNews.Answer?
+    func reportProgress(_ update: AttemptUpdate, for lease: WorkerLease) async -> AttemptUpdate.Response?
 
     /// Ascending by name.
     func taskTypeReports() async -> [TaskTypeReport]
     /// Takes tasks of these types from now on: they are declared in code, and their workers are still to come.
     ///
     /// - Returns: false: there is no room for all of them.
-    func declare(_ types: [String]) async -> Bool
+    func declareTaskTypes(_ types: [String]) async -> Bool
     /// Takes no more tasks of a type that workers have served, until one does again.
     ///
     /// - Returns: false: none has.
-    func forgetTaskType(_ name: String) async -> Bool
+    func deleteTaskType(_ name: String) async -> Bool
 
-    func workforce() async -> Workforce
-    func queues() async -> [QueueSummary]
+    func workerList() async -> WorkerList
+    func queueSummaries() async -> [QueueSummary]
     /// How many slots the work of the last minute wants.
-    func scaling(at now: Timestamp) async -> ScalingReport
-    func cluster() async -> ClusterReport
+    func scalingReport(at now: Timestamp) async -> ScalingReport
+    func clusterReport() async -> ClusterReport
     func health() async -> NodeHealth
     /// Small enough to be asked for some times a second.
-    func pulse() async -> ClusterPulse
+    func liveStats() async -> ClusterLiveStats
     /// - Parameter seconds: at most `Limits.moments`.
-    func history(seconds: Int) async -> ClusterHistory
+    func recentSamples(seconds: Int) async -> ClusterSamples
     /// - Parameter query: of `Limits.pastSteps` steps at most.
-    func past(_ query: PastQuery) async -> PastReport
+    func metricsHistory(matching query: HistoryQuery) async -> HistoryReport
     /// A page of the register.
-    func ended(_ query: EndedQuery) async -> EndedReport
+    func archivedTasks(matching query: ArchiveQuery) async -> ArchiveReport
     /// Where members answer clients, also those that are gone: a page of any of them may ask this one.
     func clientAddresses() async -> [Address]
     /// What this node tells of itself alone.
     func metrics() async -> [Metric]
 
     /// Which members have which cluster keys; nil: this node knows of no cluster yet.
-    func keyReport() async -> KeyReport?
+    func clusterKeyReport() async -> ClusterKeyReport?
 
     /// Whether the node makes progress: its loop turned within the last second.
     func isLive() async -> Bool
     /// Nil if the node takes submissions, else why it does not.
-    func unreadiness() async -> String?
+    func notReadyReason() async -> String?
     /// Nil unless new tasks would have fewer copies than they must, or than they will have in a moment.
     func replicaShortage() async -> String?
     /// Of a node that takes submissions: why no further node should be taken away after its start; nil: nothing is waited for.
-    func arrival() async -> String?
+    func rollingRestartBlocker() async -> String?
 
     /// What is missing, and what it would cost to go on without it; nil: this node knows of no cluster yet.
-    func recovery() async -> RecoveryReport?
+    func recoveryReport() async -> RecoveryReport?
     /// Goes on without the voters and the copies that are missing: an operator says that they will not come back.
     ///
     /// - Parameter givingUp: also if a majority is there, and only copies are missing.
-    func recover(givingUp: Bool) async -> RecoveryOutcome
+    func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome
 
     /// Takes no new work, finishes or hands over what it has. With `leave`, the process ends after that.
     func drain(leave: Bool) async
     /// The same of any member.
-    func retire(_ node: NodeName, leave: Bool) async -> OrderOutcome
+    func drainNode(_ node: NodeName, leave: Bool) async -> NodeAdminOutcome
     /// Changes what any member logs; after `time`, if it is given, the level that held before holds again.
-    func log(from level: Logger.Level, for time: Duration?, at node: NodeName) async -> OrderOutcome
+    func setLogLevel(_ level: Logger.Level, for time: Duration?, on node: NodeName) async -> NodeAdminOutcome
 }
 
 /// One accepted task, as the 202 tells it.
@@ -206,7 +208,7 @@ public struct AcceptedTask: Sendable, Hashable {
     /// It was accepted before, for the same request under the same idempotency key; `status` is that of then.
     public var isRepeated: Bool
     /// The task was there before, and has taken the request in by its unique key.
-    public var isTakenIn = false
+    public var isCoalesced = false
 
     public init(
         id: TaskID, status: TaskStatus, owner: NodeName, durability: Durability, holders: [NodeName],
@@ -225,7 +227,7 @@ public struct AcceptedTask: Sendable, Hashable {
 public enum SubmissionOutcome: Sendable, Hashable {
     case accepted(AcceptedTask)
     /// Nothing was accepted.
-    case refused(SubmissionRefusal)
+    case rejected(SubmissionRejection)
 }
 
 /// What a queue may hold in the whole cluster; nil: it has no such bound.
@@ -240,7 +242,7 @@ public struct QueueBounds: Sendable, Hashable {
     }
 }
 
-public enum SubmissionRefusal: Sendable, Hashable {
+public enum SubmissionRejection: Sendable, Hashable {
     /// The cluster holds as many tasks as it may: 503 with `Retry-After` in seconds.
     case full(retryAfter: Int)
     /// The home of its idempotency key has no room for more keys: 503 with `Retry-After` in seconds.
@@ -271,10 +273,10 @@ public enum SubmissionRefusal: Sendable, Hashable {
     case olderMember(NodeName)
 }
 
-extension SubmissionRefusal {
+extension SubmissionRejection {
     /// What is told when two nodes refuse: what is over first. A full queue empties by itself; a full disk needs
     /// somebody, so all of them are named; what keeps one node from taking tasks says nothing of the others.
-    package func weighed(against other: SubmissionRefusal) -> SubmissionRefusal {
+    package func combined(with other: SubmissionRejection) -> SubmissionRejection {
         switch (self, other) {
         case (.diskFull(let disks), .diskFull(let more)):
             .diskFull((disks + more).sorted { $0.node < $1.node })
@@ -294,11 +296,11 @@ extension SubmissionRefusal {
 public struct FullDisk: Sendable, Hashable {
     public var node: NodeName
     /// Its data folder: what has to be given room.
-    public var folder: String
+    public var directory: String
 
-    public init(node: NodeName, folder: String) {
+    public init(node: NodeName, directory: String) {
         self.node = node
-        self.folder = folder
+        self.directory = directory
     }
 }
 
@@ -327,7 +329,7 @@ public struct TaskSnapshot: Sendable, Hashable {
     /// Of a completed task; nil as well if it is detached, and was not fetched or cannot be had.
     public var result: [UInt8]?
     /// The token of the attempt that completed it, or failed it for good.
-    public var finalToken: Token?
+    public var finalToken: FencingToken?
     /// Who keeps the result, if the ledger does not.
     public var detached: DetachedResult?
     /// Of the last failed attempt.
@@ -352,7 +354,7 @@ public struct TaskSnapshot: Sendable, Hashable {
         id: TaskID, spec: TaskSpec, status: TaskStatus, owner: NodeName?, attempt: UInt32 = 0,
         run: UInt32 = 1, interruptions: UInt32 = 0,
         worker: NodeName? = nil, stolenBy: NodeName? = nil, createdAt: Timestamp, startedAt: Timestamp? = nil,
-        finishedAt: Timestamp? = nil, dueAt: Timestamp? = nil, result: [UInt8]? = nil, finalToken: Token? = nil,
+        finishedAt: Timestamp? = nil, dueAt: Timestamp? = nil, result: [UInt8]? = nil, finalToken: FencingToken? = nil,
         detached: DetachedResult? = nil,
         failure: TaskFailure? = nil,
         isCancelRequested: Bool = false, duplicatesDiscarded: UInt32 = 0, parents: [ParentOutcome?] = [],
@@ -383,7 +385,7 @@ public struct TaskSnapshot: Sendable, Hashable {
     }
 
     /// The task that tells somebody of the end of this run; nil: it has not ended, or nobody is to be told.
-    public var deliveryID: TaskID? {
+    public var webhookTaskID: TaskID? {
         guard status.isFinal, spec.callbackURL != nil, let finishedAt else { return nil }
         return TaskID(after: id, run: run, endedAt: finishedAt)
     }
@@ -416,7 +418,7 @@ public struct TaskQuery: Sendable, Hashable {
     /// Only tasks older than this one.
     public var before: TaskID?
     /// Workflows, and no tasks; else the other way round.
-    public var isOfWorkflows = false
+    public var listsWorkflows = false
     /// Only the tasks of this schedule.
     public var schedule: String?
     /// Only tasks with all of these in their metadata.
@@ -424,13 +426,13 @@ public struct TaskQuery: Sendable, Hashable {
     /// Only tasks that were made then or later.
     public var since: Timestamp?
     /// How many tasks each owner looks at; nil: all.
-    public var budget: Int?
+    public var scanLimit: Int?
     /// Only tasks that have this somewhere: see `TextSearch`.
     public var text: String?
     /// Of workflows: only messages of topics, or none of these; nil: both.
-    public var isOfMessages: Bool?
+    public var listsMessages: Bool?
     /// `text` is looked for in payloads, too.
-    public var readsPayloads = false
+    public var searchesPayloads = false
     /// Only these; none: any.
     public var ids: [TaskID] = []
     public var waiting: WaitReason?

@@ -2,7 +2,7 @@ public import ApusPrimitives
 public import ApusTaskLedger
 
 /// A handler throws this to end its attempt by waiting. Its slot is free meanwhile, and no retry is used.
-public struct AttemptWaits: Error, Hashable, Sendable {
+public struct AttemptSuspended: Error, Hashable, Sendable {
     public var suspension: Suspension
 
     public init(_ suspension: Suspension) { self.suspension = suspension }
@@ -10,9 +10,9 @@ public struct AttemptWaits: Error, Hashable, Sendable {
 
 /// What a handler may ask of the cluster. Each error says whether trying again may help.
 public protocol ClusterAccess: Sendable {
-    func file(_ id: TaskID) async throws(HandlerError) -> StoredFile
+    func fetchFile(_ id: TaskID) async throws(HandlerError) -> StoredFile
     /// - Parameter milliseconds: for how long it is kept.
-    func store(_ file: StoredFile, for milliseconds: UInt64) async throws(HandlerError) -> TaskID
+    func storeFile(_ file: StoredFile, for milliseconds: UInt64) async throws(HandlerError) -> TaskID
     /// Of a task with `TaskSpec.hasPagedParents`.
     ///
     /// - Parameter cursor: `next` of the page before.

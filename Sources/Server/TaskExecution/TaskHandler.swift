@@ -17,16 +17,16 @@ public protocol TaskHandler: Sendable {
     ///
     /// `noop` and `echo` tasks with a small payload are brief. When a brief task runs on its owner, its `accepted`,
     /// `leased` and outcome entries share one commit. The 202 response still reports the status `pending`.
-    func isBrief(_ spec: TaskSpec) -> Bool
+    func runsInline(_ spec: TaskSpec) -> Bool
 
     /// What runs the same tasks in processes of their own: an attempt that ends its process ends no node there. Nil: nothing does.
     /// It throws `HandlerError.processEnded` for such an attempt.
-    var outside: (any TaskHandler)? { get }
+    var subprocessHandler: (any TaskHandler)? { get }
 }
 
 extension TaskHandler {
-    public func isBrief(_ spec: TaskSpec) -> Bool { false }
-    public var outside: (any TaskHandler)? { nil }
+    public func runsInline(_ spec: TaskSpec) -> Bool { false }
+    public var subprocessHandler: (any TaskHandler)? { nil }
 }
 
 /// What a handler is told about the attempt that it runs.
@@ -35,7 +35,7 @@ public struct TaskAttempt: Sendable {
     /// What its client has asked for: its type and queue, its metadata in `labels`, and all else.
     public let spec: TaskSpec
     /// Ordered: a greater token was granted later. Hand it to systems that can refuse what is older.
-    public let token: Token
+    public let token: FencingToken
     /// When its time is up, by the clock of this node.
     public let deadline: Timestamp
     /// Where handlers may write files: a folder of this node.
@@ -52,15 +52,15 @@ public struct TaskAttempt: Sendable {
     public var awaited: [Awaited] = []
     /// Nil: the attempt runs where the cluster cannot be asked.
     public var cluster: (any ClusterAccess)?
-    private let voice: AttemptReporter
+    private let reporter: AttemptReporter
     /// Asks the cluster for a result that is too large to be handed on.
-    private let fetch: @Sendable (TaskID) async -> [UInt8]?
+    private let fetchResult: @Sendable (TaskID) async -> [UInt8]?
 
     public init(
-        id: TaskID, spec: TaskSpec, token: Token, deadline: Timestamp, workDirectory: String, node: NodeName,
+        id: TaskID, spec: TaskSpec, token: FencingToken, deadline: Timestamp, workDirectory: String, node: NodeName,
         parents: [ParentTask] = [], workflow: WorkflowAccess? = nil, checkpoint: [UInt8] = [],
-        voice: AttemptReporter = .silent,
-        fetch: @escaping @Sendable (TaskID) async -> [UInt8]? = { _ in nil }
+        reporter: AttemptReporter = .silent,
+        fetchResult: @escaping @Sendable (TaskID) async -> [UInt8]? = { _ in nil }
     ) {
         self.id = id
         self.spec = spec
@@ -71,8 +71,8 @@ public struct TaskAttempt: Sendable {
         self.parents = parents
         self.workflow = workflow
         self.checkpoint = checkpoint
-        self.voice = voice
-        self.fetch = fetch
+        self.reporter = reporter
+        self.fetchResult = fetchResult
     }
 
     /// JSON, byte for byte as the client sent it.
@@ -81,20 +81,20 @@ public struct TaskAttempt: Sendable {
     public var number: UInt32 { token.attempt }
 
     /// Says how far the attempt is, of 1, to those who look at the task. Neither waits nor fails.
-    public func progress(_ fraction: Double, _ note: String? = nil) { voice.progress(fraction, note) }
+    public func reportProgress(_ fraction: Double, _ note: String? = nil) { reporter.progress(fraction, note) }
 
     /// Leaves something for the next attempt, in case that this one does not end: JSON of at most `Limits.checkpointBytes`.
     /// Returns once it is safe. Each costs about as much as a task that is submitted: save each second, not each row.
     ///
     /// - Throws: `CancellationError` if nobody needs the attempt any more.
-    public func save(_ checkpoint: [UInt8]) async throws { try await voice.save(checkpoint) }
+    public func saveCheckpoint(_ checkpoint: [UInt8]) async throws { try await reporter.save(checkpoint) }
 
     /// What a task returned that this one has waited for; nil: nothing. A large result is fetched from its owner, or from
     /// the registry: if neither can be asked, or its time is up, this fails, and may be tried again.
     public func result(of parent: ParentTask) async throws(HandlerError) -> [UInt8]? {
         if let result = parent.result { return result }
         guard parent.resultBytes > 0 else { return nil }
-        guard let result = await fetch(parent.id) else {
+        guard let result = await fetchResult(parent.id) else {
             throw HandlerError(
                 type: "parent_result_unavailable",
                 message:

@@ -12,23 +12,23 @@ public enum BuiltinHandlers {
     ///   - outside: what runs attempts in processes of their own; nil: nothing.
     public static func all(
         http: OutboundHTTP, secrets: WebhookSecrets? = nil, mail: MailServer? = nil, programs: String? = nil,
-        named: SecretFolder? = nil, outside: OutsideProgram? = nil
+        secretDirectory: SecretDirectory? = nil, subprocess: SubprocessCommand? = nil
     ) -> [any TaskHandler] {
         var isolable: [any TaskHandler] = [
             GatherHandler(), ForEachHandler(),
-            EmailHandler(server: mail, secrets: named),
-            EmailHandler(taskType: "send_email", server: mail, secrets: named), DataHandler(),
+            EmailHandler(server: mail, secrets: secretDirectory),
+            EmailHandler(taskType: "send_email", server: mail, secrets: secretDirectory), DataHandler(),
             ProcessHandler(), ImageHandler(),
-            HTTPHandler(client: http, secrets: named), CallbackHandler(client: http, secrets: secrets),
+            HTTPHandler(client: http, secrets: secretDirectory), CallbackHandler(client: http, secrets: secrets),
         ]
         #if DEBUG
-        if getenv(TrapHandler.switchName) != nil { isolable.append(TrapHandler()) }
+        if getenv(TrapHandler.environmentVariable) != nil { isolable.append(TrapHandler()) }
         #endif
         // These do next to nothing, and programs of the operator run outside in any case.
         let others: [any TaskHandler] =
             [EchoHandler(), NoopHandler(), SleepHandler(), FailHandler()]
-            + (programs.map { [ProgramHandler(folder: $0, secrets: named)] } ?? [])
-        guard let outside else { return others + isolable }
-        return others + isolable.map { IsolableHandler(inner: $0, program: outside) }
+            + (programs.map { [ProgramHandler(directory: $0, secrets: secretDirectory)] } ?? [])
+        guard let subprocess else { return others + isolable }
+        return others + isolable.map { IsolableHandler(inner: $0, program: subprocess) }
     }
 }

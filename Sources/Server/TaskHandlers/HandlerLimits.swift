@@ -15,13 +15,13 @@ enum HandlerLimits {
     static let inputFileBytes = 32 << 20
 
     /// Payloads up to here are looked through in a few microseconds.
-    static let briefBytes = 4096
+    static let inlinePayloadBytes = 4096
 
     /// Jobs that wait for a thread of the offload pool, or have one.
     static let offloadedJobs = 256
 
     /// `for_each`: between its tries to add one part of a group.
-    static let partPauses: [Duration] = [50, 100, 200, 400, 800, 1600, 3200, 6400].map { .milliseconds($0) }
+    static let batchRetryDelays: [Duration] = [50, 100, 200, 400, 800, 1600, 3200, 6400].map { .milliseconds($0) }
     /// The header that tells an endpoint what its task has waited for: half of what common servers take.
     static let awaitedHeaderBytes = 4096
 
@@ -38,23 +38,23 @@ enum HandlerLimits {
 
     /// For each answer of a mail server, and for the last one, by which it takes a message (RFC 5321, section 4.5.3.2). Who gives
     /// up before that sends the mail again, though it is delivered.
-    static let mailAnswer = Duration.seconds(300)
-    static let mailEnd = Duration.seconds(600)
+    static let mailReplyTimeout = Duration.seconds(300)
+    static let mailFinalReplyTimeout = Duration.seconds(600)
 
     /// Of an answer to a request: what comes after that is not read.
     static let responseBytes = 512 << 10
     /// Of the result that tells of it: an answer that takes more as a JSON text is told in base64.
-    static let answeredBytes = 1 << 20
+    static let httpResultBytes = 1 << 20
     /// Names and values of an answer's headers that are kept.
     static let responseHeaderBytes = 16 << 10
     /// Of an answer, in the error that tells of it.
     static let quotedResponseBytes = 200
     /// Tasks that a node posts to endpoints at a time.
-    static let posts = 64
+    static let concurrentEndpointRequests = 64
     /// How often a node looks which types have an endpoint.
     static let endpointInterval = Duration.seconds(1)
     /// How long a node that leaves waits for their answers.
-    static let postPatience = Duration.seconds(10)
+    static let endpointShutdownTimeout = Duration.seconds(10)
     static let requestHeaders = 64
     static let expectedStatuses = 32
     static let redirects = 5
@@ -67,7 +67,7 @@ enum HandlerLimits {
     /// A header of a request that has a secret: signed tokens are long.
     static let secretHeaderBytes = 8 << 10
     /// Shorter secrets are not masked: they would be found in what only looks like them.
-    static let maskedBytes = 8
+    static let minMaskedSecretBytes = 8
 
     /// Secrets in the environment of a program.
     static let programVariables = 16
@@ -77,11 +77,11 @@ enum HandlerLimits {
     static let programLineBytes = 16 << 10
     static let programLines = 100
     /// How often one that waits for its turn looks whether its task is still wanted, in seconds.
-    static let programLook = 0.25
+    static let programCancellationPollSeconds = 0.25
     /// It has so long to end before it is killed: less than the node waits for a handler.
-    static let programGrace = Duration.seconds(3)
+    static let programGracePeriod = Duration.seconds(3)
     /// A task waits so long for a program that is being written.
-    static let programWritten = Duration.seconds(5)
+    static let programBusyTimeout = Duration.seconds(5)
 
     /// Rows that are kept at a time; CSV of any size is gone through.
     static let dataRows = 500_000
@@ -98,7 +98,7 @@ enum HandlerLimits {
     static let skippedLines = 1000
     static let dataGroups = 50_000
     /// Different cells of a column that a message names.
-    static let oddCells = 5
+    static let exampleCells = 5
     /// Clauses of one list of a query: filters, aggregates, sort keys, columns to select or to group by.
     static let dataClauses = 100
 

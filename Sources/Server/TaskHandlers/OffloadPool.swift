@@ -50,7 +50,7 @@ final class OffloadPool: Sendable {
                 queue.add {
                     continuation.resume(
                         with: Result {
-                            try flag.check()
+                            try flag.throwIfCancelled()
                             return try job(flag)
                         })
                 }
@@ -69,7 +69,7 @@ final class CancellationFlag: Sendable {
 
     func cancel() { flag.store(true, ordering: .relaxed) }
 
-    func check() throws(CancellationError) {
+    func throwIfCancelled() throws(CancellationError) {
         if isCancelled { throw CancellationError() }
     }
 }

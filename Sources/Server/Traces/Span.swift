@@ -4,7 +4,7 @@ import ApusPrimitives
 struct Span: Hashable, Sendable {
     /// The numbers of OTLP.
     enum Kind: Int, Sendable {
-        case inside = 1
+        case internalOperation = 1
         case producer = 4
         case consumer = 5
     }
@@ -39,5 +39,5 @@ struct Span: Hashable, Sendable {
     var end: Timestamp
     var attributes: [Attribute]
     /// Why it has failed, for people; nil: it has not.
-    var problem: String?
+    var errorMessage: String?
 }

@@ -23,9 +23,9 @@ struct SpanDocument: JSONWritable {
     }
 
     func write(to json: inout JSONWriter) {
-        json.object(Keys.self) { object in
+        json.writeObject(Keys.self) { object in
             object.put(.resourceSpans) { json in
-                json.array([Group(document: self)])
+                json.writeArray([Group(document: self)])
             }
         }
     }
@@ -35,11 +35,11 @@ struct SpanDocument: JSONWritable {
         var document: SpanDocument
 
         func write(to json: inout JSONWriter) {
-            json.object(Keys.self) { object in
+            json.writeObject(Keys.self) { object in
                 object.put(.resource) { json in
-                    json.object(Keys.self) { $0.put(.attributes, document.attributes) }
+                    json.writeObject(Keys.self) { $0.put(.attributes, document.attributes) }
                 }
-                object.put(.scopeSpans) { json in json.array([Scope(spans: document.spans)]) }
+                object.put(.scopeSpans) { json in json.writeArray([Scope(spans: document.spans)]) }
             }
         }
     }
@@ -48,8 +48,8 @@ struct SpanDocument: JSONWritable {
         var spans: [Span]
 
         func write(to json: inout JSONWriter) {
-            json.object(Keys.self) { object in
-                object.put(.scope) { json in json.object(Keys.self) { $0.put(.name, "apus") } }
+            json.writeObject(Keys.self) { object in
+                object.put(.scope) { json in json.writeObject(Keys.self) { $0.put(.name, "apus") } }
                 object.put(.spans, spans)
             }
         }
@@ -66,7 +66,7 @@ extension Span: JSONWritable {
     private static let error = 2
 
     func write(to json: inout JSONWriter) {
-        json.object(Keys.self) { object in
+        json.writeObject(Keys.self) { object in
             object.put(.traceId, hexadecimal(trace.high) + hexadecimal(trace.low))
             object.put(.spanId, hexadecimal(id))
             if let parent { object.put(.parentSpanId, hexadecimal(parent)) }
@@ -75,11 +75,11 @@ extension Span: JSONWritable {
             object.put(.startTimeUnixNano, Self.nanoseconds(start))
             object.put(.endTimeUnixNano, Self.nanoseconds(end))
             object.put(.attributes, attributes)
-            guard let problem else { return }
+            guard let errorMessage else { return }
             object.put(.status) { json in
-                json.object(Keys.self) {
+                json.writeObject(Keys.self) {
                     $0.put(.code, Self.error)
-                    $0.put(.message, problem)
+                    $0.put(.message, errorMessage)
                 }
             }
         }
@@ -92,10 +92,10 @@ extension Span.Attribute: JSONWritable {
     private enum Keys: String, CodingKey { case key, value, stringValue, intValue }
 
     func write(to json: inout JSONWriter) {
-        json.object(Keys.self) { object in
+        json.writeObject(Keys.self) { object in
             object.put(.key, name)
             object.put(.value) { json in
-                json.object(Keys.self) {
+                json.writeObject(Keys.self) {
                     switch value {
                     case .text(let text): $0.put(.stringValue, text)
                     case .number(let number): $0.put(.intValue, String(number))

@@ -13,20 +13,20 @@ struct TaskSpans {
     private let owner: NodeName
     private let trace: TraceID
     /// The span that the task was submitted in.
-    private let submitter: UInt64?
+    private let submitterSpan: UInt64?
     private var all: [Span] = []
 
     /// - Returns: the spans of the task's last run; none: its trace is not wanted.
     static func spans(of record: TaskRecord, owner: NodeName, _ sampler: TraceSampler = TraceSampler()) -> [Span] {
-        guard isWanted(record, sampler), let end = record.finishedAt else { return [] }
-        var made = TaskSpans(record, owner)
-        made.make(until: end)
-        return made.all
+        guard isSampled(record, sampler), let end = record.finishedAt else { return [] }
+        var builder = TaskSpans(record, owner)
+        builder.buildSpans(until: end)
+        return builder.all
     }
 
-    static func isWanted(_ record: TaskRecord, _ sampler: TraceSampler) -> Bool {
+    static func isSampled(_ record: TaskRecord, _ sampler: TraceSampler) -> Bool {
         // A workflow does nothing itself; its tasks do.
-        record.status.isFinal && !record.spec.isWorkflow && sampler.wants(record.id, context(of: record))
+        record.status.isFinal && !record.spec.isWorkflow && sampler.shouldSample(record.id, context(of: record))
     }
 
     private static func context(of record: TaskRecord) -> TraceContext? {
@@ -38,16 +38,16 @@ struct TaskSpans {
         self.owner = owner
         let context = Self.context(of: record)
         trace = context?.trace ?? TraceID(high: record.id.high, low: record.id.low)
-        submitter = context?.span
+        submitterSpan = context?.span
     }
 
     // MARK: Making
 
-    private mutating func make(until end: Timestamp) {
+    private mutating func buildSpans(until end: Timestamp) {
         let steps = record.history.steps.filter { $0.run == record.run }
         var since = record.id.createdAt
         if record.run == 1 {
-            add("submit", .producer, id(.submission), parent: submitter, since, since, operation: "send")
+            addSpan("submit", .producer, spanID(.submission), parent: submitterSpan, since, since, operation: "send")
         } else if let begin = steps.first(where: { $0.kind == .retried }) {
             since = begin.at
         } else if let first = steps.first {
@@ -67,10 +67,11 @@ struct TaskSpans {
                     isRetryable: true)
             case .ended, .retried, .changed, .cancelRequested, .released: continue
             }
-            add(step.token, step.node, from: step.startedAt ?? step.leasedAt, since: &since, until: step.at, problem)
+            addAttempt(
+                step.token, step.node, from: step.startedAt ?? step.leasedAt, since: &since, until: step.at, problem)
         }
         guard let token = record.finalToken, token.run == record.run else {
-            return wait(since, end, id(.end), problem: record.status.name)
+            return addWait(since, end, spanID(.end), problem: record.status.name)
         }
         let start = record.leasedAt.map { record.startedAt ?? $0 }
         var problem = record.failure
@@ -80,40 +81,41 @@ struct TaskSpans {
         }
         // One that had been given up, and has completed all the same, stands in the history.
         let former = steps.first { $0.token == token }
-        add(
+        addAttempt(
             token, record.worker, from: start ?? former?.startedAt ?? former?.leasedAt, since: &since, until: end,
             record.status == .completed ? nil : problem)
     }
 
-    private mutating func add(
-        _ token: Token?, _ node: NodeName?, from start: Timestamp?, since: inout Timestamp, until end: Timestamp,
+    private mutating func addAttempt(
+        _ token: FencingToken?, _ node: NodeName?, from start: Timestamp?, since: inout Timestamp, until end: Timestamp,
         _ problem: TaskFailure?
     ) {
         guard let token else { return }
         let start = max(start ?? since, since)
-        wait(since, start, id(.wait, token))
+        addWait(since, start, spanID(.wait, token))
         var attributes: [Span.Attribute] = [
             .init("apus.attempt", Int64(token.attempt)), .init("apus.run", Int64(token.run)),
         ]
         if let node { attributes.append(.init("apus.node", node.rawValue)) }
         if let problem { attributes.append(.init("error.type", problem.type)) }
-        add(
-            "process", .consumer, id(.attempt, token), parent: id(.submission), start, end, operation: "process",
+        addSpan(
+            "process", .consumer, spanID(.attempt, token), parent: spanID(.submission), start, end,
+            operation: "process",
             attributes,
             problem: problem?.message)
         since = max(since, end)
     }
 
     /// - Parameter problem: why it has ended without an attempt.
-    private mutating func wait(_ start: Timestamp, _ end: Timestamp, _ id: UInt64, problem: String? = nil) {
+    private mutating func addWait(_ start: Timestamp, _ end: Timestamp, _ id: UInt64, problem: String? = nil) {
         guard end > start || problem != nil else { return }
-        add(
-            "wait", .inside, id, parent: self.id(.submission), start, end,
+        addSpan(
+            "wait", .internalOperation, id, parent: self.spanID(.submission), start, end,
             problem.map { [Span.Attribute("error.type", $0)] } ?? [],
             problem: problem)
     }
 
-    private mutating func add(
+    private mutating func addSpan(
         _ name: String, _ kind: Span.Kind, _ id: UInt64, parent: UInt64?, _ start: Timestamp, _ end: Timestamp,
         operation: String? = nil, _ attributes: [Span.Attribute] = [], problem: String? = nil
     ) {
@@ -127,7 +129,7 @@ struct TaskSpans {
             Span(
                 trace: trace, id: id, parent: parent, name: "\(name) \(record.spec.type)", kind: kind, start: start,
                 // By another node's clock it may have ended before it began.
-                end: max(start, end), attributes: common + attributes, problem: problem))
+                end: max(start, end), attributes: common + attributes, errorMessage: problem))
     }
 
     // MARK: Identities
@@ -139,7 +141,7 @@ struct TaskSpans {
         case end
     }
 
-    private func id(_ part: Part, _ token: Token? = nil) -> UInt64 {
+    private func spanID(_ part: Part, _ token: FencingToken? = nil) -> UInt64 {
         var hash = SeededGenerator(seed: record.id.high)
         for word in [
             record.id.low, part.rawValue, UInt64(part == .submission ? 0 : record.run), token?.term.rawValue ?? 0,

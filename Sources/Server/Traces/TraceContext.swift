@@ -17,15 +17,15 @@ struct TraceContext: Hashable, Sendable {
     init?(_ text: String) {
         let parts = text.utf8.split(separator: UInt8(ascii: "-"), omittingEmptySubsequences: false)
         guard parts.count >= 4, parts.prefix(4).map(\.count) == [2, 32, 16, 2],
-            let high = Self.number(parts[1].prefix(16)), let low = Self.number(parts[1].dropFirst(16)),
-            let span = Self.number(parts[2]), let flags = Self.number(parts[3]), high | low != 0, span != 0
+            let high = Self.parseHex(parts[1].prefix(16)), let low = Self.parseHex(parts[1].dropFirst(16)),
+            let span = Self.parseHex(parts[2]), let flags = Self.parseHex(parts[3]), high | low != 0, span != 0
         else { return nil }
         trace = TraceID(high: high, low: low)
         self.span = span
         isSampled = flags & 1 == 1
     }
 
-    private static func number(_ digits: some Sequence<UInt8>) -> UInt64? {
+    private static func parseHex(_ digits: some Sequence<UInt8>) -> UInt64? {
         var value: UInt64 = 0
         for digit in digits {
             switch digit {

@@ -6,15 +6,15 @@ public struct TraceSampler: Hashable, Sendable {
     /// Of the tasks that nobody has decided about: 0...1.
     public var ratio = 1.0
     /// Whoever has begun the trace of a task decides, if there is one.
-    public var obeysParent = true
+    public var isParentBased = true
 
-    static let never = TraceSampler(ratio: 0, obeysParent: false)
+    static let never = TraceSampler(ratio: 0, isParentBased: false)
 
     private static let names = ["always_on", "always_off", "traceidratio"]
 
-    init(ratio: Double = 1, obeysParent: Bool = true) {
+    init(ratio: Double = 1, isParentBased: Bool = true) {
         self.ratio = ratio
-        self.obeysParent = obeysParent
+        self.isParentBased = isParentBased
     }
 
     /// - Parameters:
@@ -34,7 +34,7 @@ public struct TraceSampler: Hashable, Sendable {
             )
             return
         }
-        obeysParent = name != kind
+        isParentBased = name != kind
         if kind == "always_off" { ratio = 0 }
         guard kind == "traceidratio", let argument else { return }
         if let number = Double(argument), (0...1).contains(number) {
@@ -45,8 +45,8 @@ public struct TraceSampler: Hashable, Sendable {
     }
 
     /// Every node says the same of a task.
-    func wants(_ task: TaskID, _ parent: TraceContext?) -> Bool {
-        if obeysParent, let parent { return parent.isSampled }
+    func shouldSample(_ task: TaskID, _ parent: TraceContext?) -> Bool {
+        if isParentBased, let parent { return parent.isSampled }
         guard ratio < 1 else { return true }
         let trace = parent?.trace ?? TraceID(high: task.high, low: task.low)
         var draw = SeededGenerator(seed: trace.high ^ trace.low)

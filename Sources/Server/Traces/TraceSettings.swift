@@ -22,12 +22,12 @@ public struct TraceSettings: Hashable, Sendable {
     ///
     /// - Parameter warnings: what is wrong, and was left out: these variables may be meant for other programs as well.
     public init?(_ environment: [String: String], warnings: inout [String]) {
-        func said(_ name: String) -> String? { environment[name].flatMap { $0.isEmpty ? nil : $0 } }
-        guard said("OTEL_SDK_DISABLED")?.lowercased() != "true", said("OTEL_TRACES_EXPORTER") != "none" else {
+        func variable(_ name: String) -> String? { environment[name].flatMap { $0.isEmpty ? nil : $0 } }
+        guard variable("OTEL_SDK_DISABLED")?.lowercased() != "true", variable("OTEL_TRACES_EXPORTER") != "none" else {
             return nil
         }
-        let name = said(Self.tracesEndpoint) == nil ? Self.endpoint : Self.tracesEndpoint
-        guard var url = said(name) else { return nil }
+        let name = variable(Self.tracesEndpoint) == nil ? Self.endpoint : Self.tracesEndpoint
+        guard var url = variable(name) else { return nil }
         if name == Self.endpoint { url += url.hasSuffix("/") ? "v1/traces" : "/v1/traces" }
         do throws(WebAddress.Invalid) {
             _ = try WebAddress(url)
@@ -37,7 +37,7 @@ public struct TraceSettings: Hashable, Sendable {
         }
         self.url = url
         func pairs(in list: String, isName: (String) -> Bool) -> [(name: String, value: String)] {
-            (said(list)?.split(separator: ",") ?? []).compactMap { pair in
+            (variable(list)?.split(separator: ",") ?? []).compactMap { pair in
                 // A value may have blanks inside: `Authorization=Basic dXNl`.
                 let parts = pair.split(separator: "=", maxSplits: 1).map { $0.trimmingCharacters(in: .whitespaces) }
                 guard parts.count == 2, isName(parts[0]) else {
@@ -50,14 +50,14 @@ public struct TraceSettings: Hashable, Sendable {
         }
         for (name, value) in pairs(in: "OTEL_RESOURCE_ATTRIBUTES", isName: { !$0.isEmpty }) { resource[name] = value }
         let resourceService = resource.removeValue(forKey: "service.name")
-        service = said("OTEL_SERVICE_NAME") ?? resourceService ?? "apus"
+        service = variable("OTEL_SERVICE_NAME") ?? resourceService ?? "apus"
         headers = [:]
-        let list = said(Self.tracesHeaderList) == nil ? Self.headerList : Self.tracesHeaderList
+        let list = variable(Self.tracesHeaderList) == nil ? Self.headerList : Self.tracesHeaderList
         for (name, value) in pairs(in: list, isName: { HTTPField.Name($0) != nil }) {
             if let name = HTTPField.Name(name) { headers[name] = value }
         }
         sampler = TraceSampler(
-            said("OTEL_TRACES_SAMPLER"), argument: said("OTEL_TRACES_SAMPLER_ARG"), warnings: &warnings)
+            variable("OTEL_TRACES_SAMPLER"), argument: variable("OTEL_TRACES_SAMPLER_ARG"), warnings: &warnings)
         if sampler == .never { return nil }
     }
 }

@@ -25,5 +25,5 @@ private final class OneKey: LinkKeyPolicy {
     func key(toDial address: Address) -> ClusterKey? { only }
     func key(accepting id: KeyID) -> ClusterKey? { only?.id == id ? only : nil }
     var acceptsPlain: Bool { only == nil }
-    func refused(_ peer: Address?, _ reason: LinkRefusal) {}
+    func handleRejection(_ peer: Address?, _ reason: LinkRejection) {}
 }

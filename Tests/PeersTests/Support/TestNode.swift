@@ -52,7 +52,7 @@ struct TestNode {
 
     func request(
         _ frame: Frame, at address: Address, within limit: Duration = .seconds(5)
-    ) async -> Result<Introduction, PeerError> {
+    ) async -> Result<IdentifiedResponse, PeerError> {
         await withCheckedContinuation { continuation in
             loop.execute { [transport] in
                 transport.request(frame, at: address, within: limit) { continuation.resume(returning: $0) }

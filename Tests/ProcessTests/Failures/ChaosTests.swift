@@ -44,7 +44,7 @@ extension ProcessTests {
                 let duration = ContinuousClock.now - begin
                 let tasks = try await cluster.outcomes(of: load.accepted)
                 try await judge(tasks, load, cluster, windows)
-                measured("\(rounds) rounds of chaos in \(shown(duration)): \(load.summary)")
+                measured("\(rounds) rounds of chaos in \(formatDuration(duration)): \(load.summary)")
             }
         }
 
@@ -95,7 +95,7 @@ extension ProcessTests {
             // Two copies survive the loss of one disk, if there are two.
             if fault == .loseDisk { try await cluster.awaitHealthy(within: .seconds(40)) }
             let count = [.killTwo, .pauseTwo, .cutLink].contains(fault) ? 2 : fault == .killAll ? 3 : 1
-            print("round \(round): \(fault) \(nodes.prefix(count).map(\.name)) for \(shown(hold))")
+            print("round \(round): \(fault) \(nodes.prefix(count).map(\.name)) for \(formatDuration(hold))")
             let began = ContinuousClock.now
             let flips = (0..<20).map { _ in Int.random(in: 100...400, using: &random) }
             try await windows.during("\(fault) of round \(round)", Array(nodes.prefix(count))) {
@@ -122,7 +122,7 @@ extension ProcessTests {
                 // Its effects are over when all is well again.
                 if waits { try await cluster.awaitHealthy(within: .seconds(40)) }
             }
-            print("round \(round): over after \(shown(ContinuousClock.now - began))")
+            print("round \(round): over after \(formatDuration(ContinuousClock.now - began))")
         }
 
         private func disturb(

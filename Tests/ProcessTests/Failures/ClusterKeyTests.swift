@@ -44,7 +44,7 @@ extension ProcessTests {
             try write(keys.map(\.line).joined(separator: "\n"), for: node)
             try node.signal(SIGHUP)
             try await cluster.await("\(node.name) has its keys") {
-                let members = try await node.get("/api/cluster/key", as: KeyDocument.self).members
+                let members = try await node.get("/api/cluster/key", as: ClusterKeyDocument.self).members
                 return members.first { $0.name == node.name }?.keys == keys.map(\.id.description)
             }
         }
@@ -115,11 +115,11 @@ extension ProcessTests {
             let (key, other) = (ClusterKey.random(), ClusterKey.random())
             try await LocalCluster.run(.init(environment: ["APUS_CLUSTER_KEY": key.line])) { cluster in
                 let (first, last) = (cluster.nodes[0], cluster.nodes[2])
-                #expect(try await first.get("/api/cluster/key", as: KeyDocument.self).required)
+                #expect(try await first.get("/api/cluster/key", as: ClusterKeyDocument.self).required)
 
                 // Not even in the name of a member, which is all that an open cluster asks for.
                 var order = ByteWriter()
-                order.nodeOrder(.leave)
+                order.writeNodeAdminRequest(.leave)
                 do {
                     let link = try StrangerLink(to: first.peerPort, as: "node-2")
                     link.send(.request, Frame(MessageTag.order.rawValue, order.bytes))
@@ -182,9 +182,9 @@ extension ProcessTests {
 
         @Test func aPrivateClusterServesOnlyWhoHasItsFolder() async throws {
             let supervisor = try Supervisor()
-            let home = ClusterFolder(environment: ["APUS_HOME": supervisor.folder + "/home"])
+            let home = LocalClusterDirectory(environment: ["APUS_HOME": supervisor.folder + "/home"])
             let up = try await Binary.run(["up", "2", "--private", "--ports", "auto"], home: home.path)
-            let state = try home.require()
+            let state = try home.requireState()
             for process in state.nodes.compactMap(\.process) + [state.redis?.process].compactMap(\.self) {
                 try supervisor.adopt(process)
             }
@@ -194,8 +194,8 @@ extension ProcessTests {
             let other = try await Binary.run(submit, home: supervisor.folder + "/other")
             #expect(other.code != 0 && other.output.contains("requires an API token"), "\(other.output)")
             let port = try #require(state.redis).port
-            let isRefused = try await eventually(within: .seconds(30), every: .milliseconds(20)) {
-                askRedis(port, "KEYS *")?.hasPrefix("-NOAUTH") == true
+            let isRefused = try await pollUntil(within: .seconds(30), every: .milliseconds(20)) {
+                sendRedisCommand(port, "KEYS *")?.hasPrefix("-NOAUTH") == true
             }
             #expect(isRefused)
             let password = try #require(try home.redisPassword(of: state))

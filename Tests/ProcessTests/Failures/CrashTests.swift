@@ -36,7 +36,7 @@ extension ProcessTests {
 
                 // When the cluster had decided, and when a task of the dead node first started after that.
                 let document = try await survivors[0].cluster()
-                let takeover = try #require(document.takeovers.first { $0.from == victim.name }?.at.milliseconds)
+                let takeover = try #require(document.failovers.first { $0.from == victim.name }?.at.milliseconds)
                 let starts = tasks.filter { ofVictim.contains($0.id) && $0.worker != victim.name }
                     .compactMap(\.startedAt?.milliseconds).filter { $0 >= takeover }
                 let first = try #require(starts.min(), "no task of the dead node was run after the takeover")
@@ -104,7 +104,7 @@ extension ProcessTests {
             try await victim.kill()
             let tasks = try await cluster.outcomes(of: ids, from: survivors)
             #expect(tasks.allSatisfy { $0.status == "completed" })
-            let takeovers = try await survivors[0].cluster().takeovers
+            let takeovers = try await survivors[0].cluster().failovers
             let takeover = try #require(
                 takeovers.filter { $0.from == victim.name && $0.at.milliseconds >= killedAt }.map(\.at.milliseconds)
                     .min(), "no takeover since \(killedAt): \(takeovers)")

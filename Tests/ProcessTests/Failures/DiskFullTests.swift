@@ -17,7 +17,7 @@ extension ProcessTests {
             #"{"task_type": "echo", "delay": 3600, "payload": "\#(String(repeating: "x", count: 500_000))"}"#
 
         /// Fills the disk by submissions. Returns what was accepted, and the refusal.
-        private func fill(_ node: TestNode) async throws -> (accepted: [TaskID], refusal: ClusterClient.Answer) {
+        private func fill(_ node: TestNode) async throws -> (accepted: [TaskID], refusal: ClusterClient.Response) {
             var accepted: [TaskID] = []
             while accepted.count < 2 * Self.megabytes {
                 let answer = try await node.send(.post, "/api/tasks", body: Self.large)
@@ -59,7 +59,7 @@ extension ProcessTests {
                     more.append(try answer.document(as: AcceptedDocument.self).id)
                     return true
                 }
-                measured("tasks are taken again \(shown(ContinuousClock.now - begin)) after there is room")
+                measured("tasks are taken again \(formatDuration(ContinuousClock.now - begin)) after there is room")
                 _ = try await cluster.outcomes(of: more)
 
                 try await node.kill()

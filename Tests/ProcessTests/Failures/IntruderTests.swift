@@ -13,13 +13,13 @@ extension ProcessTests {
             try await LocalCluster.run(.init(nodes: 1)) { cluster in
                 let node = cluster.nodes[0]
                 var order = ByteWriter()
-                order.nodeOrder(.leave)
+                order.writeNodeAdminRequest(.leave)
                 for _ in 0..<3 {
                     let link = try StrangerLink(to: node.peerPort, as: "nobody")
                     link.send(.request, Frame(MessageTag.order.rawValue, order.bytes))
-                    let objection = try #require(try link.answer().flatMap { Objection($0) })
+                    let objection = try #require(try link.answer().flatMap { RemoteError($0) })
                     #expect(objection.reason.contains("nobody is not a cluster member"))
-                    #expect(!objection.isCarriedOut)
+                    #expect(!objection.wasExecuted)
                 }
                 let accepted = try await node.submit("echo", "1")
                 #expect(try await cluster.outcomes(of: [accepted.id]).first?.status == "completed")

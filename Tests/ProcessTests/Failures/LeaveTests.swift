@@ -18,7 +18,7 @@ extension ProcessTests {
                 }
                 let begin = ContinuousClock.now
                 #expect(try await leaver.terminate(within: .seconds(30)) == 0)
-                measured("a node with 300 tasks left after \(shown(ContinuousClock.now - begin))")
+                measured("a node with 300 tasks left after \(formatDuration(ContinuousClock.now - begin))")
 
                 let tasks = try await cluster.outcomes(of: ids, from: others)
                 #expect(tasks.count == 300)

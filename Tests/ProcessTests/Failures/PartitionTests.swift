@@ -19,9 +19,9 @@ extension ProcessTests {
 
         /// What one node says to a submission; nil: nothing for a second. Until it knows that it is cut off a node takes
         /// what it cannot commit, and nobody knows then what becomes of it.
-        private func submission(to node: TestNode) async -> ClusterClient.Answer? {
+        private func submission(to node: TestNode) async -> ClusterClient.Response? {
             try? await ClusterClient.send(
-                .post, "/api/tasks", to: node.url, body: Array(Self.task.utf8), limit: .seconds(1))
+                .post, "/api/tasks", to: node.url, body: Array(Self.task.utf8), timeout: .seconds(1))
         }
 
         /// Waits until it refuses tasks and says when to ask again. What it accepts before that is kept: it counts.
@@ -40,7 +40,7 @@ extension ProcessTests {
                     print("\(node.name) says: \(answer.problem)")
                     let headers = try await Curl.headers(of: node.url + "/api/tasks", posting: Self.task)
                     #expect(headers["retry-after"].flatMap { Int($0) } ?? 0 > 0, "\(headers)")
-                    measured("\(node.name), alone, refuses after \(shown(ContinuousClock.now - begin))")
+                    measured("\(node.name), alone, refuses after \(formatDuration(ContinuousClock.now - begin))")
                     return
                 }
                 guard ContinuousClock.now - begin < limit else {
@@ -97,7 +97,7 @@ extension ProcessTests {
                 network.heal()
                 let begin = ContinuousClock.now
                 try await cluster.awaitHealthy(within: .seconds(30))
-                let duration = shown(ContinuousClock.now - begin)
+                let duration = formatDuration(ContinuousClock.now - begin)
                 measured("\(count) nodes, cut \(many.count)|\(few.count): one cluster \(duration) after healing")
                 try await expectAllOnce(ids, cluster)
             }
@@ -153,14 +153,15 @@ extension ProcessTests {
                     turn += 1
                     let answer = try await ClusterClient.send(
                         .post, "/api/tasks?wait=5", to: nodes[turn % nodes.count].url, body: Array(Self.task.utf8),
-                        limit: .seconds(15))
+                        timeout: .seconds(15))
                     isHeld = answer.status == 202
                     return answer.status == 200 || isHeld
                 }
                 if isHeld { waiting += 1 } else { worst = max(worst, ContinuousClock.now - begin) }
                 try await Task.sleep(for: .milliseconds(50))
             }
-            measured("\(what): the slowest task took \(shown(worst)) from submission to outcome; \(waiting) wait")
+            measured(
+                "\(what): the slowest task took \(formatDuration(worst)) from submission to outcome; \(waiting) wait")
             // Two backups one after the other may have to be replaced, and each costs the time until its link counts as down.
             #expect(worst < .seconds(8), "\(what)")
             #expect(waiting <= held, "\(what)")
@@ -203,7 +204,7 @@ extension ProcessTests {
                 let now = try #require(try await owner.cluster().ledgers.first { $0.id == ledger.id })
                 #expect(now.isFullyReplicated && !now.backups.contains(cluster.nodes[backup].name), "\(now)")
                 let document = try await owner.cluster()
-                #expect(document.takeovers.isEmpty, "\(document.takeovers)")
+                #expect(document.failovers.isEmpty, "\(document.failovers)")
                 #expect(document.members.allSatisfy { $0.state == "alive" }, "\(brief(document))")
                 network.heal()
                 try await cluster.awaitHealthy(within: .seconds(20))
@@ -248,7 +249,7 @@ extension ProcessTests {
                     try network(of: cluster).setAll(wire)
                     try await Task.sleep(for: .seconds(ProcessTests.isThorough ? 30 : 8))
                     let document = try await cluster.nodes[0].cluster()
-                    #expect(document.takeovers.isEmpty, "\(name): \(document.takeovers)")
+                    #expect(document.failovers.isEmpty, "\(name): \(document.failovers)")
                     // With an answer that takes a whole period to come, a suspicion now and then is to be expected.
                     let living = document.members.count { ["alive", "suspect"].contains($0.state) }
                     #expect(living == 3, "\(name): \(brief(document))")
@@ -274,7 +275,7 @@ extension ProcessTests {
                 try await network.unplug(2)
                 let tasks = try await cluster.outcomes(of: ids, from: others)
                 #expect(tasks.allSatisfy { $0.status == "completed" })
-                let takeovers = try await others[0].cluster().takeovers
+                let takeovers = try await others[0].cluster().failovers
                 let takeover = try #require(takeovers.first { $0.from == victim.name }?.at.milliseconds)
                 let starts = tasks.filter { $0.worker != victim.name }.compactMap(\.startedAt?.milliseconds)
                 let first = try #require(starts.filter { $0 >= takeover }.min())
@@ -369,7 +370,9 @@ extension ProcessTests {
                 try await victim.kill()
                 let tasks = try await cluster.outcomes(of: ids, from: [survivor], within: .seconds(30))
                 #expect(tasks.allSatisfy { $0.status == "completed" })
-                measured("two nodes without Redis: all done \(shown(ContinuousClock.now - begin)) after kill -9 of one")
+                measured(
+                    "two nodes without Redis: all done \(formatDuration(ContinuousClock.now - begin)) after kill -9 of one"
+                )
                 try victim.start()
                 try await cluster.awaitHealthy(within: .seconds(30))
                 try await expectAllOnce(ids, cluster)

@@ -71,7 +71,7 @@ extension ProcessTests {
                 let ids = try await sleeper.submit(600, "sleep", #"{"milliseconds": 200}"#)
                 try sleeper.signal(SIGSTOP)
                 try await cluster.await("its ledger is taken over", within: .seconds(10)) {
-                    try await cluster.nodes[0].cluster().takeovers.contains { $0.from == sleeper.name }
+                    try await cluster.nodes[0].cluster().failovers.contains { $0.from == sleeper.name }
                 }
                 try sleeper.signal(SIGCONT)
                 try await cluster.await("it takes tasks of its own again", within: .seconds(10)) {

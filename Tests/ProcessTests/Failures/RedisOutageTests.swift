@@ -76,7 +76,7 @@ extension ProcessTests {
             try await cluster.await("all results are in Redis \(when)", within: .seconds(40)) {
                 try cluster.redis.results(of: names, cluster: cluster.name) == names.count
             }
-            measured("\(names.count) results are in Redis again \(shown(ContinuousClock.now - begin)) \(when)")
+            measured("\(names.count) results are in Redis again \(formatDuration(ContinuousClock.now - begin)) \(when)")
         }
     }
 }

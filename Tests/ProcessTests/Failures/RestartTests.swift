@@ -58,7 +58,7 @@ extension ProcessTests {
                 let tasks = try await cluster.outcomes(of: ids, from: returning, within: .seconds(90))
                 measured(
                     "\(fate): \(ids.count) tasks, \(before.count) begun before kill -9 of all, the others complete "
-                        + "\(shown(ContinuousClock.now - begin)) after the restart")
+                        + "\(formatDuration(ContinuousClock.now - begin)) after the restart")
                 #expect(tasks.count == ids.count)
                 let others = tasks.filter { $0.status != "completed" }
                 #expect(others.isEmpty, "\(others.prefix(3))")

@@ -20,7 +20,7 @@ extension ProcessTests {
                     guard
                         let page = try? await node.get("/api/tasks?task_type=trap&limit=100", as: TaskListDocument.self)
                     else { return false }
-                    return page.tasks.allSatisfy { isFinal($0.status) }
+                    return page.tasks.allSatisfy { isFinalStatus($0.status) }
                 }
             }
             let tasks = try await nodes[0].get("/api/tasks?task_type=trap&limit=100", as: TaskListDocument.self).tasks

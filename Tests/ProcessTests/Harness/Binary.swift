@@ -61,7 +61,7 @@ enum Binary {
 /// Waits for the end of a child. Returns its exit code, or 128 + the number of the signal that ended it.
 func exitCode(of process: ProcessIdentity, within limit: Duration) async throws -> Int32 {
     var status: Int32 = 0
-    let ended = try await eventually(within: limit, every: .milliseconds(5)) {
+    let ended = try await pollUntil(within: limit, every: .milliseconds(5)) {
         waitpid(process.pid, &status, WNOHANG) == process.pid
     }
     guard ended else {

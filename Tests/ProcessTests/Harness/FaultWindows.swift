@@ -73,7 +73,8 @@ final class FaultWindows: Sendable {
                 let past = windows.last { $0.nodes.contains(run.node) && $0.begin <= latest + Self.before }
                 story.append(
                     "\(run.token) on \(run.node) "
-                        + (past.map { "\(shown(latest - $0.begin)) after \($0.what) began" } ?? "before any fault"))
+                        + (past.map { "\(formatDuration(latest - $0.begin)) after \($0.what) began" }
+                            ?? "before any fault"))
                 return windows.contains { window in
                     window.nodes.contains(run.node) && latest >= window.begin - Self.before
                         && earliest <= (window.end ?? .now) + Self.after

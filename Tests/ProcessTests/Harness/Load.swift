@@ -78,7 +78,7 @@ final class Load: Sendable {
             let kind: String
             do {
                 let answer = try await ClusterClient.send(
-                    .post, "/api/tasks/batch", to: node.url, body: Self.batch, limit: .seconds(5))
+                    .post, "/api/tasks/batch", to: node.url, body: Self.batch, timeout: .seconds(5))
                 if (200..<300).contains(answer.status) {
                     var ids: [TaskID] = []
                     var refusal = "refused without a reason"
@@ -112,9 +112,9 @@ final class Load: Sendable {
             if let id = state.withLock({ $0.accepted.suffix(200).randomElement() }) {
                 // Whoever does not answer, or not yet, is asked again later.
                 let task = try? await ClusterClient.send(
-                    .get, "/api/tasks/\(id)", to: node.url, limit: .seconds(5)
+                    .get, "/api/tasks/\(id)", to: node.url, timeout: .seconds(5)
                 ).document(as: TaskDocument.self)
-                if let task, isFinal(task.status) { tell(task, by: node.name) }
+                if let task, isFinalStatus(task.status) { tell(task, by: node.name) }
             }
             try? await Task.sleep(for: .milliseconds(100))
         }

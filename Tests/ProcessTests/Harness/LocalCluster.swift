@@ -63,7 +63,7 @@ struct LocalCluster: Sendable {
             try await cluster.awaitHealthy()
             try await body(cluster)
         } catch {
-            for node in started?.nodes ?? [] { print("-- log of \(node.name)\n" + lastLines(of: node.log, 30)) }
+            for node in started?.nodes ?? [] { print("-- log of \(node.name)\n" + logExcerpt(of: node.log, 30)) }
             started?.keepLogs()
             started?.network?.close()
             try await supervisor.end()
@@ -147,7 +147,7 @@ struct LocalCluster: Sendable {
         let log = folder + "/tar.log"
         let tar = try launchDetached("/usr/bin/tar", ["-xzf", archive, "-C", folder], environment: [:], log: log)
         guard try await exitCode(of: tar, within: .seconds(20)) == 0 else {
-            throw HarnessError("\(archive) cannot be unpacked: " + lastLines(of: log, 5))
+            throw HarnessError("\(archive) cannot be unpacked: " + logExcerpt(of: log, 5))
         }
     }
 
@@ -190,7 +190,7 @@ struct LocalCluster: Sendable {
     func await(
         _ what: String, within limit: Duration = .seconds(30), _ condition: () async throws -> Bool
     ) async throws {
-        guard try await eventually(within: limit, every: .milliseconds(20), condition) else {
+        guard try await pollUntil(within: limit, every: .milliseconds(20), condition) else {
             throw HarnessError("still not after \(limit): \(what)")
         }
     }
@@ -201,10 +201,10 @@ struct LocalCluster: Sendable {
         let some = some ?? nodes
         let names = some.map(\.name).sorted()
         var said: [String: String] = [:]
-        let isHealthy = try await eventually(within: limit, every: .milliseconds(20)) {
+        let isHealthy = try await pollUntil(within: limit, every: .milliseconds(20)) {
             for node in some {
                 guard node.isAlive else {
-                    throw HarnessError("\(node.name) has ended:\n" + lastLines(of: node.log, 10))
+                    throw HarnessError("\(node.name) has ended:\n" + logExcerpt(of: node.log, 10))
                 }
                 do {
                     let readiness = try await node.send(.get, "/readyz")
@@ -233,7 +233,7 @@ struct LocalCluster: Sendable {
     /// says "healthy".
     func awaitStatus(at node: TestNode, saying parts: String...) async throws {
         var said: [String] = []
-        let isSaid = try await eventually(within: .seconds(30), every: .milliseconds(50)) {
+        let isSaid = try await pollUntil(within: .seconds(30), every: .milliseconds(50)) {
             let document = try await node.cluster()
             said = [document.status] + document.warnings
             guard !parts.isEmpty else { return document.status == "healthy" }
@@ -245,7 +245,7 @@ struct LocalCluster: Sendable {
     /// Waits until the node reports exactly one alert that contains all `parts`.
     func awaitAlert(at node: TestNode, saying parts: String...) async throws {
         var alerts: [String] = []
-        let isReported = try await eventually(within: .seconds(30), every: .milliseconds(50)) {
+        let isReported = try await pollUntil(within: .seconds(30), every: .milliseconds(50)) {
             alerts = try await node.get("/api/alerts", as: AlertsDocument.self).alerts.map(\.text)
             return alerts.count { alert in parts.allSatisfy { alert.contains($0) } } == 1
         }
@@ -282,7 +282,7 @@ struct LocalCluster: Sendable {
             let node = some[(turn + attempt) % some.count]
             do {
                 let task = try await node.get("/api/tasks/\(id)?wait=5", as: TaskDocument.self)
-                if isFinal(task.status) { return task }
+                if isFinalStatus(task.status) { return task }
                 last = "\(node.name): \(task.status), attempt \(task.attempt), worker \(task.worker ?? "-")"
             } catch {
                 last = "\(node.name): \(error)"

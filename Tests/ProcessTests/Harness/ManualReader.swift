@@ -82,7 +82,7 @@ struct ManualReader {
         }
         if isBesideNew || Self.onlyReads(command) {
             // The page shows a cluster that has done what it was asked for, and an earlier page may have left it work.
-            _ = try await eventually(within: .seconds(20), every: .milliseconds(100)) {
+            _ = try await pollUntil(within: .seconds(20), every: .milliseconds(100)) {
                 if fault() != nil { (actual, printed) = try await bash(command) }
                 return fault() == nil
             }
@@ -135,7 +135,9 @@ struct ManualReader {
 
     // MARK: What is true here
 
-    private var state: ClusterState? { get throws { try ClusterFolder(environment: environment).load() } }
+    private var state: LocalClusterState? {
+        get throws { try LocalClusterDirectory(environment: environment).loadState() }
+    }
 
     /// What `up` has started ends with the test.
     private mutating func adoptCluster() throws {

@@ -35,7 +35,7 @@ struct NetworkNamespace: Hashable, Sendable {
             tool, place + ["-batch", batch], environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"], log: batch + ".log"
         )
         guard try await exitCode(of: process, within: .seconds(10)) == 0 else {
-            throw HarnessError("ip fails:\n" + lastLines(of: batch + ".log", 5))
+            throw HarnessError("ip fails:\n" + logExcerpt(of: batch + ".log", 5))
         }
     }
 

@@ -78,7 +78,7 @@ final class Receiver: Sendable {
         loop.start()
         server = HTTPServer(
             on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: ServerSettings(),
-            isQuick: { _ in true }, describe: { _ in Response(status: .badRequest) },
+            runsInline: { _ in true }, faultResponse: { _ in Response(status: .badRequest) },
             handler: { request in
                 heard.take(request.headers, request.body)
                 return Response(status: .noContent)

@@ -20,11 +20,11 @@ struct SmallDisk: Sendable {
             unshare, ["--mount", "sh", "-c", script, folder],
             environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"], log: log)
         try supervisor.adopt(holder)
-        let isThere = try await eventually(within: .seconds(5), every: .milliseconds(10)) {
-            guard holder.isAlive else { throw HarnessError("no small disk:\n" + lastLines(of: log, 3)) }
+        let isThere = try await pollUntil(within: .seconds(5), every: .milliseconds(10)) {
+            guard holder.isAlive else { throw HarnessError("no small disk:\n" + logExcerpt(of: log, 3)) }
             return try String(contentsOfFile: log, encoding: .utf8).contains("mounted")
         }
-        guard isThere else { throw HarnessError("no small disk:\n" + lastLines(of: log, 3)) }
+        guard isThere else { throw HarnessError("no small disk:\n" + logExcerpt(of: log, 3)) }
     }
 
     /// What a command has to begin with to see it.

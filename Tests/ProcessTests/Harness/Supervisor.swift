@@ -69,7 +69,9 @@ final class Supervisor: Sendable {
     /// Kills what is left and removes the folder.
     func end() async throws {
         close(pipe)
-        guard try await shell.awaitEnd(for: .seconds(20)) else { throw HarnessError("the supervisor does not end") }
+        guard try await shell.waitForExit(within: .seconds(20)) else {
+            throw HarnessError("the supervisor does not end")
+        }
     }
 }
 

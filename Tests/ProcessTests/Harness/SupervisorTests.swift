@@ -13,7 +13,7 @@ extension ProcessTests {
             let neighbour = try launchDetached("/bin/sleep", ["600"], environment: [:], log: "/dev/null")
             defer { neighbour.signal(SIGKILL) }
             try await supervisor.end()
-            #expect(try await process.awaitEnd(for: .seconds(5)))
+            #expect(try await process.waitForExit(within: .seconds(5)))
             #expect(neighbour.state == .running)
         }
     }

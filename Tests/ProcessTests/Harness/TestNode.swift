@@ -118,7 +118,7 @@ final class TestNode: Sendable {
     }
 
     func signal(_ number: Int32) throws {
-        guard try process.signal(number) else { throw HarnessError("\(name) has ended: " + lastLines(of: log, 10)) }
+        guard try process.signal(number) else { throw HarnessError("\(name) has ended: " + logExcerpt(of: log, 10)) }
     }
 
     func kill() async throws {
@@ -161,8 +161,9 @@ final class TestNode: Sendable {
 
     // MARK: Its API
 
-    func send(_ method: HTTPRequest.Method, _ path: String, body: String? = nil) async throws -> ClusterClient.Answer {
-        try await ClusterClient.send(method, path, to: url, body: body.map { Array($0.utf8) }, limit: .seconds(30))
+    func send(_ method: HTTPRequest.Method, _ path: String, body: String? = nil) async throws -> ClusterClient.Response
+    {
+        try await ClusterClient.send(method, path, to: url, body: body.map { Array($0.utf8) }, timeout: .seconds(30))
     }
 
     func get<Document: Decodable>(_ path: String, as type: Document.Type) async throws -> Document {

@@ -38,16 +38,16 @@ final class TestRedis: Sendable {
         try supervisor.adopt(started)
         process.withLock { $0 = started }
         // Until it listens, asking it fails.
-        let answers = try await eventually(within: .seconds(10), every: .milliseconds(10)) {
+        let answers = try await pollUntil(within: .seconds(10), every: .milliseconds(10)) {
             (try? ask("PING")).map { $0 == .text("PONG") } ?? false
         }
-        guard answers else { throw HarnessError("Redis does not answer: " + lastLines(of: folder + "/log", 5)) }
+        guard answers else { throw HarnessError("Redis does not answer: " + logExcerpt(of: folder + "/log", 5)) }
     }
 
     func kill() async throws {
         guard let process = process.withLock({ $0 }) else { return }
         process.signal(SIGKILL)
-        guard try await process.awaitEnd(for: .seconds(5)) else { throw HarnessError("Redis survives SIGKILL") }
+        guard try await process.waitForExit(within: .seconds(5)) else { throw HarnessError("Redis survives SIGKILL") }
     }
 
     enum Reply: Equatable {
@@ -65,7 +65,7 @@ final class TestRedis: Sendable {
         defer { close(descriptor) }
         var limit = timeval(tv_sec: 5, tv_usec: 0)
         setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &limit, socklen_t(MemoryLayout<timeval>.size))
-        var address = Ports.loopback(port)
+        var address = Ports.loopbackAddress(port)
         let isConnected = withUnsafePointer(to: &address) { pointer in
             pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
                 connect(descriptor, $0, socklen_t(MemoryLayout<sockaddr_in>.size)) == 0

@@ -110,7 +110,7 @@ final class TraceReceiver: Sendable {
         loop.start()
         server = HTTPServer(
             on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: ServerSettings(),
-            isQuick: { _ in true }, describe: { _ in Response(status: .badRequest) },
+            runsInline: { _ in true }, faultResponse: { _ in Response(status: .badRequest) },
             handler: { [heard] request in
                 heard.take(request)
                 return Response(status: .ok, headers: [.contentType: "application/json"], body: Array("{}".utf8))

@@ -10,13 +10,13 @@ extension ProcessTests {
     @Suite struct Orders {
         @Test func anyNodeChangesWhatAnotherOneLogs() async throws {
             try await LocalCluster.run(.init(nodes: 2)) { cluster in
-                let (asked, other) = (cluster.nodes[0], cluster.nodes[1])
+                let (polled, other) = (cluster.nodes[0], cluster.nodes[1])
                 func logged() throws -> String { try String(contentsOfFile: other.log, encoding: .utf8) }
-                let answer = try await asked.send(
+                let answer = try await polled.send(
                     .put, "/api/nodes/\(other.name)/log-level", body: #"{"level": "trace", "for": 60}"#)
                 #expect(answer.status == 200, "\(answer.problem)")
                 try await cluster.await("it says so") { try logged().contains("log level changed") }
-                let refused = try await asked.send(
+                let refused = try await polled.send(
                     .put, "/api/nodes/\(other.name)/log-level", body: #"{"level": "loud"}"#)
                 #expect(refused.status == 422)
             }
@@ -24,17 +24,17 @@ extension ProcessTests {
 
         @Test func anyNodeDrainsAndRemovesAnyMember() async throws {
             try await LocalCluster.run { cluster in
-                let (asked, drained, leaver) = (cluster.nodes[0], cluster.nodes[1], cluster.nodes[2])
+                let (polled, drained, leaver) = (cluster.nodes[0], cluster.nodes[1], cluster.nodes[2])
                 let ids = try await leaver.submit(50, "sleep", #"{"milliseconds": 50}"#)
-                let told = try await asked.send(.post, "/api/nodes/\(leaver.name)/leave")
+                let told = try await polled.send(.post, "/api/nodes/\(leaver.name)/leave")
                 #expect(told.status == 202)
                 #expect(
                     try told.document(as: StatusDocument.self) == StatusDocument(status: "leaving", node: leaver.name))
                 try await cluster.await("it has ended") { !leaver.isAlive }
-                let tasks = try await cluster.outcomes(of: ids, from: [asked, drained])
+                let tasks = try await cluster.outcomes(of: ids, from: [polled, drained])
                 #expect(tasks.allSatisfy { $0.status == "completed" && $0.interruptions == 0 })
 
-                let draining = try await asked.send(.post, "/api/nodes/\(drained.name)/drain")
+                let draining = try await polled.send(.post, "/api/nodes/\(drained.name)/drain")
                 #expect(draining.status == 202)
                 #expect(
                     try draining.document(as: StatusDocument.self)
@@ -44,12 +44,14 @@ extension ProcessTests {
                 }
                 #expect(drained.isAlive)
 
-                let unknown = try await asked.send(.post, "/api/nodes/node-9/drain")
+                let unknown = try await polled.send(.post, "/api/nodes/node-9/drain")
                 #expect(unknown.status == 404)
                 #expect("\(unknown.problem)".contains("node-1"), "\(unknown.problem)")
                 // It drains itself, too.
-                #expect(try await asked.send(.post, "/api/nodes/\(asked.name)/drain").status == 202)
-                try await cluster.await("nobody takes anything") { try await asked.send(.get, "/readyz").status == 503 }
+                #expect(try await polled.send(.post, "/api/nodes/\(polled.name)/drain").status == 202)
+                try await cluster.await("nobody takes anything") {
+                    try await polled.send(.get, "/readyz").status == 503
+                }
             }
         }
     }

@@ -14,10 +14,10 @@ extension ProcessTests {
                 nodes: 1, hasRedis: false, ofTheFirst: ["--read-only", "127.0.0.1:\(port)"])
             try await LocalCluster.run(options) { cluster in
                 let task = try await cluster.nodes[0].accept(#"{"task_type": "noop", "delay": 600}"#).id
-                func ask(_ method: HTTPRequest.Method, _ path: String) async throws -> ClusterClient.Answer {
+                func ask(_ method: HTTPRequest.Method, _ path: String) async throws -> ClusterClient.Response {
                     try await ClusterClient.send(
                         method, path, to: "http://127.0.0.1:\(port)", body: method == .get ? nil : [],
-                        limit: .seconds(30))
+                        timeout: .seconds(30))
                 }
                 #expect(try await ask(.get, "/api/tasks/\(task)").document(as: TaskDocument.self).id == task)
                 #expect(try await ask(.get, "/").status == 200)

@@ -120,7 +120,7 @@ extension ProcessTests {
                 for trial in ["&dry_run=true", ""] {
                     let told = try await cancel("metadata.customer=7" + trial)
                     #expect((told.cancelled, told.stopping, told.nextCursor) == (ids.count, 1, nil))
-                    #expect((told.isTrial, told.missing) == (!trial.isEmpty, []))
+                    #expect((told.isDryRun, told.missing) == (!trial.isEmpty, []))
                 }
                 for id in [ids[0], ids[450], ids[899]] {
                     #expect(try await cluster.nodes[2].task(id).status == "cancelled")
@@ -145,7 +145,7 @@ extension ProcessTests {
                 }
                 let began = ContinuousClock.now
                 let first = try await node.get("/api/tasks?metadata.k=v", as: TaskListDocument.self)
-                measured("a search looked at 50,000 tasks in \(shown(ContinuousClock.now - began))")
+                measured("a search looked at 50,000 tasks in \(formatDuration(ContinuousClock.now - began))")
                 #expect(first.tasks.isEmpty)
                 let cursor = try #require(first.searchedUntil)
                 #expect(first.nextCursor == cursor)
@@ -158,7 +158,7 @@ extension ProcessTests {
                 let cancelling = ContinuousClock.now
                 let ended = try await Binary.run(["cancel", "--queue", "default", "--node", node.url], home: node.data)
                 #expect(ended.output.contains("Cancelled 60000 "), "\(ended.output)")
-                measured("60,000 tasks were cancelled in \(shown(ContinuousClock.now - cancelling))")
+                measured("60,000 tasks were cancelled in \(formatDuration(ContinuousClock.now - cancelling))")
                 #expect(try await node.task(wanted).status == "scheduled")
             }
         }

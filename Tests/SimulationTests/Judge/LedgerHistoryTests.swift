@@ -21,7 +21,7 @@ struct LedgerHistoryTests {
                 id: task, spec: TaskSpec(type: "t"), enqueuedAt: .zero, due: nil, expires: nil))
     }
 
-    private func leased(_ token: Token) throws -> LedgerEvent {
+    private func leased(_ token: FencingToken) throws -> LedgerEvent {
         let name = try #require(NodeName("n1"))
         return .leased(
             task,
@@ -30,17 +30,17 @@ struct LedgerHistoryTests {
                 isStarted: true))
     }
 
-    private func token(_ attempt: UInt32, term: UInt64 = 1) -> Token {
-        Token(run: 1, term: Term(term), attempt: attempt)
+    private func token(_ attempt: UInt32, term: UInt64 = 1) -> FencingToken {
+        FencingToken(run: 1, term: Term(term), attempt: attempt)
     }
 
-    private func completed(_ token: Token) throws -> LedgerEvent {
+    private func completed(_ token: FencingToken) throws -> LedgerEvent {
         .completed(
             task, token, result: [], by: try #require(NodeName("n1")), at: Timestamp(milliseconds: Int64(token.attempt))
         )
     }
 
-    private func failed(_ token: Token) -> LedgerEvent {
+    private func failed(_ token: FencingToken) -> LedgerEvent {
         .failed(
             task, token, TaskFailure(type: "f", message: "", isRetryable: false), by: nil,
             at: Timestamp(milliseconds: 0))
@@ -55,12 +55,12 @@ struct LedgerHistoryTests {
     @Test
     func aSecondRunHasAnOutcomeOfItsOwn() throws {
         var history = LedgerHistory(id: ledger)
-        let second = Token(run: 2, term: Term(1), attempt: 1)
+        let second = FencingToken(run: 2, term: Term(1), attempt: 1)
         let events = [
             accepted, changed, try leased(token(1)), failed(token(1)), retried(2), changed, try leased(second),
             try completed(second),
         ]
-        let problem = history.take(served(events), at: 0)
+        let problem = history.appendCommittedEntries(served(events), at: 0)
         #expect(problem == nil)
         #expect(history.tasks[task]?.end?.token == second)
         #expect(history.tasks[task]?.earlierEnds == [1: token(1)])
@@ -72,19 +72,19 @@ struct LedgerHistoryTests {
         let events = [
             accepted, try leased(token(1)),
             .interrupted(task, token(1), isBlamed: true, at: Timestamp(milliseconds: 0)), try leased(token(2)),
-            try completed(token(2)), .forgotten(task),
+            try completed(token(2)), .evicted(task),
         ]
         for count in 1...events.count {
-            let problem = history.take(served(Array(events.prefix(count))), at: 0)
+            let problem = history.appendCommittedEntries(served(Array(events.prefix(count))), at: 0)
             #expect(problem == nil)
         }
         #expect(history.entryCount == events.count)
-        #expect(history.tasks[task]?.isForgotten == true)
+        #expect(history.tasks[task]?.isEvicted == true)
     }
 
     @Test
     func whatMustNotBeCommittedIsFound() throws {
-        let cases: [(Property, [LedgerEvent])] = [
+        let cases: [(Invariant, [LedgerEvent])] = [
             (
                 .tokenTwice,
                 [
@@ -136,13 +136,13 @@ struct LedgerHistoryTests {
                 [accepted, try leased(token(1)), failed(token(1)), retried(2), try completed(token(1))]
             ),
             (.resurrected, [accepted, accepted]),
-            (.resurrected, [accepted, try leased(token(1)), try completed(token(1)), .forgotten(task), accepted]),
+            (.resurrected, [accepted, try leased(token(1)), try completed(token(1)), .evicted(task), accepted]),
         ]
         for (property, events) in cases {
             var history = LedgerHistory(id: ledger)
-            let before = history.take(served(Array(events.dropLast())), at: 0)
+            let before = history.appendCommittedEntries(served(Array(events.dropLast())), at: 0)
             #expect(before == nil, "\(property) too early: \(events)")
-            let problem = history.take(served(events), at: 0)
+            let problem = history.appendCommittedEntries(served(events), at: 0)
             #expect(problem?.0 == property, "\(events)")
         }
     }
@@ -150,9 +150,9 @@ struct LedgerHistoryTests {
     @Test
     func anotherEntryAtACommittedPlaceIsFound() throws {
         var history = LedgerHistory(id: ledger)
-        let first = history.take(served([accepted, try leased(token(1))]), at: 0)
+        let first = history.appendCommittedEntries(served([accepted, try leased(token(1))]), at: 0)
         #expect(first == nil)
-        let second = history.take(
+        let second = history.appendCommittedEntries(
             served(
                 [accepted, try leased(token(1, term: 2)), .cancelRequested(task, at: Timestamp(milliseconds: 0))],
                 terms: [1, 2, 2]), at: 1)
@@ -162,18 +162,19 @@ struct LedgerHistoryTests {
     @Test
     func twoNodesThatCommitInOneTermAreFound() throws {
         var history = LedgerHistory(id: ledger)
-        let first = history.take(served([accepted]), at: 0)
+        let first = history.appendCommittedEntries(served([accepted]), at: 0)
         #expect(first == nil)
-        let second = history.take(served([accepted, .cancelRequested(task, at: Timestamp(milliseconds: 0))]), at: 1)
+        let second = history.appendCommittedEntries(
+            served([accepted, .cancelRequested(task, at: Timestamp(milliseconds: 0))]), at: 1)
         #expect(second?.0 == .twoPrimaries)
     }
 
     @Test
     func aPrimaryThatKnowsLessOfWhatIsCommittedIsFine() throws {
         var history = LedgerHistory(id: ledger)
-        let first = history.take(served([accepted, try leased(token(1))]), at: 0)
+        let first = history.appendCommittedEntries(served([accepted, try leased(token(1))]), at: 0)
         #expect(first == nil)
-        let second = history.take(served([accepted, try leased(token(1))], committed: 1), at: 1)
+        let second = history.appendCommittedEntries(served([accepted, try leased(token(1))], committed: 1), at: 1)
         #expect(second == nil)
     }
 
@@ -181,10 +182,10 @@ struct LedgerHistoryTests {
     func aCopyHoldsWhatIsCommittedOrNot() throws {
         var history = LedgerHistory(id: ledger)
         let whole = served([accepted, try leased(token(1)), try completed(token(1))], committed: 2)
-        _ = history.take(whole, at: 0)
-        #expect(history.isHeld(by: whole.copy) == true)
-        #expect(history.isHeld(by: served([accepted]).copy) == false)
-        #expect(history.isHeld(by: served([accepted, try leased(token(1))], terms: [1, 2]).copy) == false)
-        #expect(history.isHeld(by: LedgerCopy(id: ledger)) == false)
+        _ = history.appendCommittedEntries(whole, at: 0)
+        #expect(history.isContained(in: whole.copy) == true)
+        #expect(history.isContained(in: served([accepted]).copy) == false)
+        #expect(history.isContained(in: served([accepted, try leased(token(1))], terms: [1, 2]).copy) == false)
+        #expect(history.isContained(in: LedgerCopy(id: ledger)) == false)
     }
 }

@@ -40,7 +40,7 @@ struct PlanTests {
         for seed in 0..<100 as Range<UInt64> {
             let plan = SimulationPlan(seed: seed)
             for fault in plan.faults {
-                #expect(fault.at < plan.faultTime, "seed \(seed)")
+                #expect(fault.at < plan.faultMilliseconds, "seed \(seed)")
                 #expect(fault.node < plan.nodes && fault.other < plan.nodes, "seed \(seed)")
                 #expect(plan.hasRedis || !fault.kind.needsRedis, "seed \(seed)")
             }
@@ -56,7 +56,7 @@ struct PlanTests {
         #expect(part.faults == whole.faults.filter { [1, 4, 5, 6].contains($0.number) && $0.at < 100_000 })
         #expect(!part.faults.isEmpty)
         #expect(part.operations.isEmpty)
-        #expect(part.faultTime == 100_000)
+        #expect(part.faultMilliseconds == 100_000)
     }
 
     @Test
@@ -87,7 +87,7 @@ struct PlanTests {
         ("faults=3-1", "faults cannot be \"3-1\": write numbers, such as 1,4-7 or 120000"),
     ])
     func whatCannotBeForcedIsExplained(argument: String, explanation: String) {
-        let error = #expect(throws: PlanSettings.Unknown.self) { try PlanSettings([argument]) }
+        let error = #expect(throws: PlanSettings.ParseError.self) { try PlanSettings([argument]) }
         #expect(error?.description == explanation)
     }
 
@@ -102,7 +102,7 @@ struct PlanTests {
                     work += Int(task.script.milliseconds)
                 }
             }
-            let capacity = plan.nodes * plan.options["slots"] * (plan.faultTime + plan.healedTime)
+            let capacity = plan.nodes * plan.options["slots"] * (plan.faultMilliseconds + plan.healedMilliseconds)
             #expect(work < capacity, "seed \(seed)")
         }
     }

@@ -37,7 +37,7 @@ struct RunTests {
     @Test
     func aFailureTellsWhatWasDrawnAndWhatHappened() throws {
         let report = try Self.run(seed: 1, ["seconds=30", "nodes=4", "latency=1000000", "jitter=100"])
-        #expect(report.failure?.property == Property.notFormed.rawValue)
+        #expect(report.failure?.property == Invariant.notFormed.rawValue)
         #expect(report.plan.first?.hasPrefix("options: nodes=4 ") == true)
         #expect(!report.lastEvents.isEmpty)
     }

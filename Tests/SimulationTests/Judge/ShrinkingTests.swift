@@ -4,7 +4,7 @@ import Testing
 
 /// Making failing runs smaller: with made-up runs, whose causes are known.
 struct ShrinkingTests {
-    private static func report(_ seed: UInt64, _ property: Property?) -> SimulationReport {
+    private static func report(_ seed: UInt64, _ property: Invariant?) -> SimulationReport {
         var report = SimulationReport(seed: seed)
         report.secondsToFaults = 2
         if let property {
@@ -29,13 +29,13 @@ struct ShrinkingTests {
             let fails = needed.allSatisfy { number in plan.faults.contains { $0.number == number } }
             return Self.report(request.seed, fails ? .lost : nil)
         }
-        var shrinking = try Shrinking(request, run(request), attempts: 1000, run: run)
-        let (settings, report) = try shrinking.smallest()
+        var shrinking = try Shrinker(request, run(request), attempts: 1000, run: run)
+        let (settings, report) = try shrinking.minimize()
         let smallest = Self.plan(SimulationRequest(seed: 4, settings: settings))
         #expect(report.failure?.property == "lost")
         #expect(smallest.faults.map(\.number) == needed)
         #expect(smallest.operations.isEmpty)
-        #expect(smallest.faultTime == 98_001)
+        #expect(smallest.faultMilliseconds == 98_001)
     }
 
     @Test
@@ -45,8 +45,8 @@ struct ShrinkingTests {
         func run(_ request: SimulationRequest) -> SimulationReport {
             Self.report(request.seed, Self.plan(request).faults.count == count ? .lost : .denied)
         }
-        var shrinking = try Shrinking(request, run(request), attempts: 1000, run: run)
-        let (settings, report) = try shrinking.smallest()
+        var shrinking = try Shrinker(request, run(request), attempts: 1000, run: run)
+        let (settings, report) = try shrinking.minimize()
         #expect(report.failure?.property == "lost")
         #expect(Self.plan(SimulationRequest(seed: 4, settings: settings)).faults.count == count)
     }
@@ -55,11 +55,11 @@ struct ShrinkingTests {
     func noMoreIsTriedThanAllowed() throws {
         let request = SimulationRequest(seed: 4, settings: [])
         let runs = Counter()
-        var shrinking = try Shrinking(request, Self.report(4, .lost), attempts: 7) {
+        var shrinking = try Shrinker(request, Self.report(4, .lost), attempts: 7) {
             runs.count += 1
             return Self.report($0.seed, nil)
         }
-        _ = try shrinking.smallest()
+        _ = try shrinking.minimize()
         #expect(runs.count == 7)
     }
 

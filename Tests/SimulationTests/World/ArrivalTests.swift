@@ -13,7 +13,7 @@ import Testing
         settings.inlineResultBytes = 100
         let colony = Colony(settings)
         #expect(colony.untilWhole())
-        if isProbed { #expect(try colony.ask(at: 0) { [await $0.arrival()] } == [nil]) }
+        if isProbed { #expect(try colony.ask(at: 0) { [await $0.rollingRestartBlocker()] } == [nil]) }
         colony.submit(600, to: 0, HandlerScript(milliseconds: 5, resultBytes: 200))
         colony.world.run(for: .seconds(3))
         colony.world.nodes[1].crash(.kill)
@@ -24,9 +24,9 @@ import Testing
 
     @Test func a_new_node_is_ready_once_large_results_have_their_copies() throws {
         let colony = try Self.replacing(isProbed: true)
-        func reason() throws -> String? { try colony.ask(at: 3) { [await $0.arrival()] }[0] }
+        func reason() throws -> String? { try colony.ask(at: 3) { [await $0.rollingRestartBlocker()] }[0] }
         #expect(try reason()?.contains("the cluster is re-replicating") == true)
-        #expect(try colony.ask(at: 3) { [await $0.unreadiness()] } == [nil], "it takes tasks meanwhile")
+        #expect(try colony.ask(at: 3) { [await $0.notReadyReason()] } == [nil], "it takes tasks meanwhile")
         for _ in 0..<60 where try reason() != nil { colony.world.run(for: .seconds(1)) }
         #expect(try reason() == nil)
 
@@ -34,13 +34,13 @@ import Testing
         colony.world.nodes[2].crash(.kill)
         #expect(colony.untilWhole())
         #expect(try reason() == nil, "who was ready stays so")
-        let warnings = try colony.ask(at: 0) { await $0.cluster().warnings }
+        let warnings = try colony.ask(at: 0) { await $0.clusterReport().warnings }
         #expect(!warnings.contains { $0.contains("considered lost") }, "\(warnings)")
     }
 
     @Test func nobody_waits_while_no_other_node_is_ready() throws {
         let colony = try Self.replacing(isProbed: false)
-        #expect(try colony.ask(at: 3) { [await $0.arrival()] } == [nil])
-        #expect(try colony.ask(at: 2) { [await $0.arrival()] } != [nil], "now there is one")
+        #expect(try colony.ask(at: 3) { [await $0.rollingRestartBlocker()] } == [nil])
+        #expect(try colony.ask(at: 2) { [await $0.rollingRestartBlocker()] } != [nil], "now there is one")
     }
 }

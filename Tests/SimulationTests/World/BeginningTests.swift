@@ -19,10 +19,10 @@ import Testing
         let colony = Colony(settings, starts: false)
         colony.world.nodes[0].start()
         colony.world.run(for: .seconds(30))
-        #expect(colony.world.nodes[0].look { $0.view } == .some(nil))
+        #expect(colony.world.nodes[0].inspect { $0.view } == .some(nil))
         colony.world.nodes[1].start()
         #expect(colony.untilWhole())
-        #expect(colony.world.running.count == 2)
+        #expect(colony.world.runningNodes.count == 2)
     }
 
     /// Whoever has the claim may end before it has founded anything.
@@ -32,7 +32,7 @@ import Testing
         _ = redis.claimFounder(ClusterID(high: 9, low: 9), .seconds(10))
         for node in colony.world.nodes { node.start() }
         colony.world.run(for: .seconds(9))
-        #expect(colony.world.nodes.allSatisfy { $0.look { $0.view } == .some(nil) })
+        #expect(colony.world.nodes.allSatisfy { $0.inspect { $0.view } == .some(nil) })
         #expect(colony.untilWhole(.seconds(10)))
         #expect(redis.cluster != ClusterID(high: 9, low: 9))
     }
@@ -44,16 +44,16 @@ import Testing
         let world = colony.world
         let redis = try #require(world.redis)
         world.nodes[2].crash(.kill)
-        let stranger = world.addStranger(at: 2, named: world.nodes[1].name)
+        let stranger = world.addForeignNode(at: 2, named: world.nodes[1].name)
         stranger.start()
         let fresh = world.addNode(seeds: [])
         redis.setReachable(false, from: 3)
         fresh.start()
         world.run(for: .seconds(3))
-        #expect(stranger.look { $0.isConfirmed } == true)
+        #expect(stranger.inspect { $0.isConfirmed } == true)
         redis.setReachable(true, from: 3)
         #expect(colony.untilWhole())
-        let view = fresh.look { $0.view } ?? nil
+        let view = fresh.inspect { $0.view } ?? nil
         #expect(view?.members.map(\.id.name) == [0, 1, 3].map { world.nodes[$0].name })
     }
 
@@ -64,11 +64,11 @@ import Testing
         #expect(colony.untilWhole())
         let nodes = colony.world.nodes
         let name = nodes[0].name
-        let ledger = try #require((nodes[1].look { $0.view } ?? nil)?.ledgers.first { $0.founder.name == name })
+        let ledger = try #require((nodes[1].inspect { $0.view } ?? nil)?.ledgers.first { $0.founder.name == name })
         nodes[0].leave()
         #expect(
             colony.until(.seconds(30)) {
-                let view = nodes[1].look { $0.view } ?? nil
+                let view = nodes[1].inspect { $0.view } ?? nil
                 return view?.members.count == 2 && view?.ledger(ledger.id) == nil
             }, "its ledger is retired")
         nodes[1].crash(.kill)
@@ -80,7 +80,7 @@ import Testing
         #expect(colony.until(.seconds(5)) { nodes[1].isUp })
         colony.world.run(for: .seconds(1))
         let told = Replies()
-        nodes[1].look { core in
+        nodes[1].inspect { core in
             let request = AppendRequest(
                 ledger: ledger.id, term: ledger.term, previous: .start, entries: [], committed: 0, offerAfter: 0)
             core.context.replicas.handle(request) { told.all.append($0) }
@@ -96,12 +96,12 @@ import Testing
             let node = colony.world.nodes[1]
             let before = node.identity
             colony.world.run(for: .seconds(1))
-            node.clock.jumpWall(by: .seconds(-100))
+            node.clock.jumpWallClock(by: .seconds(-100))
             node.loseDisk()
             colony.world.run(for: .seconds(seconds))
             node.start()
             #expect(colony.untilWhole(.seconds(60)), "after \(seconds) s")
-            #expect(colony.world.running.count == 3, "after \(seconds) s: \(node.life)")
+            #expect(colony.world.runningNodes.count == 3, "after \(seconds) s: \(node.state)")
             #expect(before.map { $0.generation < node.identity?.generation ?? $0.generation } == true)
         }
     }
@@ -112,7 +112,10 @@ import Testing
         settings.copies = 1
         settings.hasRedis = false
         let colony = Colony(settings)
-        #expect(colony.until(.seconds(30)) { colony.world.running.allSatisfy { $0.look { $0.isConfirmed } == true } })
+        #expect(
+            colony.until(.seconds(30)) {
+                colony.world.runningNodes.allSatisfy { $0.inspect { $0.isConfirmed } == true }
+            })
         colony.world.run(for: .seconds(1))
         colony.submit(1, to: 0, HandlerScript(milliseconds: 60_000))
         colony.world.run(for: .seconds(1))

@@ -21,12 +21,12 @@ final class Colony: @unchecked Sendable {
         if starts { for node in world.nodes { node.start() } }
     }
 
-    deinit { world.end() }
+    deinit { world.shutDown() }
 
     /// Every node that is up has confirmed one view, which lists exactly these, and every ledger has a backup.
     var isWhole: Bool {
-        let running = world.running.filter { !$0.isPaused }
-        let views = running.map { $0.look { $0.isConfirmed ? $0.view : nil } ?? nil }
+        let running = world.runningNodes.filter { !$0.isPaused }
+        let views = running.map { $0.inspect { $0.isConfirmed ? $0.view : nil } ?? nil }
         guard let view = views.first ?? nil, views.allSatisfy({ $0?.digest == view.digest }) else { return false }
         return Set(view.members.map(\.id)) == Set(running.compactMap(\.identity))
             && (running.count < 2 || view.ledgers.allSatisfy { !$0.backups.isEmpty })
@@ -146,7 +146,7 @@ final class Colony: @unchecked Sendable {
     @Test func an_outcome_waits_for_its_owner_however_long_that_is_away() {
         var settings = WorldSettings(seed: 6, nodes: 2)
         settings.hasRedis = false
-        settings.areApart = true
+        settings.usesSeparateMachines = true
         let colony = Colony(settings)
         #expect(colony.untilWhole())
         colony.submit(8, to: 0, HandlerScript(milliseconds: 1000))
@@ -173,7 +173,7 @@ final class Colony: @unchecked Sendable {
             colony.world.nodes[1].resume()
             colony.world.run(for: .milliseconds(10))
             #expect(colony.untilWhole(), "\(kind)")
-            #expect(colony.world.running.count == 3)
+            #expect(colony.world.runningNodes.count == 3)
         }
     }
 
@@ -184,7 +184,7 @@ final class Colony: @unchecked Sendable {
         colony.world.run(for: .milliseconds(100))
         colony.world.nodes[2].leave()
         #expect(
-            colony.until(.seconds(30)) { if case .down(.ended) = colony.world.nodes[2].life { true } else { false } })
+            colony.until(.seconds(30)) { if case .down(.ended) = colony.world.nodes[2].state { true } else { false } })
         #expect(colony.untilWhole())
         #expect(colony.statuses(at: 0).count == 10)
         colony.world.nodes[2].start()
@@ -192,19 +192,19 @@ final class Colony: @unchecked Sendable {
         // A new node too.
         colony.world.addNode().start()
         #expect(colony.untilWhole())
-        #expect(colony.world.running.count == 4)
+        #expect(colony.world.runningNodes.count == 4)
     }
 
     @Test func a_node_that_lost_its_disk_is_a_new_one() {
         let colony = Colony(WorldSettings(seed: 6, nodes: 3))
         #expect(colony.untilWhole())
-        let before = colony.world.nodes[1].look { $0.profile.disk }
+        let before = colony.world.nodes[1].inspect { $0.profile.disk }
         colony.world.nodes[1].loseDisk()
-        #expect(colony.world.nodes[1].life == .down(.crashed(.kill)))
+        #expect(colony.world.nodes[1].state == .down(.crashed(.kill)))
         colony.world.run(for: .seconds(1))
         colony.world.nodes[1].start()
         #expect(colony.untilWhole())
-        #expect(colony.world.nodes[1].look { $0.profile.disk } != before)
+        #expect(colony.world.nodes[1].inspect { $0.profile.disk } != before)
     }
 
     @Test func a_node_refuses_a_disk_that_is_not_what_it_should_be() throws {
@@ -215,8 +215,8 @@ final class Colony: @unchecked Sendable {
         let flip = try #require(node.disk.flipBit(in: .durable, of: "view"))
         #expect(flip.file == "view")
         node.start()
-        guard case .down(.refused) = node.life else {
-            Issue.record("it runs: \(node.life)")
+        guard case .down(.refused) = node.state else {
+            Issue.record("it runs: \(node.state)")
             return
         }
         node.loseDisk()
@@ -240,7 +240,7 @@ final class Colony: @unchecked Sendable {
         #expect(colony.untilWhole())
         let scripts = [
             HandlerScript(milliseconds: 100),
-            HandlerScript(milliseconds: 100, outcome: .failsForGood),
+            HandlerScript(milliseconds: 100, outcome: .failsPermanently),
             HandlerScript(milliseconds: 0, outcome: .completes, resultBytes: 100),
         ]
         for script in scripts {
@@ -255,7 +255,7 @@ final class Colony: @unchecked Sendable {
             let run = try #require(colony.world.observations.runs(of: task.id).first)
             let ended = try #require(run.ended)
             #expect(abs((ended - run.began).milliseconds - Int64(script.milliseconds)) <= 2)
-            #expect(run.end == (script.outcome == .failsForGood ? .failed(isRetryable: false) : .completed))
+            #expect(run.end == (script.outcome == .failsPermanently ? .failed(isRetryable: false) : .completed))
         }
     }
 

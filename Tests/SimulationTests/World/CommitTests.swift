@@ -34,9 +34,9 @@ import Testing
     }
 
     private static func isCommitted(_ colony: Colony, _ id: TaskID) -> Bool {
-        colony.world.nodes[0].look { core in
-            core.context.colleagues.queue.onLoop { queue in
-                queue.owner.task(id).map { queue.owner.isTellable($0) } ?? true
+        colony.world.nodes[0].inspect { core in
+            core.context.components.queue.onLoop { queue in
+                queue.owner.task(id).map { queue.owner.isVisible($0) } ?? true
             }
         } ?? true
     }
@@ -66,13 +66,13 @@ import Testing
 
     @Test func a_new_run_is_told_with_a_committed_end_if_it_has_one() throws {
         let colony = Self.distant()
-        colony.submit(1, to: 0, HandlerScript(milliseconds: 5, outcome: .failsForGood))
+        colony.submit(1, to: 0, HandlerScript(milliseconds: 5, outcome: .failsPermanently))
         colony.world.run(for: .seconds(2))
         let id = try #require(colony.accepted.first).id
         let (outcome, isCommitted) = try Self.ask(colony, about: id) {
-            await $0.result { try await $0.carryOut(.retry, for: id) }
+            await $0.result { try await $0.applyChange(.retry, to: id) }
         }
-        guard case .success(.done(let task?)) = outcome else {
+        guard case .success(.applied(let task?)) = outcome else {
             Issue.record("\(outcome)")
             return
         }
@@ -87,9 +87,9 @@ import Testing
         let id = try #require(colony.world.observations.runs.first).task
         #expect(!Self.isCommitted(colony, id))
         let told = Told<[TaskRecord]>()
-        colony.world.nodes[0].look { core in
-            core.context.colleagues.queue.onLoop { queue in
-                queue.list(ListRequest(TaskQuery(limit: 10), limit: 10)) { told.value = $0.tasks }
+        colony.world.nodes[0].inspect { core in
+            core.context.components.queue.onLoop { queue in
+                queue.listTasks(ListRequest(TaskQuery(limit: 10), limit: 10)) { told.value = $0.tasks }
             }
         }
         let tasks = try #require(told.value)
@@ -100,7 +100,7 @@ import Testing
     @Test func a_brief_task_takes_few_syncs_and_is_accepted_as_pending() {
         let colony = Colony(WorldSettings(seed: 5, nodes: 3))
         #expect(colony.untilWhole())
-        func groups() -> UInt64 { colony.world.nodes[0].look { $0.context.ledgers.status.groups } ?? 0 }
+        func groups() -> UInt64 { colony.world.nodes[0].inspect { $0.context.ledgerWriter.status.groups } ?? 0 }
         let before = groups()
         for _ in 0..<100 {
             colony.submit(1, to: 0, HandlerScript(milliseconds: 1))
@@ -118,12 +118,12 @@ import Testing
         colony.submit(1, to: 0, HandlerScript(milliseconds: 5))
         colony.world.run(for: .milliseconds(20))
         let id = try #require(colony.world.observations.runs.first).task
-        let isItsTurn = colony.world.nodes[0].look { core in
-            let actors = core.context.colleagues
+        let isItsTurn = colony.world.nodes[0].inspect { core in
+            let actors = core.context.components
             guard let record = actors.queue.onLoop({ $0.owner.task(id) }), record.status == .completed else {
                 return false
             }
-            core.context.outcomes.ended(record)
+            core.context.outcomes.enqueue(record)
             return true
         }
         #expect(isItsTurn == true)

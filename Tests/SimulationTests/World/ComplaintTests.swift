@@ -22,7 +22,7 @@ import Testing
     }
 
     private static func warnings(_ colony: Colony, at node: Int) -> [String] {
-        ask(colony, at: node) { await $0.cluster() }?.warnings ?? []
+        ask(colony, at: node) { await $0.clusterReport() }?.warnings ?? []
     }
 
     private static func metric(_ name: String, _ colony: Colony, at node: Int) -> Double? {
@@ -46,7 +46,7 @@ import Testing
         world.run(for: .seconds(15))
         for executor in [1, 2] {
             let id = try #require(world.observations.runs.first { $0.node == executor }).task
-            let detail = Self.ask(colony, at: 2) { (try? await $0.story(of: id))?.explanation.detail ?? "" }
+            let detail = Self.ask(colony, at: 2) { (try? await $0.diagnosis(of: id))?.explanation.detail ?? "" }
             #expect(detail?.contains("has had no link to") == (executor == 1), "\(detail ?? "")")
         }
     }
@@ -67,19 +67,19 @@ import Testing
         #expect(warnings.count == 1 && warnings[0].hasPrefix("\(names) cannot use Redis"), "\(warnings)")
         #expect(warnings.first?.contains("OOM") == true)
         #expect(Self.metric("apus_redis_connected", colony, at: 1) == 0)
-        let report = Self.ask(colony, at: 0) { await $0.cluster() }
+        let report = Self.ask(colony, at: 0) { await $0.clusterReport() }
         #expect(report?.members.allSatisfy { $0.status?.isRegistryConnected == false } == true)
 
         let late = colony.world.addNode(seeds: [])
         late.start()
         colony.world.run(for: .seconds(12))
-        let reason = Self.ask(colony, at: 3) { await $0.unreadiness() } ?? nil
+        let reason = Self.ask(colony, at: 3) { await $0.notReadyReason() } ?? nil
         #expect(
             reason?.contains("has not joined a cluster yet") == true && reason?.contains("OOM") == true,
             "\(reason ?? "")")
         #expect(Self.warnings(colony, at: 3).first == reason)
 
-        redis.condition = .fine
+        redis.condition = .healthy
         #expect(colony.untilWhole())
         colony.world.run(for: .seconds(5))
         #expect(Self.warnings(colony, at: 1) == [])
@@ -95,7 +95,7 @@ import Testing
         let draft = ScheduleDraft(
             name: "nightly", timing: .interval(600_000),
             task: TaskSpec(type: SimulatedHandler.taskType, payload: HandlerScript(milliseconds: 5).payload))
-        guard case .made(let report)? = Self.ask(colony, at: 0, { await $0.setSchedule(draft) }) else {
+        guard case .created(let report)? = Self.ask(colony, at: 0, { await $0.setSchedule(draft) }) else {
             Issue.record("it is not made")
             return
         }
@@ -107,15 +107,15 @@ import Testing
         #expect(colony.untilWhole())
         colony.world.run(for: .seconds(12))
         let missed = report.changedAt + .seconds(600)
-        let shown = try #require(Self.ask(colony, at: 2) { await $0.schedules("nightly") }?.first)
-        #expect(shown.recent == [PastFiring(time: missed, outcome: .missed)])
+        let shown = try #require(Self.ask(colony, at: 2) { await $0.schedules(named: "nightly") }?.first)
+        #expect(shown.recent == [FiringRecord(time: missed, outcome: .missed)])
         let warnings = Self.warnings(colony, at: 1)
         #expect(
             warnings.count == 1 && warnings[0].contains("nightly missed its run at \(missed.rfc3339)"), "\(warnings)")
         #expect((0..<3).reduce(0) { $0 + (Self.metric("apus_schedules_missed", colony, at: $1) ?? 0) } == 1)
         colony.world.run(for: .seconds(600))
         #expect(Self.warnings(colony, at: 1) == [])
-        let later = try #require(Self.ask(colony, at: 2) { await $0.schedules("nightly") }?.first)
+        let later = try #require(Self.ask(colony, at: 2) { await $0.schedules(named: "nightly") }?.first)
         #expect(later.recent.map(\.isMissed) == [true, false])
     }
 

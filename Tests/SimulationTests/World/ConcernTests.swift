@@ -11,7 +11,7 @@ import Testing
 /// Each kind of concern is followed to all places where people look: `status`, the log, the metrics and the alerts.
 @Suite struct ConcernTests {
     /// Kinds with an alert of their own, and the metric on which that rests.
-    private static let ownAlerts: [Concern.Kind: String] = [
+    private static let ownAlerts: [HealthWarning.Kind: String] = [
         .missedSchedule: "apus_schedules_missed", .missingLink: "apus_links_missing", .fullDisk: "apus_disk_full",
         .registry: "apus_redis_connected", .failedBackup: "apus_backup_failures",
     ]
@@ -19,12 +19,12 @@ import Testing
     /// Brings it about at the first node, or keeps it up.
     ///
     /// - Returns: words of its sentence in `status`; nil: the simulator cannot, and it has to be planted.
-    private static func cause(_ kind: Concern.Kind, in colony: Colony) throws -> String? {
+    private static func cause(_ kind: HealthWarning.Kind, in colony: Colony) throws -> String? {
         let world = colony.world
-        func ask(as card: WorkerCard) throws {
+        func ask(as card: WorkerInfo) throws {
             var request = LeaseRequest(worker: try #require(NodeName("worker")), taskTypes: ["t"])
-            request.card = card
-            _ = try colony.ask(at: 0) { [request] in await $0.lease(request) }
+            request.info = card
+            _ = try colony.ask(at: 0) { [request] in await $0.leaseTasks(request) }
         }
         switch kind {
         case .notReady:
@@ -53,19 +53,19 @@ import Testing
             world.redis?.condition = .full
             return "cannot use Redis"
         case .hangingWorkers:
-            try ask(as: WorkerCard(slots: 4, stuck: 2))
+            try ask(as: WorkerInfo(slots: 4, stuck: 2))
             return "2 stuck handlers"
         case .sharedWorkerName:
-            for process: UInt32 in [1, 2] { try ask(as: WorkerCard(process: process)) }
+            for process: UInt32 in [1, 2] { try ask(as: WorkerInfo(process: process)) }
             return "a unique name"
-        case .strangers:
-            world.nodes[1].intrude(on: world.nodes[0])
+        case .unauthenticatedPeers:
+            world.nodes[1].sendUnauthorizedLeave(to: world.nodes[0])
             return "rejected an administrative command"
         default: return nil
         }
     }
 
-    @Test(arguments: Concern.Kind.allCases) func it_is_told_everywhere(_ kind: Concern.Kind) throws {
+    @Test(arguments: HealthWarning.Kind.allCases) func it_is_told_everywhere(_ kind: HealthWarning.Kind) throws {
         let lines = Mutex<[String]>([])
         var settings = WorldSettings(seed: 81, nodes: 3)
         settings.journalSegmentBytes = 256 << 10
@@ -78,18 +78,18 @@ import Testing
         func isLogged(_ words: String = "") -> Bool {
             lines.withLock { $0.contains { $0.hasPrefix(words) && $0.hasSuffix(label) } }
         }
-        func plant(_ concerns: [Concern]) {
-            node.look { $0.context.colleagues.queue.onLoop { $0.plantedConcerns = concerns } }
+        func plant(_ concerns: [HealthWarning]) {
+            node.inspect { $0.context.components.queue.onLoop { $0.injectedWarnings = concerns } }
         }
         func metric() throws -> Metric.Value? {
             let all = try colony.ask(at: 0) { await $0.metrics() }
             return all.first { $0.name == "apus_warnings" }?.series.first { $0.labels.first?.value == kind.rawValue }?
                 .value
         }
-        let looked = node.look { $0.context.colleagues.queue.onLoop { $0.findings.map(\.0) } }
+        let looked = node.inspect { $0.context.components.queue.onLoop { $0.warningTextsByKind.map(\.0) } }
         #expect(looked?.contains(kind) == true, "nothing looks for it")
 
-        let planted = Concern(kind: kind, text: "something is wrong: do this")
+        let planted = HealthWarning(kind: kind, text: "something is wrong: do this")
         let words = try Self.cause(kind, in: colony)
         if words == nil { plant([planted]) }
         for _ in 0..<40 where !isLogged() {
@@ -97,12 +97,12 @@ import Testing
             _ = try Self.cause(kind, in: colony)
         }
         #expect(isLogged())
-        let warnings = try colony.ask(at: 0) { await $0.cluster().warnings }
+        let warnings = try colony.ask(at: 0) { await $0.clusterReport().warnings }
         if kind.isApplicationProblem {
             #expect(warnings.isEmpty)
             // An alert is derived from the tasks and workers themselves, so a planted problem has none.
             if let words {
-                let alerts = try colony.ask(at: 0) { await $0.troubles().troubles.map(\.text) }
+                let alerts = try colony.ask(at: 0) { await $0.alerts().alerts.map(\.text) }
                 #expect(alerts.count { $0.contains(words) } == 1, "\(alerts)")
             }
         } else {
@@ -112,11 +112,11 @@ import Testing
 
         guard words == nil else { return }
         plant([])
-        colony.world.run(for: Limits.concernInterval * 2)
+        colony.world.run(for: Limits.healthWarningInterval * 2)
         #expect(try isLogged("warning cleared") && metric() == .number(0))
     }
 
-    @Test(arguments: Concern.Kind.allCases) func it_raises_an_alert(_ kind: Concern.Kind) throws {
+    @Test(arguments: HealthWarning.Kind.allCases) func it_raises_an_alert(_ kind: HealthWarning.Kind) throws {
         let file = URL(filePath: #filePath).deletingLastPathComponent()
             .appending(path: "../../../scripts/deploy/prometheus/apus.rules.yml")
         let rules = try String(contentsOf: file, encoding: .utf8).split(separator: "\n").filter {

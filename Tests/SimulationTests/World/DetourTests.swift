@@ -30,6 +30,6 @@ import Testing
         let statuses = colony.statuses(at: 1)
         #expect(statuses.count == 12 && statuses.values.allSatisfy { $0 == .completed }, "\(statuses.values)")
         #expect(colony.accepted.allSatisfy { world.observations.runs(of: $0.id).count == 1 }, "a task has run again")
-        #expect(world.nodes.allSatisfy { $0.isUp && $0.look { $0.view?.members.count } == 3 })
+        #expect(world.nodes.allSatisfy { $0.isUp && $0.inspect { $0.view?.members.count } == 3 })
     }
 }

@@ -17,7 +17,7 @@ import Testing
         for seed in UInt64(1)...200 {
             let disk = disk(seed)
             try apply(
-                disk, .create("a", reserving: 0), .append("a", [1, 2, 3]), .sync("a"), .syncFolder,
+                disk, .create("a", reserving: 0), .append("a", [1, 2, 3]), .sync("a"), .syncDirectory,
                 .append("a", [4, 5, 6]))
             disk.losePower()
             let bytes = try #require(disk.contents("a"), "seed \(seed)")
@@ -30,7 +30,7 @@ import Testing
         var contents: Set<[UInt8]> = []
         for seed in UInt64(1)...500 {
             let disk = disk(seed)
-            try apply(disk, .create("a", reserving: 0), .syncFolder)
+            try apply(disk, .create("a", reserving: 0), .syncDirectory)
             for number in UInt8(1)...4 { try disk.apply(.append("a", [number, number, number])) }
             disk.losePower()
             let bytes = try #require(disk.contents("a"))
@@ -49,7 +49,7 @@ import Testing
         for seed in UInt64(1)...100 {
             let disk = disk(seed)
             try apply(
-                disk, .create("a", reserving: 0), .append("a", [1, 2, 3, 4]), .sync("a"), .syncFolder,
+                disk, .create("a", reserving: 0), .append("a", [1, 2, 3, 4]), .sync("a"), .syncDirectory,
                 .truncate("a", to: 2), .append("a", [9]))
             #expect(disk.contents("a") == [1, 2, 9])
             #expect(disk.durableBytes(of: "a") == 2)
@@ -64,7 +64,7 @@ import Testing
         var seen: Set<String> = []
         for seed in UInt64(1)...200 {
             let disk = disk(seed)
-            try apply(disk, .create("a", reserving: 0), .create("b", reserving: 0), .syncFolder)
+            try apply(disk, .create("a", reserving: 0), .create("b", reserving: 0), .syncDirectory)
             try apply(disk, .create("c", reserving: 0), .rename("a", to: "d"), .remove("b"))
             #expect(disk.files.map(\.name) == ["c", "d"])
             disk.losePower()
@@ -85,9 +85,9 @@ import Testing
         }
         bench.run(.seconds(1))
         var random = SeededGenerator(seed: 1)
-        bench.process.die()
+        bench.process.markDying()
         volume.detach(&random)
-        bench.process.runOut()
+        bench.process.drainJobs()
         #expect(notes.all == ["done"])
         #expect(disk.contents("a") == [1, 2, 3])
     }
@@ -110,9 +110,9 @@ import Testing
             bench.run(.microseconds(20))
             #expect(notes.all == [])
             var random = SeededGenerator(seed: seed)
-            bench.process.die()
+            bench.process.markDying()
             volume.detach(&random)
-            bench.process.runOut()
+            bench.process.drainJobs()
             #expect(notes.all == ["first", "second", "replace", "replace"])
             seen.insert(disk.contents("a"))
             // What replaces a file is there as a whole, or not.
@@ -127,13 +127,13 @@ import Testing
             let bench = Bench(seed: seed)
             let disk = disk(seed)
             let volume = VirtualVolume(disk, process: bench.process)
-            try volume.replaceNow("v", with: [1, 1])
+            try volume.replaceBlocking("v", with: [1, 1])
             bench.process.execute { volume.replace("v", with: [2, 2, 2]) { _ in } }
             bench.run(.microseconds(Int64(seed) * 10))
             var random = SeededGenerator(seed: seed)
-            bench.process.die()
+            bench.process.markDying()
             volume.detach(&random)
-            bench.process.runOut()
+            bench.process.drainJobs()
             disk.losePower()
             let bytes = try #require(disk.contents("v"))
             #expect([[1, 1], [2, 2, 2]].contains(bytes), "seed \(seed)")
@@ -185,7 +185,7 @@ import Testing
     @Test(arguments: 0..<5) func the_nth_operation_fails_and_no_other(_ nth: Int) {
         let disk = disk(7)
         let operations: [FileOperation] = [
-            .create("a", reserving: 0), .append("a", [1]), .sync("a"), .append("a", [2]), .syncFolder,
+            .create("a", reserving: 0), .append("a", [1]), .sync("a"), .append("a", [2]), .syncDirectory,
         ]
         disk.failOperation(after: nth)
         var failed: [Int] = []
@@ -203,7 +203,7 @@ import Testing
         var lengths: Set<Int> = []
         for seed in UInt64(1)...100 {
             let disk = disk(seed)
-            try apply(disk, .create("a", reserving: 0), .syncFolder, .append("a", [1, 2]))
+            try apply(disk, .create("a", reserving: 0), .syncDirectory, .append("a", [1, 2]))
             disk.failOperation(after: 0)
             #expect(throws: SystemError.self) { try disk.apply(.sync("a")) }
             try disk.apply(.sync("a"))
@@ -216,7 +216,7 @@ import Testing
     @Test func bits_flip_where_they_are_told_to() throws {
         let disk = disk(3)
         try apply(
-            disk, .create("a", reserving: 0), .append("a", [0, 0]), .sync("a"), .syncFolder, .append("a", [0, 0, 0]))
+            disk, .create("a", reserving: 0), .append("a", [0, 0]), .sync("a"), .syncDirectory, .append("a", [0, 0, 0]))
         var offsets: [VirtualDisk.Part: Set<Int>] = [:]
         for part in VirtualDisk.Part.allCases {
             for _ in 0..<100 {
@@ -234,7 +234,7 @@ import Testing
 
     @Test func a_wiped_disk_is_empty() throws {
         let disk = disk(1)
-        try apply(disk, .create("a", reserving: 5), .append("a", [1]), .sync("a"), .syncFolder)
+        try apply(disk, .create("a", reserving: 5), .append("a", [1]), .sync("a"), .syncDirectory)
         disk.wipe()
         #expect(disk.files.isEmpty)
         #expect(disk.usedBytes == 0)

@@ -14,7 +14,7 @@ import Testing
 
     private static func types(_ colony: Colony) -> [[String]] {
         let told = Told()
-        for node in colony.world.running {
+        for node in colony.world.runningNodes {
             node.call({ service in service.taskTypes }) { if let types = $0 { told.types.append(types) } }
         }
         colony.world.run(for: .milliseconds(10))
@@ -24,12 +24,12 @@ import Testing
     private static func serve(_ types: [String], _ colony: Colony, at node: Int) throws {
         let worker = try #require(NodeName("worker"))
         let request = LeaseRequest(worker: worker, taskTypes: types)
-        colony.world.nodes[node].call({ await $0.lease(request) }) { _ in }
+        colony.world.nodes[node].call({ await $0.leaseTasks(request) }) { _ in }
     }
 
     @Test func a_type_without_workers_and_tasks_goes_after_a_while() throws {
         var settings = WorldSettings(seed: 31, nodes: 3)
-        settings.typeMemory = .seconds(60)
+        settings.workerTypeRetention = .seconds(60)
         let colony = Colony(settings)
         #expect(colony.untilWhole())
         try Self.serve(["idle", "wanted"], colony, at: 0)
@@ -53,8 +53,8 @@ import Testing
         colony.submit(200, to: 2)
         let told = Told()
         func flows() -> [NodeName] {
-            colony.world.nodes[0].call({ await $0.pulse() }) {
-                told.flows = $0?.nodes.values.flatMap(\.flows).map(\.owner) ?? []
+            colony.world.nodes[0].call({ await $0.liveStats() }) {
+                told.flows = $0?.nodes.values.flatMap(\.stolen).map(\.owner) ?? []
             }
             colony.world.run(for: .seconds(1))
             return told.flows

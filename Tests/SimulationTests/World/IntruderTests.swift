@@ -13,10 +13,10 @@ import Testing
         let colony = Colony(settings)
         #expect(colony.untilWhole())
         for _ in 0..<3 {
-            colony.world.nodes[0].intrude(on: colony.world.nodes[1])
+            colony.world.nodes[0].sendUnauthorizedLeave(to: colony.world.nodes[1])
             colony.world.run(for: .seconds(2))
         }
-        #expect(colony.world.nodes.allSatisfy { $0.life == .up })
+        #expect(colony.world.nodes.allSatisfy { $0.state == .up })
         #expect(colony.isWhole)
         let refusals = lines.withLock { $0.filter { $0.contains("rejected a members-only message") } }
         #expect(refusals.count == 1)

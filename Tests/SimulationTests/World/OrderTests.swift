@@ -24,7 +24,7 @@ import Testing
     ) throws -> [LeasedTask] {
         let worker = try #require(NodeName("worker-\(node)"))
         let request = LeaseRequest(worker: worker, taskTypes: ["t"], queues: queues, limit: max, wait: wait)
-        guard case .tasks(let tasks, _) = try colony.ask(at: node, { await $0.lease(request) }) else {
+        guard case .tasks(let tasks, _) = try colony.ask(at: node, { await $0.leaseTasks(request) }) else {
             Issue.record("nothing is given")
             return []
         }
@@ -142,7 +142,7 @@ import Testing
             let told = Told<[LeasedTask]>()
             let worker = try #require(NodeName("waiting"))
             let request = LeaseRequest(worker: worker, taskTypes: ["t"], wait: .seconds(20))
-            colony.world.nodes[0].call({ await $0.lease(request) }) { answer in
+            colony.world.nodes[0].call({ await $0.leaseTasks(request) }) { answer in
                 if case .tasks(let tasks, _)? = answer { told.value = tasks }
             }
             colony.world.run(for: .seconds(2))
@@ -161,7 +161,8 @@ import Testing
         colony.world.run(for: .milliseconds(500))
         let outcomes = try colony.ask(at: 1) { await $0.submit([TaskSpec(type: "t")]) }
         guard case .accepted(let task)? = outcomes.first,
-            case .success(let story) = try colony.ask(at: 2, { await $0.result { try await $0.story(of: task.id) } })
+            case .success(let story) = try colony.ask(
+                at: 2, { await $0.result { try await $0.diagnosis(of: task.id) } })
         else {
             Issue.record("no story")
             return

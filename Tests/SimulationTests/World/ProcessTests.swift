@@ -12,7 +12,7 @@ final class Bench: @unchecked Sendable {
 
     init(seed: UInt64 = 1, yieldChance: Double = 0.05, drift: Double = 0) {
         timeline = Timeline(seed: seed, trace: .hash, yieldChance: yieldChance)
-        clock = VirtualClock(timeline: timeline, greatestDrift: drift, seed: seed)
+        clock = VirtualClock(timeline: timeline, maxDrift: drift, seed: seed)
         process = VirtualProcess(timeline: timeline, clock: clock, index: 0, seed: seed)
     }
 
@@ -175,9 +175,9 @@ private actor Scribe {
         }
         bench.run(.seconds(3))
         #expect(notes.all == ["a slept", "b woken", "c slept"])
-        process.die()
-        process.runOut()
-        process.bury()
+        process.markDying()
+        process.drainJobs()
+        process.markDead()
         #expect(notes.all == ["a slept", "b woken", "c slept", "d woken"])
         #expect(process.lostJobs == 0)
     }
@@ -202,9 +202,9 @@ private actor Scribe {
         }
         bench.run(.seconds(1))
         #expect(treasure != nil)
-        bench.process.die()
-        bench.process.runOut()
-        bench.process.bury()
+        bench.process.markDying()
+        bench.process.drainJobs()
+        bench.process.markDead()
         notes.all = []
         bench.process.execute { notes.add("late") }
         bench.run(.seconds(200))
@@ -214,7 +214,7 @@ private actor Scribe {
     }
 
     @Test func the_runtime_has_the_hooks_that_notice_an_escape() {
-        #expect(PoolGuard.isInstalled)
+        #expect(GlobalPoolGuard.isInstalled)
     }
 
     @Test func a_task_that_escapes_to_the_global_pool_ends_the_process() async {
@@ -245,7 +245,7 @@ private actor Scribe {
 
     @Test func clocks_drift_and_jump_each_on_its_own() {
         let timeline = Timeline(seed: 1, trace: .hash, yieldChance: 0)
-        let clock = VirtualClock(timeline: timeline, greatestDrift: 0.01, seed: 3)
+        let clock = VirtualClock(timeline: timeline, maxDrift: 0.01, seed: 3)
         let began = (clock.now, clock.microsecondsSince1970)
         _ = timeline.run(until: timeline.now + .seconds(1000)) { false }
         let expected = Double(1_000_000_000) * (1 + Double(clock.drift) / 1_000_000)
@@ -253,7 +253,7 @@ private actor Scribe {
         #expect(abs(Double((clock.now - began.0).nanoseconds) / 1000 - expected) < 2)
         #expect(abs(Double(clock.microsecondsSince1970 - began.1) - expected) < 2)
         let before = (clock.now, clock.microsecondsSince1970)
-        clock.jumpWall(by: .seconds(-60))
+        clock.jumpWallClock(by: .seconds(-60))
         #expect(clock.now == before.0)
         #expect(clock.microsecondsSince1970 == before.1 - 60_000_000)
         clock.setDrift(-5000)

@@ -26,8 +26,8 @@ import Testing
     }
 
     private static func set(_ colony: Colony, at node: Int, _ queue: String, _ fields: QueueField...) throws {
-        let outcome = ask(colony, at: node) { await $0.change(.queue(queue, fields)) }
-        guard case .done? = outcome else {
+        let outcome = ask(colony, at: node) { await $0.changeSettings(.queue(queue, fields)) }
+        guard case .applied? = outcome else {
             Issue.record("\(String(describing: outcome))")
             return
         }
@@ -54,7 +54,7 @@ import Testing
         return (outcomes ?? []).compactMap { if case .accepted(let task) = $0 { task.id } else { nil } }
     }
 
-    private static func runs(_ colony: Colony, of ids: [TaskID]) -> [ApusSimulator.Observations.Run] {
+    private static func runs(_ colony: Colony, of ids: [TaskID]) -> [ApusSimulator.Observations.HandlerRun] {
         let wanted = Set(ids)
         return colony.world.observations.runs.filter { wanted.contains($0.task) }
     }
@@ -70,7 +70,9 @@ import Testing
         #expect(Self.runs(colony, of: ids).isEmpty)
         #expect(Self.runs(colony, of: others).count == 5)
         let first = ids[0]
-        guard case .success(let story)? = Self.ask(colony, at: 2, { await $0.result { try await $0.story(of: first) } })
+        guard
+            case .success(let story)? = Self.ask(
+                colony, at: 2, { await $0.result { try await $0.diagnosis(of: first) } })
         else {
             Issue.record("no story")
             return
@@ -117,7 +119,7 @@ import Testing
         let steady = count(8)
         #expect((152...162).contains(steady), "\(steady) of 160")
         let home = try #require(
-            colony.world.nodes[1].look {
+            colony.world.nodes[1].inspect {
                 $0.view?.ledger($0.view?.shards[Int(KeyShard(of: "mail", in: .queue).rawValue)] ?? LedgerID(0))?.primary
                     .name
             } ?? nil)

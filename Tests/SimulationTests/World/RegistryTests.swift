@@ -15,7 +15,7 @@ private final class Shop: @unchecked Sendable {
         timeline = Timeline(seed: seed, trace: .hash, yieldChance: 0.1)
         redis = VirtualRedis(timeline: timeline, seed: seed)
         for index in 0..<count {
-            let clock = VirtualClock(timeline: timeline, greatestDrift: 0.01, seed: seed &+ UInt64(index))
+            let clock = VirtualClock(timeline: timeline, maxDrift: 0.01, seed: seed &+ UInt64(index))
             let process = VirtualProcess(timeline: timeline, clock: clock, index: index, seed: seed &+ UInt64(index))
             let registry = VirtualRegistry(redis, on: index, process: process, seed: seed &+ UInt64(index))
             processes.append(process)
@@ -135,7 +135,7 @@ private final class Shop: @unchecked Sendable {
         let id = TaskID(high: 1, low: 1)
         for attempt in [2, 2, 1, 3] as [UInt32] {
             let result = StoredResult(
-                id: id, token: Token(run: 0, term: .first, attempt: attempt), document: [UInt8(attempt)],
+                id: id, token: FencingToken(run: 0, term: .first, attempt: attempt), document: [UInt8(attempt)],
                 ttl: .seconds(5))
             shop.on(0) { $0.writeResult(result) { shop.note($0) } }
         }

@@ -11,7 +11,7 @@ import Testing
     private let colony = Colony(WorldSettings(seed: 11, nodes: 3))
     private var nodes: [SimulatedNode] { colony.world.nodes }
 
-    private func view(at node: SimulatedNode) -> View? { node.look { $0.view } ?? nil }
+    private func view(at node: SimulatedNode) -> View? { node.inspect { $0.view } ?? nil }
 
     private func replace(_ node: SimulatedNode) throws -> SimulatedNode {
         #expect(colony.until(.seconds(20)) { view(at: nodes[0])?.member(node.name) == nil }, "it is still listed")
@@ -23,7 +23,7 @@ import Testing
     }
 
     private func isReplaced(_ node: SimulatedNode) -> Bool {
-        if case .down(.ended(let reason)) = node.life { reason.contains("was replaced") } else { false }
+        if case .down(.ended(let reason)) = node.state { reason.contains("was replaced") } else { false }
     }
 
     private func endsAsReplaced(_ node: SimulatedNode) -> Bool { colony.until(.seconds(10)) { isReplaced(node) } }
@@ -41,9 +41,9 @@ import Testing
         let other = try replace(nodes[1])
         let identity = other.identity
         nodes[1].resume()
-        #expect(endsAsReplaced(nodes[1]), "\(nodes[1].life)")
+        #expect(endsAsReplaced(nodes[1]), "\(nodes[1].state)")
         colony.world.run(for: .seconds(5))
-        #expect(other.identity == identity && colony.isWhole, "\(other.life)")
+        #expect(other.identity == identity && colony.isWhole, "\(other.state)")
     }
 
     /// By its old view it is itself who has the name, and so everybody answers.
@@ -55,7 +55,7 @@ import Testing
         #expect(colony.until(.seconds(10)) { colony.accepted.count == 5 })
         nodes[1].resume()
         nodes[1].call {
-            await $0.tasks(TaskQuery())
+            await $0.tasks(matching: TaskQuery())
         } _: { page in
             // Nil: it has ended before it could answer.
             #expect(page?.missing != [], "it lists \(page?.tasks.count ?? 0) of 5 tasks")
@@ -70,13 +70,13 @@ import Testing
         let identity = other.identity
         for _ in 0..<2 {
             nodes[1].start()
-            #expect(endsAsReplaced(nodes[1]), "\(nodes[1].life)")
-            #expect(other.identity == identity && colony.isWhole, "\(other.life)")
+            #expect(endsAsReplaced(nodes[1]), "\(nodes[1].state)")
+            #expect(other.identity == identity && colony.isWhole, "\(other.state)")
         }
         other.crash(.kill)
         nodes[1].start()
         #expect(colony.untilWhole(), "the name is free again")
-        #expect(colony.world.running.count == 3)
+        #expect(colony.world.runningNodes.count == 3)
     }
 
     /// A machine is to take a place, and reaches nobody. Meanwhile the old one comes back, and may be cut off in its turn.
@@ -93,7 +93,7 @@ import Testing
         colony.world.run(for: .seconds(15))
         colony.world.network.healAll()
         #expect(colony.until(.seconds(90)) { isReplaced(other) || isReplaced(nodes[1]) })
-        #expect(colony.untilWhole() && colony.world.running.count == 3)
+        #expect(colony.untilWhole() && colony.world.runningNodes.count == 3)
     }
 
     private final class Told: @unchecked Sendable { var outcome: RecoveryOutcome? }
@@ -109,8 +109,8 @@ import Testing
         colony.submit(10, to: 0)
         colony.world.run(for: .seconds(1))
         let told = Told()
-        nodes[1].call({ await $0.recover(givingUp: false) }) { told.outcome = $0 }
-        #expect(colony.until(.seconds(20)) { view(at: nodes[1]).map { $0.number > Limits.leastJump } ?? false })
+        nodes[1].call({ await $0.forceRecovery(abandoningLedgers: false) }) { told.outcome = $0 }
+        #expect(colony.until(.seconds(20)) { view(at: nodes[1]).map { $0.number > Limits.minimumForcedLead } ?? false })
         let identities = [nodes[0].identity, nodes[2].identity]
         colony.world.network.healAll()
         #expect(colony.untilWhole(.seconds(60)))
@@ -129,9 +129,9 @@ import Testing
         }
         colony.world.run(for: .seconds(10))
         let told = Told()
-        nodes[1].call({ await $0.recover(givingUp: false) }) { told.outcome = $0 }
+        nodes[1].call({ await $0.forceRecovery(abandoningLedgers: false) }) { told.outcome = $0 }
         colony.world.run(for: .seconds(5))
-        guard case .refused(let reason)? = told.outcome else {
+        guard case .rejected(let reason)? = told.outcome else {
             return #expect(Bool(false), "\(String(describing: told.outcome))")
         }
         #expect(reason.contains("responds at"))
@@ -148,10 +148,10 @@ import Testing
             } else {
                 redis.flush()
             }
-            let count = colony.world.running.count
+            let count = colony.world.runningNodes.count
             colony.world.addNode(seeds: []).start()
             #expect(colony.untilWhole(.seconds(15)), "after \(isStopped ? "a stop" : "a flush")")
-            #expect(colony.world.running.count == count + 1)
+            #expect(colony.world.runningNodes.count == count + 1)
         }
     }
 
@@ -161,7 +161,7 @@ import Testing
             let colony = Colony(WorldSettings(seed: seed, nodes: 3))
             #expect(colony.untilWhole())
             for node in colony.world.nodes {
-                #expect(node.look { $0.strangersKnown } == [], "seed \(seed)")
+                #expect(node.inspect { $0.foreignNodeNames } == [], "seed \(seed)")
             }
         }
     }

@@ -27,7 +27,7 @@ import Testing
     }
 
     private func ledger(of node: Int, at other: Int) -> LedgerAssignment? {
-        (nodes[other].look { $0.view } ?? nil)?.ledgers.first { $0.founder.name == nodes[node].name }
+        (nodes[other].inspect { $0.view } ?? nil)?.ledgers.first { $0.founder.name == nodes[node].name }
     }
 
     /// Node 0 is alone with its ledger for a moment, and loses its disk in it. The backup that was released before has all
@@ -60,14 +60,14 @@ import Testing
         let (_, backup) = try loseTheOnlyListedCopy()
         colony.world.run(for: .seconds(5))
         let told = Told()
-        nodes[backup].call({ await $0.recover(givingUp: false) }) { told.outcome = $0 }
+        nodes[backup].call({ await $0.forceRecovery(abandoningLedgers: false) }) { told.outcome = $0 }
         colony.world.run(for: .seconds(1))
         #expect(told.isRefused, "\(String(describing: told.outcome))")
-        nodes[backup].call({ await $0.recover(givingUp: true) }) { told.outcome = $0 }
+        nodes[backup].call({ await $0.forceRecovery(abandoningLedgers: true) }) { told.outcome = $0 }
         colony.world.run(for: .seconds(12))
         #expect(told.isForced, "\(String(describing: told.outcome))")
         #expect(colony.until(.seconds(10)) { colony.statuses(at: backup).count == 20 })
-        nodes[backup].call({ await $0.recover(givingUp: true) }) { told.outcome = $0 }
+        nodes[backup].call({ await $0.forceRecovery(abandoningLedgers: true) }) { told.outcome = $0 }
         colony.world.run(for: .seconds(1))
         #expect(told.isRefused, "\(String(describing: told.outcome))")
     }
@@ -75,7 +75,7 @@ import Testing
     private final class Told: @unchecked Sendable {
         var outcome: RecoveryOutcome?
         var isForced: Bool { if case .forced? = outcome { true } else { false } }
-        var isRefused: Bool { if case .refused? = outcome { true } else { false } }
+        var isRefused: Bool { if case .rejected? = outcome { true } else { false } }
     }
 
     /// An operator goes on with a node that was away for long, and does not have what the others have taken meanwhile.
@@ -94,7 +94,7 @@ import Testing
         nodes[away].start()
         colony.world.run(for: .seconds(10))
         let told = Told()
-        nodes[away].call({ await $0.recover(givingUp: false) }) { told.outcome = $0 }
+        nodes[away].call({ await $0.forceRecovery(abandoningLedgers: false) }) { told.outcome = $0 }
         colony.world.run(for: .seconds(12))
         #expect(told.isForced, "\(String(describing: told.outcome))")
         #expect(colony.statuses(at: away).count == known)
@@ -108,7 +108,8 @@ import Testing
         let id = try #require(ledger(of: 0, at: away)?.id)
         nodes[0].start()
         func hasCopy() -> Bool {
-            nodes[0].look { core in (core.copies + core.served.map(\.copy)).contains { $0.id == id } } ?? false
+            nodes[0].inspect { core in (core.copies + core.servedLedgers.map(\.copy)).contains { $0.id == id } }
+                ?? false
         }
         #expect(colony.world.run(until: hasCopy, atMost: .seconds(1)))
         let isDropped = colony.world.run(until: { !hasCopy() }, atMost: .seconds(20))
@@ -138,12 +139,14 @@ import Testing
         nodes[1].crash(.kill)
         nodes[1].disk.restore(old)
         nodes[1].start()
-        #expect(colony.until(.seconds(20)) { nodes[1].life == .down(.ended(StoredNode.setBack)) }, "\(nodes[1].life)")
+        #expect(
+            colony.until(.seconds(20)) { nodes[1].state == .down(.ended(StoredNode.outdatedCopyMessage)) },
+            "\(nodes[1].state)")
         nodes[1].start()
-        #expect(nodes[1].life == .down(.refused(StoredNode.setBack)))
+        #expect(nodes[1].state == .down(.refused(StoredNode.outdatedCopyMessage)))
         nodes[1].disk.wipe()
         nodes[1].start()
         #expect(colony.untilWhole())
-        #expect(colony.world.running.count == 3)
+        #expect(colony.world.runningNodes.count == 3)
     }
 }

@@ -41,7 +41,7 @@ import Testing
 
     private static func set(_ colony: Colony, at node: Int, _ draft: ScheduleDraft) -> ScheduleReport? {
         switch ask(colony, at: node, { await $0.setSchedule(draft) }) {
-        case .made(let report), .changed(let report): return report
+        case .created(let report), .changed(let report): return report
         case let other:
             Issue.record("\(String(describing: other))")
             return nil
@@ -53,7 +53,7 @@ import Testing
         var query = TaskQuery(limit: 1000)
         query.schedule = report.draft.name
         let wanted = query
-        guard let page = ask(colony, at: node, { await $0.tasks(wanted) }) else { return [] }
+        guard let page = ask(colony, at: node, { await $0.tasks(matching: wanted) }) else { return [] }
         #expect(page.missing.isEmpty)
         return page.tasks.compactMap { task in
             task.spec.firing.map { ($0.time.milliseconds - report.changedAt.milliseconds) / 1000 }
@@ -94,13 +94,15 @@ import Testing
             reports.append(try #require(Self.set(colony, at: number % 3, Self.draft("s\(number)", every: 2))))
         }
         func homes() -> [NodeName?] {
-            (Self.ask(colony, at: 0) { await $0.schedules(nil) } ?? []).map(\.home)
+            (Self.ask(colony, at: 0) { await $0.schedules(named: nil) } ?? []).map(\.home)
         }
         let before = homes()
         colony.world.run(for: .seconds(9))
         colony.world.addNode().start()
         #expect(
-            colony.until(.seconds(60)) { colony.world.nodes[3].look { $0.view?.member($0.identity) != nil } ?? false })
+            colony.until(.seconds(60)) {
+                colony.world.nodes[3].inspect { $0.view?.member($0.identity) != nil } ?? false
+            })
         colony.world.run(for: .seconds(20))
         #expect(homes() != before, "some have another home")
         for report in reports {
@@ -115,7 +117,7 @@ import Testing
         let colony = Self.whole(45)
         let report = try #require(Self.set(colony, at: 0, Self.draft(every: 5, jitter: 4000)))
         colony.world.run(for: .seconds(42))
-        let shown = try #require(Self.ask(colony, at: 2) { await $0.schedules("s") }?.first)
+        let shown = try #require(Self.ask(colony, at: 2) { await $0.schedules(named: "s") }?.first)
         #expect(shown.recent.count == 8)
         var delays: Set<Int64> = []
         for firing in shown.recent {
@@ -163,7 +165,8 @@ import Testing
         }
         #expect(reason.contains("Mars/Olympus"))
         #expect(Self.ask(colony, at: 1) { await $0.setSchedule(type) } == .unknownTaskType(nearest: "simulated"))
-        #expect(Self.ask(colony, at: 2) { await $0.change(.deleteSchedule("s")) } == .refused(.unknownSchedule))
-        #expect(Self.ask(colony, at: 2) { await $0.schedules(nil) } == [])
+        #expect(
+            Self.ask(colony, at: 2) { await $0.changeSettings(.deleteSchedule("s")) } == .rejected(.unknownSchedule))
+        #expect(Self.ask(colony, at: 2) { await $0.schedules(named: nil) } == [])
     }
 }

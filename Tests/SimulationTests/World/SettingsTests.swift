@@ -11,13 +11,13 @@ import Testing
     private final class Told: @unchecked Sendable { var outcomes: [SettingsOutcome] = [] }
 
     private static func change(_ colony: Colony, at node: Int, _ told: Told, _ queue: String, _ fields: QueueField...) {
-        colony.world.nodes[node].call({ await $0.change(.queue(queue, fields)) }) { outcome in
+        colony.world.nodes[node].call({ await $0.changeSettings(.queue(queue, fields)) }) { outcome in
             if let outcome { told.outcomes.append(outcome) }
         }
     }
 
     private static func settings(_ colony: Colony) -> [ClusterSettings?] {
-        colony.world.running.map { $0.look { $0.view?.settings } ?? nil }
+        colony.world.runningNodes.map { $0.inspect { $0.view?.settings } ?? nil }
     }
 
     @Test func changes_from_all_nodes_at_once_add_up_and_are_applied_once() throws {
@@ -30,7 +30,7 @@ import Testing
         Self.change(colony, at: 2, told, "other", .maxRetries(0))
         #expect(colony.until(.seconds(10)) { told.outcomes.count == 4 })
         for outcome in told.outcomes {
-            guard case .done = outcome else {
+            guard case .applied = outcome else {
                 Issue.record("\(outcome)")
                 return
             }
@@ -51,7 +51,7 @@ import Testing
         Self.change(colony, at: 2, told, "mail", .isPaused(true))
         colony.world.nodes[0].crash(.kill)
         #expect(colony.until(.seconds(10)) { told.outcomes.count == 1 })
-        guard case .done(let settings)? = told.outcomes.first else {
+        guard case .applied(let settings)? = told.outcomes.first else {
             Issue.record("\(told.outcomes)")
             return
         }
@@ -69,17 +69,17 @@ import Testing
         node.crash(.kill)
         node.start()
         let start = colony.world.now
-        #expect(colony.until(.seconds(1)) { node.look { $0.isConfirmed } == true })
+        #expect(colony.until(.seconds(1)) { node.inspect { $0.isConfirmed } == true })
         let told = Told()
         Self.change(colony, at: 2, told, "mail", .isPaused(true))
         #expect(colony.until(.seconds(10)) { told.outcomes.count == 1 })
-        #expect(colony.world.now - start >= Limits.fenceRest)
+        #expect(colony.world.now - start >= Limits.fencingDelay)
         // Long after its start it knows all who may act.
         Self.change(colony, at: 2, told, "mail", .isPaused(false))
-        let asked = colony.world.now
+        let polled = colony.world.now
         #expect(colony.until(.seconds(10)) { told.outcomes.count == 2 })
-        #expect(colony.world.now - asked < .seconds(1))
-        #expect(told.outcomes.allSatisfy { if case .done = $0 { true } else { false } })
+        #expect(colony.world.now - polled < .seconds(1))
+        #expect(told.outcomes.allSatisfy { if case .applied = $0 { true } else { false } })
     }
 
     @Test func without_a_majority_a_change_is_not_promised() {

@@ -19,7 +19,7 @@ import Testing
         let colony = Colony(settings)
         let nodes = colony.world.nodes
         #expect(colony.untilWhole())
-        func view() -> View? { nodes[0].look { $0.view } ?? nil }
+        func view() -> View? { nodes[0].inspect { $0.view } ?? nil }
         let told = Told()
         for round in 0..<8 {
             let node = 1 + round % 2
@@ -27,7 +27,7 @@ import Testing
             late.delay = 3_600_000
             let letter = TaskSpec(
                 type: SimulatedHandler.taskType,
-                payload: HandlerScript(milliseconds: 5, outcome: .failsForGood).payload)
+                payload: HandlerScript(milliseconds: 5, outcome: .failsPermanently).payload)
             let before = colony.accepted.count
             nodes[node].call({ [late] in await $0.submit([late, letter]) }) { outcomes in
                 for case .accepted(let task) in outcomes ?? [] { colony.accepted.append(task) }
@@ -37,7 +37,7 @@ import Testing
             nodes[node].loseDisk()
             nodes[node].start()
             let isReady = colony.until(.seconds(60)) {
-                nodes[node].call({ await $0.unreadiness() }) { told.reasons.insert(($0 ?? nil) ?? "") }
+                nodes[node].call({ await $0.notReadyReason() }) { told.reasons.insert(($0 ?? nil) ?? "") }
                 guard colony.isWhole, let view = view() else { return false }
                 return view.members.allSatisfy { member in
                     view.ledgers.contains { $0.founder == member.replica && $0.primary == member.replica }

@@ -22,7 +22,7 @@ import Testing
     private static func failed(_ count: Int) -> Colony {
         let colony = Colony(WorldSettings(seed: 11, nodes: 3))
         #expect(colony.untilWhole())
-        colony.submit(count, to: 0, HandlerScript(milliseconds: 5, outcome: .failsForGood))
+        colony.submit(count, to: 0, HandlerScript(milliseconds: 5, outcome: .failsPermanently))
         #expect(
             colony.until(.seconds(20)) {
                 colony.accepted.count == count && colony.world.observations.runs.count == count
@@ -34,13 +34,17 @@ import Testing
     @Test func a_dead_letter_is_run_again_from_any_node_and_its_history_is_told() throws {
         let colony = Self.failed(1)
         let id = try #require(colony.accepted.first).id
-        let page = Self.ask(colony, at: 1) { await $0.tasks(TaskQuery(statuses: [.failed], error: "scripted")) }
+        let page = Self.ask(colony, at: 1) {
+            await $0.tasks(matching: TaskQuery(statuses: [.failed], error: "scripted"))
+        }
         #expect(page?.tasks.map(\.id) == [id])
-        let none = Self.ask(colony, at: 1) { await $0.tasks(TaskQuery(statuses: [.failed], age: .seconds(3600))) }
+        let none = Self.ask(colony, at: 1) {
+            await $0.tasks(matching: TaskQuery(statuses: [.failed], age: .seconds(3600)))
+        }
         #expect(none?.tasks == [])
         guard
-            case .success(.done(let snapshot?))? = Self.ask(
-                colony, at: 2, { await $0.result { try await $0.carryOut(.retry, for: id) } })
+            case .success(.applied(let snapshot?))? = Self.ask(
+                colony, at: 2, { await $0.result { try await $0.applyChange(.retry, to: id) } })
         else {
             Issue.record("it was not run again")
             return
@@ -48,7 +52,8 @@ import Testing
         #expect(snapshot.run == 2)
         #expect(colony.until(.seconds(10)) { colony.world.observations.runs.count == 2 })
         colony.world.run(for: .seconds(1))
-        guard case .success(let story)? = Self.ask(colony, at: 1, { await $0.result { try await $0.story(of: id) } })
+        guard
+            case .success(let story)? = Self.ask(colony, at: 1, { await $0.result { try await $0.diagnosis(of: id) } })
         else {
             Issue.record("no story")
             return
@@ -62,25 +67,25 @@ import Testing
 
     @Test func a_sweep_reaches_every_node_and_status_tells_how_many_there_are() throws {
         let colony = Self.failed(20)
-        colony.submit(5, to: 1, HandlerScript(milliseconds: 5, outcome: .failsForGood))
+        colony.submit(5, to: 1, HandlerScript(milliseconds: 5, outcome: .failsPermanently))
         colony.world.run(for: .seconds(3))
-        let report = Self.ask(colony, at: 2) { await $0.cluster() }
-        #expect(report?.letters.count == 25)
-        #expect(report?.letters.oldest != nil)
+        let report = Self.ask(colony, at: 2) { await $0.clusterReport() }
+        #expect(report?.deadLetters.count == 25)
+        #expect(report?.deadLetters.oldest != nil)
         let purged = Self.ask(colony, at: 2) {
             await $0.changeDeadLetters(DeadLetterChange(isPurge: true, error: "another error"))
         }
-        #expect(purged == DeadLetterChangeOutcome(done: 0, left: 0, missing: []))
+        #expect(purged == DeadLetterChangeOutcome(changed: 0, remaining: 0, missing: []))
         let swept = Self.ask(colony, at: 2) {
             await $0.changeDeadLetters(DeadLetterChange(isPurge: false, error: "scripted"))
         }
-        #expect(swept?.done == 25 && swept?.left == 0 && swept?.missing == [] && swept?.retry?.count == 25)
+        #expect(swept?.changed == 25 && swept?.remaining == 0 && swept?.missing == [] && swept?.retry?.count == 25)
         #expect(colony.until(.seconds(10)) { colony.world.observations.runs.count == 50 })
         colony.world.run(for: .seconds(1))
         let all = Self.ask(colony, at: 0) { await $0.changeDeadLetters(DeadLetterChange(isPurge: true)) }
-        #expect(all?.done == 25)
-        let after = Self.ask(colony, at: 1) { await $0.cluster() }
-        #expect(after?.letters.count == 0)
+        #expect(all?.changed == 25)
+        let after = Self.ask(colony, at: 1) { await $0.clusterReport() }
+        #expect(after?.deadLetters.count == 0)
     }
 
     @Test func a_task_that_waits_is_changed_from_another_node_and_says_why_it_waits() throws {
@@ -97,7 +102,8 @@ import Testing
             return
         }
         guard
-            case .success(let story)? = Self.ask(colony, at: 1, { await $0.result { try await $0.story(of: task.id) } })
+            case .success(let story)? = Self.ask(
+                colony, at: 1, { await $0.result { try await $0.diagnosis(of: task.id) } })
         else {
             Issue.record("no story")
             return
@@ -105,9 +111,9 @@ import Testing
         #expect(story.explanation.reason == .notDue)
         #expect(story.explanation.until != nil)
         let changed = Self.ask(colony, at: 2) {
-            await $0.result { try await $0.carryOut(.change(priority: .critical, delay: 0), for: task.id) }
+            await $0.result { try await $0.applyChange(.change(priority: .critical, delay: 0), to: task.id) }
         }
-        guard case .success(.done(let snapshot?))? = changed else {
+        guard case .success(.applied(let snapshot?))? = changed else {
             Issue.record("it was not changed")
             return
         }
@@ -115,9 +121,9 @@ import Testing
         #expect(colony.until(.seconds(5)) { colony.world.observations.runs.count == 1 })
         colony.world.run(for: .seconds(1))
         let late = Self.ask(colony, at: 2) {
-            await $0.result { try await $0.carryOut(.change(priority: .low, delay: nil), for: task.id) }
+            await $0.result { try await $0.applyChange(.change(priority: .low, delay: nil), to: task.id) }
         }
-        guard case .success(.refused(.ended, _))? = late else {
+        guard case .success(.rejected(.ended, _))? = late else {
             Issue.record("\(String(describing: late))")
             return
         }
@@ -128,10 +134,10 @@ import Testing
         let id = try #require(colony.accepted.first).id
         colony.world.nodes[0].crash(.kill)
         colony.world.run(for: .seconds(10))
-        let page = Self.ask(colony, at: 1) { await $0.tasks(TaskQuery(statuses: [.failed])) }
+        let page = Self.ask(colony, at: 1) { await $0.tasks(matching: TaskQuery(statuses: [.failed])) }
         #expect(page?.tasks.count == 3)
-        let told = Self.ask(colony, at: 2) { await $0.result { try await $0.carryOut(.retry, for: id) } }
-        guard case .success(.done(let snapshot?))? = told else {
+        let told = Self.ask(colony, at: 2) { await $0.result { try await $0.applyChange(.retry, to: id) } }
+        guard case .success(.applied(let snapshot?))? = told else {
             Issue.record("\(String(describing: told))")
             return
         }

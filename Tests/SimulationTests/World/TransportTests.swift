@@ -49,15 +49,15 @@ private final class Wires: @unchecked Sendable {
     }
 
     private func makeEnd(_ index: Int, generation: UInt64) -> End {
-        let clock = VirtualClock(timeline: timeline, greatestDrift: 0.01, seed: seed &+ UInt64(index))
+        let clock = VirtualClock(timeline: timeline, maxDrift: 0.01, seed: seed &+ UInt64(index))
         let process = VirtualProcess(
             timeline: timeline, clock: clock, index: index, seed: seed &+ UInt64(index) &+ generation << 8)
         let transport = PeerLinks(
             PeerLinks.Settings(
                 address: VirtualNetwork.peerAddress(index), clusterName: "c", node: id(index, generation),
                 cluster: nil, seed: seed &+ UInt64(index)),
-            on: VirtualStreams(on: index, process: process, network: network), scheduler: process)
-        network.processStarted(process, on: index)
+            on: VirtualStreamNetwork(on: index, process: process, network: network), scheduler: process)
+        network.handleProcessStart(process, on: index)
         return End(process, transport)
     }
 
@@ -104,11 +104,11 @@ private final class Wires: @unchecked Sendable {
     func run(_ duration: Duration) { _ = timeline.run(until: timeline.now + duration) { false } }
 
     func kill(_ index: Int, isPowered: Bool = true) {
-        ends[index].process.die()
-        network.processEnded(on: index, isPowered: isPowered)
-        timeline.enter(ends[index].process, isOnLoop: true) { ends[index].transport.abandon() }
-        ends[index].process.runOut()
-        ends[index].process.bury()
+        ends[index].process.markDying()
+        network.handleProcessExit(on: index, isPowered: isPowered)
+        timeline.runInProcess(ends[index].process, isOnLoop: true) { ends[index].transport.closeAllLinks() }
+        ends[index].process.drainJobs()
+        ends[index].process.markDead()
     }
 
     func restart(_ index: Int, generation: UInt64) {
@@ -178,7 +178,7 @@ private final class Wires: @unchecked Sendable {
                 wires.ask(0, 1, notes)
                 wires.run(.milliseconds(200))
             }
-            wires.run(Limits.requestPatience)
+            wires.run(Limits.requestTimeout)
         }
         wires.ask(0, 1, notes)
         wires.run(.milliseconds(100))

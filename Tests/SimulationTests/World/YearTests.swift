@@ -18,12 +18,12 @@ import Testing
         var settings = WorldSettings(seed: 41, nodes: 3)
         settings.drift = 0
         settings.journalSegmentBytes = 64 << 10
-        settings.typeMemory = month
-        settings.memberMemory = month
-        settings.firingMemory = UInt64(day.milliseconds)
+        settings.workerTypeRetention = month
+        settings.memberRetention = month
+        settings.firingRetention = UInt64(day.milliseconds)
         settings.spareLedgers = 2
-        settings.retention.archivedOutcomes = 10
-        settings.retention.keptOutcomes = 10
+        settings.retention.cachedOutcomes = 10
+        settings.retention.outcomesWithoutRegistry = 10
         settings.retention.deadLetters = 10
         settings.retention.deadLetterMilliseconds = month.milliseconds
         return settings
@@ -40,7 +40,7 @@ import Testing
             for node in world.nodes { node.start() }
         }
 
-        deinit { world.end() }
+        deinit { world.shutDown() }
 
         private func spec(_ day: Int, _ outcome: HandlerScript.Outcome = .completes) -> TaskSpec {
             var spec = TaskSpec(
@@ -53,7 +53,7 @@ import Testing
 
         /// What people do on one day.
         func live(_ day: Int) {
-            let running = world.running.filter { $0.life == .up }
+            let running = world.runningNodes.filter { $0.state == .up }
             guard !running.isEmpty else { return }
             let node = running[day % running.count]
             var keyed = spec(day)
@@ -62,7 +62,7 @@ import Testing
                 window: UInt64(YearTests.day.milliseconds))
             var reminder = spec(day)
             reminder.delay = UInt64(YearTests.day.milliseconds * 5)
-            let specs = [spec(day), spec(day), spec(day, .failsForGood), keyed, reminder]
+            let specs = [spec(day), spec(day), spec(day, .failsPermanently), keyed, reminder]
             node.call({ await $0.submit(specs) }) { [self] outcomes in
                 for outcome in outcomes ?? [] {
                     if case .accepted = outcome { accepted += 1 } else { refused.append("day \(day): \(outcome)") }
@@ -73,17 +73,17 @@ import Testing
             }
             node.call({ await $0.submit(WorkflowDraft(steps: steps)) }) { _ in }
             let request = LeaseRequest(worker: name("worker-\(day)"), taskTypes: ["version-\(day / 7)"])
-            node.call({ await $0.lease(request) }) { _ in }
+            node.call({ await $0.leaseTasks(request) }) { _ in }
             if day % 7 == 0 {
                 let draft = ScheduleDraft(
                     name: "report-\(day / 7)", timing: .interval(UInt64(YearTests.day.milliseconds)), task: spec(day))
                 node.call({ await $0.setSchedule(draft) }) { _ in }
-                node.call({ await $0.change(.deleteSchedule("report-\(day / 7 - 1)")) }) { _ in }
+                node.call({ await $0.changeSettings(.deleteSchedule("report-\(day / 7 - 1)")) }) { _ in }
             }
             // Every three weeks a machine is replaced by one with another name.
             if day % 21 == 20, let oldest = running.first {
                 day % 2 == 0 ? oldest.leave() : oldest.crash(.kill)
-                world.addNode(seeds: world.running.suffix(2).map(\.index)).start()
+                world.addNode(seeds: world.runningNodes.suffix(2).map(\.index)).start()
             }
         }
 
@@ -97,15 +97,15 @@ import Testing
         /// Nobody works until all that is kept for a time is over: dead letters, names, delays, and the ten minutes for which workers
         /// are listed.
         func rest(after day: Int) {
-            world.running[0].call({ await $0.change(.deleteSchedule("report-\(day / 7)")) }) { _ in }
+            world.runningNodes[0].call({ await $0.changeSettings(.deleteSchedule("report-\(day / 7)")) }) { _ in }
             world.run(for: .seconds(620))
         }
 
         /// The most that any node has of each. Marks of schedules are keys, and are counted apart.
         var sizes: [String: Int] {
-            world.running.reduce(into: [:]) { all, node in
-                var sizes = node.look { $0.sizes } ?? [:]
-                let marks = node.look { $0.served.flatMap { Self.marks(in: $0.copy.state.keys) }.count } ?? 0
+            world.runningNodes.reduce(into: [:]) { all, node in
+                var sizes = node.inspect { $0.collectionSizes } ?? [:]
+                let marks = node.inspect { $0.servedLedgers.flatMap { Self.marks(in: $0.copy.state.keys) }.count } ?? 0
                 sizes["keys", default: 0] -= marks
                 all.merge(sizes, uniquingKeysWith: max)
             }
@@ -113,20 +113,22 @@ import Testing
 
         /// How many tasks each node has in each of its copies.
         var copies: [[String]] {
-            world.running.map { node in node.look { $0.copies.map { "\($0.id): \($0.state.tasks.count)" } } ?? [] }
+            world.runningNodes.map { node in
+                node.inspect { $0.copies.map { "\($0.id): \($0.state.tasks.count)" } } ?? []
+            }
         }
 
         /// The schedules of which a firing is known.
         var fired: Set<String?> {
-            let ledgers = world.running.flatMap { $0.look { $0.served } ?? [] }
+            let ledgers = world.runningNodes.flatMap { $0.inspect { $0.servedLedgers } ?? [] }
             return Set(ledgers.flatMap { Self.marks(in: $0.copy.state.keys) }.map(\.name.orderingKey))
         }
 
         private static func marks(in keys: KeyBindings) -> [KeyBinding] {
             (0..<Limits.keyShards).flatMap { shard in
-                var room = Bound.copy.room
-                return keys.part(of: KeyShard(rawValue: UInt8(shard)), after: nil, room: &room).bindings
-            }.filter { $0.markedTime != nil }
+                var room = Bound.copy.budget
+                return keys.nextBindings(of: KeyShard(rawValue: UInt8(shard)), after: nil, budget: &room).bindings
+            }.filter { $0.lastFiringTime != nil }
         }
     }
 

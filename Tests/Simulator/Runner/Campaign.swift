@@ -8,7 +8,7 @@ struct Campaign {
     static let repeatInterval: UInt64 = 50
     static let shrinkingRuns = 400
 
-    let crew: Crew
+    let pool: RunnerPool
     let settings: [String]
     let isShrinking: Bool
     let maxFailures: Int
@@ -23,13 +23,13 @@ struct Campaign {
     /// - Returns: whether all is fine.
     mutating func run(_ seeds: [UInt64]) -> Bool {
         let state = Mutex(State())
-        let progress = Progress(total: seeds.count)
+        let progress = ProgressLine(total: seeds.count)
         let settings = settings
         let isTraced = isTraced
         let maxFailures = maxFailures
-        let crew = crew
+        let pool = pool
         let began = Date()
-        crew.work(
+        pool.runAll(
             next: {
                 state.withLock { state in
                     guard state.next < seeds.count, state.failures.count < maxFailures else { return nil }
@@ -42,61 +42,63 @@ struct Campaign {
             done: { request, report in
                 var report = report
                 let isRepeated = request.seed % Self.repeatInterval == 0 && report.failure == nil
-                if isRepeated { Self.repeats(request, &report, crew) }
+                if isRepeated { Self.checkReproducible(request, &report, pool) }
                 state.withLock { state in
                     state.summary.add(report, isRepeated: isRepeated)
                     if let failure = report.failure {
                         state.failures.append((request, report))
-                        progress.tell("seed \(request.seed) fails: \(failure.property)")
+                        progress.printIfNotTerminal("seed \(request.seed) fails: \(failure.property)")
                     }
                     progress.show(state.summary.runs, failures: state.failures.count)
                 }
             })
         progress.clear()
         let (summary, failures) = state.withLock { ($0.summary, $0.failures) }
-        for (request, report) in failures { tell(request, report) }
+        for (request, report) in failures { shrinkAndPrintFailure(request, report) }
         print(summary.text(realSeconds: Date().timeIntervalSince(began)))
         return failures.isEmpty
     }
 
-    private static func repeats(_ request: SimulationRequest, _ report: inout SimulationReport, _ crew: Crew) {
-        let again = crew.carryOut(request, isHashingFixed: false)
-        guard again.traceHash != report.traceHash || again.failure != nil else { return }
-        let property = Property.notReproducible
+    private static func checkReproducible(
+        _ request: SimulationRequest, _ report: inout SimulationReport, _ pool: RunnerPool
+    ) {
+        let secondReport = pool.run(request, isHashingFixed: false)
+        guard secondReport.traceHash != report.traceHash || secondReport.failure != nil else { return }
+        let property = Invariant.notReproducible
         report.failure = SimulationReport.Failure(
             property: property.rawValue, meaning: property.meaning,
             detail:
-                "\(report.events) events with hash \(String(report.traceHash, radix: 16)), then \(again.events) with "
-                + "\(String(again.traceHash, radix: 16))", seconds: 0)
+                "\(report.events) events with hash \(String(report.traceHash, radix: 16)), then \(secondReport.events) with "
+                + "\(String(secondReport.traceHash, radix: 16))", seconds: 0)
     }
 
     // MARK: Failures
 
-    private func tell(_ request: SimulationRequest, _ report: SimulationReport) {
+    private func shrinkAndPrintFailure(_ request: SimulationRequest, _ report: SimulationReport) {
         var request = request
         var report = report
         let original = request
         var note = ""
-        let canShrink = isShrinking && !isTraced && report.failure?.property != Property.notReproducible.rawValue
+        let canShrink = isShrinking && !isTraced && report.failure?.property != Invariant.notReproducible.rawValue
         if canShrink {
             print("seed \(request.seed) fails (\(report.failure?.property ?? "")); minimizing ...")
             do {
-                let crew = crew
-                let hand = crew.hire(isHashingFixed: true)
-                defer { hand.dismiss() }
-                var shrinking = try Shrinking(request, report, attempts: Self.shrinkingRuns) { hand.carryOut($0) }
-                (request.settings, report) = try shrinking.smallest()
+                let pool = pool
+                let runner = pool.makeRunner(isHashingFixed: true)
+                defer { runner.shutDown() }
+                var shrinker = try Shrinker(request, report, attempts: Self.shrinkingRuns) { runner.run($0) }
+                (request.settings, report) = try shrinker.minimize()
             } catch {
                 note = "cannot minimize the run: \(error)"
             }
         }
-        print(Texts.failure(report, request, original: original))
+        print(ReportFormatter.failureReport(report, request, original: original))
         if !note.isEmpty { print(note) }
     }
 }
 
 /// A line that is written over, if somebody looks.
-final class Progress: Sendable {
+final class ProgressLine: Sendable {
     private let total: Int
     private let isShown = isatty(STDOUT_FILENO) == 1
     private let began = Date()
@@ -111,15 +113,15 @@ final class Progress: Sendable {
             guard now.timeIntervalSince(last) > 0.2 else { return }
             last = now
             let rate = Double(done) / max(0.001, now.timeIntervalSince(began))
-            let rest = Int(Double(total - done) / max(rate, 0.001))
+            let remainingSeconds = Int(Double(total - done) / max(rate, 0.001))
             let line =
-                "\(done) of \(total) seeds, \(Texts.number(rate)) per second, \(rest)s remaining, \(failures) failing"
+                "\(done) of \(total) seeds, \(ReportFormatter.formatNumber(rate)) per second, \(remainingSeconds)s remaining, \(failures) failing"
             FileHandle.standardOutput.write(Data("\r\(line)\u{1B}[K".utf8))
         }
     }
 
     /// For who reads a log of a long campaign: the whole comes at its end.
-    func tell(_ line: String) { if !isShown { Texts.say(line) } }
+    func printIfNotTerminal(_ line: String) { if !isShown { ReportFormatter.printAndFlush(line) } }
 
     func clear() { if isShown { FileHandle.standardOutput.write(Data("\r\u{1B}[K".utf8)) } }
 }

@@ -17,18 +17,19 @@ struct MembershipTable {
         Swift.print(
             "members  all know of a kill: median, worst   of a pulled cable: median, worst   per member and second")
         for size in [10, 100, 1000] {
-            let kills = crashes(size, .killed)
-            let cables = crashes(size, .unplugged)
-            let quiet = quiet(size)
+            let kills = measureCrashes(size, .killed)
+            let cables = measureCrashes(size, .unplugged)
+            let quiet = measureIdleTraffic(size)
             let seconds = quiet.nodeHours * 3600
             Swift.print(
-                Texts.pad("\(size)", 9) + Texts.pad(times(kills), 36) + Texts.pad(times(cables), 35)
-                    + "\(Texts.number(Double(quiet.datagrams) / seconds)) datagrams, "
-                    + "\(Texts.number(Double(quiet.datagramBytes) / seconds)) bytes")
+                ReportFormatter.pad("\(size)", 9) + ReportFormatter.pad(formatDetectionTimes(kills), 36)
+                    + ReportFormatter.pad(formatDetectionTimes(cables), 35)
+                    + "\(ReportFormatter.formatNumber(Double(quiet.datagrams) / seconds)) datagrams, "
+                    + "\(ReportFormatter.formatNumber(Double(quiet.datagramBytes) / seconds)) bytes")
         }
     }
 
-    private func crashes(_ size: Int, _ kind: MembershipExperiment.Crash) -> MembershipExperiment.Report {
+    private func measureCrashes(_ size: Int, _ kind: MembershipExperiment.Crash) -> MembershipExperiment.Report {
         var parameters = MembershipExperiment.Parameters()
         parameters.members = size...size
         parameters.settings.members = max(size, parameters.settings.members)
@@ -37,7 +38,7 @@ struct MembershipTable {
         return MembershipExperiment.run(parameters, seed: 1)
     }
 
-    private func quiet(_ size: Int) -> MembershipExperiment.Report {
+    private func measureIdleTraffic(_ size: Int) -> MembershipExperiment.Report {
         var parameters = MembershipExperiment.Parameters()
         parameters.members = size...size
         parameters.settings.members = max(size, parameters.settings.members)
@@ -46,11 +47,13 @@ struct MembershipTable {
         return MembershipExperiment.run(parameters, seed: 1)
     }
 
-    private func times(_ report: MembershipExperiment.Report) -> String {
-        func text(_ share: Double) -> String {
-            MembershipExperiment.Report.quantile(share, of: report.allKnown).map { "\($0.milliseconds) ms" } ?? "never"
+    private func formatDetectionTimes(_ report: MembershipExperiment.Report) -> String {
+        func formatQuantile(_ fraction: Double) -> String {
+            MembershipExperiment.Report.quantile(fraction, of: report.fullDetectionTimes).map {
+                "\($0.milliseconds) ms"
+            } ?? "never"
         }
         let missed = report.undetected > 0 ? ", \(report.undetected) undetected" : ""
-        return "\(text(0.5)), \(text(1))\(missed)"
+        return "\(formatQuantile(0.5)), \(formatQuantile(1))\(missed)"
     }
 }

@@ -81,14 +81,16 @@ struct Simulate: ParsableCommand {
         if SimulationRequest.bugs.isEmpty {
             throw ValidationError("--mutants requires a build with planted bugs; use scripts/simulate to create one")
         }
-        if let unknown = wanted.first(where: { !SimulationRequest.bugs.contains($0) }) {
+        if let unknown = selectedBugs.first(where: { !SimulationRequest.bugs.contains($0) }) {
             throw ValidationError(
                 "--only: unknown bug \"\(unknown)\"; choose from " + SimulationRequest.bugs.joined(separator: ", "))
         }
     }
 
     /// The bugs to plant.
-    private var wanted: [String] { only.map { $0.split(separator: ",").map(String.init) } ?? SimulationRequest.bugs }
+    private var selectedBugs: [String] {
+        only.map { $0.split(separator: ",").map(String.init) } ?? SimulationRequest.bugs
+    }
 
     private func findBugs(withModelSeeds seeds: [UInt64]) throws {
         var areAllFound = !ModelRun.bugs.isEmpty
@@ -115,20 +117,20 @@ struct Simulate: ParsableCommand {
     }
 
     func run() throws {
-        if worker { return try Worker.serve() }
-        if options { return print(Texts.options) }
+        if worker { return try RunnerChild.serveRequests() }
+        if options { return print(ReportFormatter.optionsTable) }
         if membership { return MembershipTable().print() }
         if model { return try runModel() }
-        let crew = Crew(jobs: jobs ?? ProcessInfo.processInfo.activeProcessorCount)
-        defer { crew.dismiss() }
-        let isFine: Bool
+        let pool = RunnerPool(jobs: jobs ?? ProcessInfo.processInfo.activeProcessorCount)
+        defer { pool.shutDown() }
+        let succeeded: Bool
         if mutants {
-            isFine = MutantHunt(crew: crew, settings: settings, seeds: seeds, from: from).run(wanted)
+            succeeded = MutationRun(pool: pool, settings: settings, seeds: seeds, from: from).run(selectedBugs)
         } else {
             var campaign = Campaign(
-                crew: crew, settings: settings, isShrinking: !noShrink, maxFailures: maxFailures, isTraced: trace)
-            isFine = campaign.run(seed.map { [$0] } ?? (0..<UInt64(seeds)).map { from + $0 })
+                pool: pool, settings: settings, isShrinking: !noShrink, maxFailures: maxFailures, isTraced: trace)
+            succeeded = campaign.run(seed.map { [$0] } ?? (0..<UInt64(seeds)).map { from + $0 })
         }
-        if !isFine { throw ExitCode(1) }
+        if !succeeded { throw ExitCode(1) }
     }
 }

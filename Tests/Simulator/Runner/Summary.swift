@@ -13,10 +13,10 @@ struct Summary: Sendable {
     private var traces: UInt64 = 0
     private var elapsed = 0.0
     private var faults: [String: Int] = [:]
-    private var spared = 0
+    private var weakenedFaults = 0
     private var counts: [String: Int] = [:]
     private var duplicates: [String: Int] = [:]
-    private var health: [Double] = []
+    private var recoverySeconds: [Double] = []
     private var worstGap = (seconds: 0.0, seed: UInt64(0))
     private var slowest = (seconds: 0.0, seed: UInt64(0))
 
@@ -30,37 +30,38 @@ struct Summary: Sendable {
         traces ^= report.traceHash
         elapsed += report.elapsed
         faults.merge(report.faults, uniquingKeysWith: +)
-        spared += report.spared.values.reduce(0, +)
+        weakenedFaults += report.spared.values.reduce(0, +)
         counts.merge(report.counts, uniquingKeysWith: +)
         duplicates.merge(report.duplicates, uniquingKeysWith: +)
-        if let time = report.secondsToHealth { health.append(time) }
+        if let time = report.secondsToHealth { recoverySeconds.append(time) }
         if report.worstGap > worstGap.seconds { worstGap = (report.worstGap, report.seed) }
         if report.elapsed > slowest.seconds { slowest = (report.elapsed, report.seed) }
     }
 
     func text(realSeconds: Double) -> String {
         var lines = [
-            "\(runs) runs, \(Texts.number(seconds / 3600)) cluster-hours, \(Texts.number(nodeSeconds / 3600)) node-hours, "
-                + "\(Texts.grouped(events)) events in \(Texts.number(realSeconds)) s "
-                + "(\(Texts.number(elapsed)) s of processor time, slowest seed \(slowest.seed): "
-                + "\(Texts.number(slowest.seconds)) s)"
+            "\(runs) runs, \(ReportFormatter.formatNumber(seconds / 3600)) cluster-hours, \(ReportFormatter.formatNumber(nodeSeconds / 3600)) node-hours, "
+                + "\(ReportFormatter.formatWithSeparators(events)) events in \(ReportFormatter.formatNumber(realSeconds)) s "
+                + "(\(ReportFormatter.formatNumber(elapsed)) s of processor time, slowest seed \(slowest.seed): "
+                + "\(ReportFormatter.formatNumber(slowest.seconds)) s)"
         ]
         lines.append("traces: \(String(traces, radix: 16))")
         let all = faults.values.reduce(0, +)
         lines.append(
-            "faults: \(all), of which \(spared) were weakened because they would have destroyed the last replica")
-        lines += Texts.columns(faults)
+            "faults: \(all), of which \(weakenedFaults) were weakened because they would have destroyed the last replica"
+        )
+        lines += ReportFormatter.columns(faults)
         lines.append("events:")
-        lines += Texts.columns(counts)
+        lines += ReportFormatter.columns(counts)
         lines.append("attempts repeated although they had not failed, by cause:")
-        lines += duplicates.isEmpty ? ["  none"] : Texts.columns(duplicates)
-        if !health.isEmpty {
-            let sorted = health.sorted()
+        lines += duplicates.isEmpty ? ["  none"] : ReportFormatter.columns(duplicates)
+        if !recoverySeconds.isEmpty {
+            let sorted = recoverySeconds.sorted()
             lines.append(
-                "recovery after healing: median \(Texts.number(sorted[sorted.count / 2])) s, p99 "
-                    + "\(Texts.number(sorted[sorted.count * 99 / 100])) s, worst "
-                    + "\(Texts.number(sorted[sorted.count - 1])) s; longest time without an accepted task during "
-                    + "faults: \(Texts.number(worstGap.seconds)) s (seed \(worstGap.seed))")
+                "recovery after healing: median \(ReportFormatter.formatNumber(sorted[sorted.count / 2])) s, p99 "
+                    + "\(ReportFormatter.formatNumber(sorted[sorted.count * 99 / 100])) s, worst "
+                    + "\(ReportFormatter.formatNumber(sorted[sorted.count - 1])) s; longest time without an accepted task during "
+                    + "faults: \(ReportFormatter.formatNumber(worstGap.seconds)) s (seed \(worstGap.seed))")
         }
         lines.append(
             "\(repeats) seeds ran twice, with a different set iteration order, and were compared event by event")

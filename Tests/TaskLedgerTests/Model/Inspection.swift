@@ -8,11 +8,11 @@ extension TaskOwner {
 
     /// What should not be left when nothing goes on any more; a sentence about the first thing that is.
     func leftover(copies: Int) -> String? {
-        if !leases.doubtful.isEmpty { return "doubts about \(leases.doubtful.keys.sorted())" }
+        if !leases.unverified.isEmpty { return "doubts about \(leases.unverified.keys.sorted())" }
         if readyCount != 0 { return "\(readyCount) tasks are ready" }
         if slots.reserved != 0 { return "\(slots.reserved) slots are reserved" }
-        if restingCount != 0 { return "\(restingCount) tasks rest" }
-        if let solitary = slots.solitary { return "\(solitary) holds all slots" }
+        if fencedTaskCount != 0 { return "\(fencedTaskCount) tasks rest" }
+        if let solitary = slots.isolatedTask { return "\(solitary) holds all slots" }
         for owned in ledgers {
             if let fault = owned.primary.leftover(copies: copies) { return "\(owned.primary.id): \(fault)" }
         }
@@ -37,7 +37,7 @@ extension LedgerPrimary {
 extension LedgerPrimary {
     mutating func commitAtOnce() -> [Action] {
         _ = takeUnwritten()
-        madeDurable(upTo: copy.last.sequence)
+        markDurable(upTo: copy.last.sequence)
         return takeCommitted()
     }
 }
@@ -45,8 +45,8 @@ extension LedgerPrimary {
 extension TaskOwner {
     mutating func collectAtOnce(into effects: inout [OwnerEffect]) {
         _ = takeUnwritten()
-        madeDurable(awaitingDurability)
-        collect(into: &effects)
+        markDurable(awaitingDurability)
+        applyCommittedActions(into: &effects)
     }
 }
 

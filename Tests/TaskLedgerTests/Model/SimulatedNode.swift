@@ -154,12 +154,12 @@ struct SimulatedJournal {
 
     mutating func copies() -> [LedgerCopy] {
         var stored = StoredLedgers()
-        do throws(StoredLedgers.Damage) {
+        do throws(StoredLedgers.Corruption) {
             for item in items {
                 switch item {
                 case .record(let record): try stored.apply(record)
-                case .snapshotBegan: stored.snapshotBegan()
-                case .snapshotEnded: stored.snapshotEnded()
+                case .snapshotBegan: stored.handleSnapshotStart()
+                case .snapshotEnded: stored.handleSnapshotEnd()
                 }
             }
         } catch {

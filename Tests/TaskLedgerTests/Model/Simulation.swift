@@ -26,7 +26,7 @@ final class Simulation {
         case upkeep(Int)
         case deliver(SimulatedMessage, from: Int, to: Int, version: Int)
         case ended(Int, process: Int, AttemptID, AttemptOutcome)
-        case archived(Int, process: Int, TaskID, Token)
+        case archived(Int, process: Int, TaskID, FencingToken)
         case requestFailed(Int, process: Int, LedgerID, NodeName, epoch: UInt32)
         case synced(Int, process: Int, upTo: Int)
         case decide
@@ -166,11 +166,11 @@ final class Simulation {
         versions[pair(a, b), default: 0] += 1
         for (here, there) in [(a, b), (b, a)] where nodes[here].isUp {
             let peer = nodes[there].name
-            nodes[here].owner.linkDown(peer, at: now)
+            nodes[here].owner.handleLinkDown(peer, at: now)
             for request in nodes[here].grantsUnderWay.keys.sorted()
             where nodes[here].grantsUnderWay[request]?.to == peer {
                 if let attempts = nodes[here].grantsUnderWay.removeValue(forKey: request)?.attempts {
-                    nodes[here].owner.grantFailed(attempts)
+                    nodes[here].owner.handleGrantFailure(attempts)
                 }
             }
             turn(here)
@@ -191,11 +191,11 @@ final class Simulation {
             ended(attempt, outcome, at: node)
         case .archived(let node, let process, let id, let token):
             guard nodes[node].process == process, nodes[node].isUp else { return }
-            nodes[node].owner.archived(id, under: token)
+            nodes[node].owner.handleOutcomeStored(id, under: token)
             turn(node)
         case .requestFailed(let node, let process, let ledger, let name, let epoch):
             guard nodes[node].process == process, nodes[node].isUp else { return }
-            nodes[node].owner.requestFailed(of: ledger, to: name, epoch: epoch, at: now)
+            nodes[node].owner.handleRequestFailure(of: ledger, to: name, epoch: epoch, at: now)
             turn(node)
         case .synced(let node, let process, let position):
             guard nodes[node].process == process, nodes[node].isUp else { return }
@@ -233,7 +233,7 @@ final class Simulation {
             nodes[node].isDraining = true
             nodes[node].owner.isPaused = true
             var effects: [LeaseEffect] = []
-            nodes[node].holder.release(into: &effects)
+            nodes[node].holder.releaseHeldAssignments(into: &effects)
             turn(node)
         case .heal:
             log("healing")

@@ -23,14 +23,14 @@ extension Simulation {
 
     /// After every step of a node.
     func check(_ node: Int) {
-        if let fault = nodes[node].owner.derivedFault() { complain("\(nodes[node].name): \(fault)") }
+        if let fault = nodes[node].owner.firstInvariantViolation() { complain("\(nodes[node].name): \(fault)") }
         checkLemma()
     }
 
     /// Every replica that the newest view lists, and whose store still exists, holds every committed entry.
     private func checkLemma() {
         for ledger in authority.view.ledgers {
-            guard let last = ghost.committed[ledger.id]?.last?.place else { continue }
+            guard let last = ghost.committed[ledger.id]?.last?.position else { continue }
             for replica in ledger.replicas {
                 guard let node = index(of: replica.name), nodes[node].isUp, nodes[node].store == replica.store else {
                     continue
@@ -38,7 +38,7 @@ extension Simulation {
                 guard let copy = nodes[node].copy(of: ledger.id) else {
                     return complain("\(replica) is listed for \(ledger.id), has nothing, and \(last) is committed")
                 }
-                let held = copy.place(at: last.sequence)
+                let held = copy.position(at: last.sequence)
                 if copy.last.sequence < last.sequence || held ?? last != last {
                     return complain(
                         "\(replica) is listed for \(ledger.id), is at \(copy.last), and \(last) is committed")
@@ -56,7 +56,7 @@ extension Simulation {
         {
             complain("\(id), at most once, starts again with \(assignment.token) at \(nodes[node].name)")
         }
-        if assignment.isSolitary, nodes[node].holder.runningCount > 1 {
+        if assignment.isIsolated, nodes[node].holder.runningCount > 1 {
             complain("\(id) may be poison, and is not alone")
         }
         for run in ghost.running[id] ?? [] where run.token < assignment.token {
@@ -86,7 +86,7 @@ extension Simulation {
             if let left = node.owner.leftover(copies: settings.copies) { return "\(node.name): \(left)" }
             if node.holder.runningCount > 0 || node.holder.heldCount > 0 { return "\(node.name) has assignments" }
             if !node.offers.isEmpty { return "\(node.name) offers \(node.offers.sorted())" }
-            for report in node.holder.unsettled where isKnown(report.attempt) {
+            for report in node.holder.unsettledReports where isKnown(report.attempt) {
                 return "\(node.name) still reports \(report.attempt)"
             }
         }
@@ -95,7 +95,7 @@ extension Simulation {
             else {
                 return "nobody serves \(ledger.id)"
             }
-            if copy.state.openCount > 0 { return "\(copy.state.openCount) tasks of \(ledger.id) are open" }
+            if copy.state.unfinishedCount > 0 { return "\(copy.state.unfinishedCount) tasks of \(ledger.id) are open" }
             for backup in ledger.backups {
                 guard let node = index(of: backup.name), let other = nodes[node].copy(of: ledger.id) else {
                     return "\(backup) has no copy of \(ledger.id)"

@@ -8,13 +8,13 @@ struct SimulationGhost {
         var node: Int
         var process: Int
         var id: NodeID
-        var token: Token
+        var token: FencingToken
     }
 
     struct Outcome: Equatable {
         var status: TaskStatus
         var result: TaskResult?
-        var token: Token?
+        var token: FencingToken?
     }
 
     struct Service: Hashable {
@@ -24,15 +24,15 @@ struct SimulationGhost {
 
     struct Grant: Hashable {
         var task: TaskID
-        var token: Token
+        var token: FencingToken
     }
 
     /// What any primary has committed, in order.
     var committed: [LedgerID: [LedgerEntry]] = [:]
     /// What any primary has written, and after what.
-    private var written: [LedgerID: [Place: (entry: LedgerEntry, previous: Place)]] = [:]
+    private var written: [LedgerID: [LogPosition: (entry: LedgerEntry, previous: LogPosition)]] = [:]
     /// Where a primary began.
-    var bases: [Service: Place] = [:]
+    var bases: [Service: LogPosition] = [:]
     var servers: [Service: NodeID] = [:]
     /// Up to where each service's commits were looked at.
     var seen: [Service: UInt64] = [:]
@@ -63,7 +63,7 @@ struct SimulationGhost {
         observe(copy, by: service)
         let from = seen[service] ?? 0
         // A primary that was sent a whole copy may know older entries to be committed without holding them as entries.
-        guard committed > from, var place = copy.place(at: committed) else { return nil }
+        guard committed > from, var place = copy.position(at: committed) else { return nil }
         seen[service] = committed
         var history: [LedgerEntry] = []
         while place.sequence > from, let written = written[service.ledger]?[place] {
@@ -71,15 +71,17 @@ struct SimulationGhost {
             place = written.previous
         }
         for entry in history.reversed() {
-            let position = Int(entry.place.sequence) - 1
+            let position = Int(entry.position.sequence) - 1
             let known = self.committed[service.ledger]?.count ?? 0
             if position < known {
                 if let other = self.committed[service.ledger]?[position], other != entry {
-                    return "\(service.ledger): \(entry.place) is committed, and so is \(other.place)"
+                    return "\(service.ledger): \(entry.position) is committed, and so is \(other.position)"
                 }
                 continue
             }
-            if position > known { return "\(service.ledger): \(known) entries are committed, and then \(entry.place)" }
+            if position > known {
+                return "\(service.ledger): \(known) entries are committed, and then \(entry.position)"
+            }
             self.committed[service.ledger, default: []].append(entry)
             if case .leased(let id, let lease) = entry.event {
                 committedLeases.insert(Grant(task: id, token: lease.token))
@@ -95,11 +97,11 @@ struct SimulationGhost {
     /// Remembers what a primary has written: a place is written once.
     private mutating func observe(_ copy: LedgerCopy, by service: Service) {
         var previous = bases[service] ?? .start
-        for entry in copy.recent {
-            if entry.place.term == service.term, written[service.ledger]?[entry.place] == nil {
-                written[service.ledger, default: [:]][entry.place] = (entry, previous)
+        for entry in copy.recentEntries {
+            if entry.position.term == service.term, written[service.ledger]?[entry.position] == nil {
+                written[service.ledger, default: [:]][entry.position] = (entry, previous)
             }
-            previous = entry.place
+            previous = entry.position
         }
     }
 

@@ -9,7 +9,7 @@ extension Simulation {
     func tick(_ node: Int) {
         schedule(.tick(node), after: .milliseconds(20))
         guard nodes[node].isUp else { return }
-        nodes[node].owner.wake(at: now, timestamp: timestamp)
+        nodes[node].owner.fireDueTimers(at: now, timestamp: timestamp)
         report(node)
         offer(node)
         steal(node)
@@ -25,13 +25,14 @@ extension Simulation {
                 && view.members[nodes[other].id] == nodes[other].store
         }.map { nodes[$0].replica }
         let linked = linkedNames(node)
-        nodes[node].owner.lookAfterReplicas(
+        nodes[node].owner.performMaintenance(
             candidates: candidates, copies: settings.copies, at: now, isLinked: linked.contains,
             into: &nodes[node].effects)
-        for (holder, attempts) in nodes[node].owner.doubts() {
+        for (holder, attempts) in nodes[node].owner.unverifiedLeasesByHolder() {
             if holder == nodes[node].id {
-                let answer = nodes[node].holder.answer(attempts)
-                nodes[node].owner.holds(answer.held, not: answer.missing, at: now, timestamp: timestamp)
+                let answer = nodes[node].holder.verifyHeldAttempts(attempts)
+                nodes[node].owner.handleLeaseVerification(
+                    confirmed: answer.held, notHeld: answer.missing, at: now, timestamp: timestamp)
             } else if let other = index(of: holder.name), nodes[other].id == holder {
                 send(.askHolds(attempts), from: node, to: other)
             }
@@ -49,11 +50,11 @@ extension Simulation {
         let marks = nodes[node].owner.awaitingDurability
         guard !marks.isEmpty, marks != nodes[node].marked else { return }
         nodes[node].marked = marks
-        whenDurable(node) { [self] in nodes[node].owner.madeDurable(marks) }
+        whenDurable(node) { [self] in nodes[node].owner.markDurable(marks) }
     }
 
     func write(_ records: [JournalRecord], at node: Int) {
-        for case .dropped(let id) in records { nodes[node].journal.snapshot?.dropped(id) }
+        for case .dropped(let id) in records { nodes[node].journal.snapshot?.handleLedgerDropped(id) }
         nodes[node].journal.write(records)
     }
 
@@ -81,7 +82,9 @@ extension Simulation {
         guard nodes[node].isUp, nodes[node].journal.snapshot != nil else { return }
         writeDown(node)
         let ledgers = (nodes[node].owner.ownedLedgers + nodes[node].replicas.keys).sorted()
-        let part = nodes[node].journal.snapshot?.next(ledgers: ledgers, within: Bound(bytes: 3 * settings.payload)) {
+        let part = nodes[node].journal.snapshot?.nextRecords(
+            ledgers: ledgers, within: Bound(bytes: 3 * settings.payload)
+        ) {
             nodes[node].copy(of: $0)
         }
         if let part {
@@ -99,9 +102,9 @@ extension Simulation {
 
     private func report(_ node: Int) {
         guard let view = nodes[node].view else { return }
-        for report in nodes[node].holder.unsettled {
+        for report in nodes[node].holder.unsettledReports {
             guard let ledger = view.ledger(report.attempt.ledger) else {
-                nodes[node].holder.settled([report.attempt])
+                nodes[node].holder.removeSettledReports([report.attempt])
                 continue
             }
             if ledger.primary.name == nodes[node].name {
@@ -147,7 +150,7 @@ extension Simulation {
         guard nodes[node].isUp else { return }
         let specs = (0..<Int.random(in: 1...3, using: &random)).map { _ in spec() }
         lastRequest += 1
-        do throws(OwnerRefusal) {
+        do throws(OwnerRejection) {
             let ids = try nodes[node].owner.submit(
                 specs, request: lastRequest, at: now, microseconds: UInt64(now.nanoseconds / 1000))
             ghost.requests[lastRequest] = ids
@@ -209,12 +212,13 @@ extension Simulation {
             : view.ledgers.filter { $0.primary == me }.map {
                 LedgerRole(
                     ledger: $0.id, term: $0.term, backups: $0.backups, isHome: $0.founder == me,
-                    restsUntil: nodes[node].rests[$0.id])
+                    fencedUntil: nodes[node].rests[$0.id])
             }
         var replicas = nodes[node].replicas
-        var bases: [LedgerID: Place] = [:]
+        var bases: [LedgerID: LogPosition] = [:]
         _ = nodes[node].owner.install(
-            viewNumber: view.number, roles: roles, members: Set(view.members.keys), leaseRests: { _ in rest }, at: now,
+            viewNumber: view.number, roles: roles, members: Set(view.members.keys),
+            removedHolderDeadline: { _ in rest }, at: now,
             timestamp: timestamp,
             copies: { id in
                 let copy = replicas.removeValue(forKey: id)?.copy ?? LedgerCopy(id: id)
@@ -237,11 +241,11 @@ extension Simulation {
         for ledger in nodes[node].owner.ownedLedgers { nodes[node].owner.stepDown(ledger, into: &nodes[node].effects) }
         turn(node)
         nodes[node].generation = max(nodes[node].generation + 1, UInt64(now.nanoseconds / 1_000_000))
-        nodes[node].owner.returned(as: nodes[node].id)
+        nodes[node].owner.rejoin(as: nodes[node].id)
         log("\(nodes[node].id) comes back")
         for other in nodes.indices where other != node { breakLink(node, other) }
         var effects: [LeaseEffect] = []
-        nodes[node].holder.release(into: &effects)
+        nodes[node].holder.releaseHeldAssignments(into: &effects)
         turn(node)
     }
 
@@ -256,7 +260,7 @@ extension Simulation {
             write(records, at: node)
             let isListed = ledger.replicas.contains(nodes[node].replica)
             if !isListed, !nodes[node].offers.contains(id),
-                nodes[node].replicas[id].map({ $0.followed < ledger.term }) ?? false
+                nodes[node].replicas[id].map({ $0.followedTerm < ledger.term }) ?? false
             {
                 drop(id, at: node)
             }
@@ -269,14 +273,14 @@ extension Simulation {
     func turn(_ node: Int) {
         guard nodes[node].isUp else { return }
         let linked = linkedNames(node)
-        if nodes[node].owner.isPassing { nodes[node].owner.pass(at: now) }
-        nodes[node].owner.slotsFree(nodes[node].holder.freeSlots)
-        nodes[node].owner.startReady(at: now, timestamp: timestamp, into: &nodes[node].effects)
+        if nodes[node].owner.isRecovering { nodes[node].owner.continueRecoveryScan(at: now) }
+        nodes[node].owner.setFreeSlots(nodes[node].holder.freeSlots)
+        nodes[node].owner.startReadyTasks(at: now, timestamp: timestamp, into: &nodes[node].effects)
         repeat {
             writeDown(node)
             nodes[node].owner.flush(isLinked: linked.contains, into: &nodes[node].effects)
             observeCommits(node)
-            nodes[node].owner.collect(into: &nodes[node].effects)
+            nodes[node].owner.applyCommittedActions(into: &nodes[node].effects)
             observeCommits(node)
             let batch = nodes[node].effects
             nodes[node].effects = []
@@ -291,9 +295,9 @@ extension Simulation {
             replicate(.append(request, epoch: epoch), of: request.ledger, to: holder, epoch, at: node)
         case .replicate(.copy(let request, let holder, let epoch)):
             replicate(.copy(request, epoch: epoch), of: request.ledger, to: holder, epoch, at: node)
-        case .replicate(.askToList(let ledger, let term, let learner, let view)):
+        case .replicate(.requestPromotion(let ledger, let term, let learner, let view)):
             authority.asks.insert(.init(ledger: ledger, term: term, replica: learner, view: view))
-        case .replicate(.askFailed(let ledger, let term, let learner, let view)):
+        case .replicate(.promotionFailed(let ledger, let term, let learner, let view)):
             authority.failedAsks.insert(.init(ledger: ledger, term: term, replica: learner, view: view))
         case .replicate(.unreachable(let ledger, let term, let backup, let view)):
             authority.unreachable.insert(.init(ledger: ledger, term: term, replica: backup, view: view))
@@ -314,7 +318,7 @@ extension Simulation {
             }
             log("\(nodes[node].name) grants \(assignments.map(\.id)) to \(thief)")
             guard let other = index(of: thief.name), nodes[other].id == thief, isLinked(node, other) else {
-                nodes[node].owner.grantFailed(assignments.map(\.attempt))
+                nodes[node].owner.handleGrantFailure(assignments.map(\.attempt))
                 return
             }
             lastRequest += 1
@@ -330,7 +334,7 @@ extension Simulation {
             preconditionFailure("no key has a home here")
         case .settled(let attempts, let executor):
             if executor == nodes[node].id {
-                nodes[node].holder.settled(attempts)
+                nodes[node].holder.removeSettledReports(attempts)
             } else if let other = index(of: executor.name), nodes[other].id == executor {
                 send(.settled(attempts), from: node, to: other)
             }
@@ -402,7 +406,7 @@ extension Simulation {
 
     func ended(_ attempt: AttemptID, _ outcome: AttemptOutcome, at node: Int) {
         ghost.running[attempt.id]?.removeAll { $0.node == node && $0.token == attempt.token }
-        holder(node) { [timestamp] in $0.ended(attempt, outcome, timestamp: timestamp, into: &$1) }
+        holder(node) { [timestamp] in $0.handleAttemptEnd(attempt, outcome, timestamp: timestamp, into: &$1) }
         report(node)
         turn(node)
     }
@@ -423,7 +427,7 @@ extension Simulation {
         case .steal(let request):
             // Whoever is no member of this node's view could not be found again.
             guard nodes[node].view?.members[sender] != nil else { break }
-            _ = nodes[node].owner.grant(
+            _ = nodes[node].owner.grantTasks(
                 to: sender, slots: 4, limit: request.wanted, minimumPriority: request.minimumPriority, bytes: 64 << 10,
                 at: now,
                 timestamp: timestamp)
@@ -433,21 +437,21 @@ extension Simulation {
         case .granted(let request):
             nodes[node].grantsUnderWay[request] = nil
         case .began(let attempts):
-            nodes[node].owner.began(attempts, at: now, timestamp: timestamp)
+            nodes[node].owner.handleAttemptsStarted(attempts, at: now, timestamp: timestamp)
         case .report(let reports):
             for report in reports {
                 nodes[node].owner.receive(
                     report, from: sender, at: now, timestamp: timestamp, into: &nodes[node].effects)
             }
         case .settled(let attempts):
-            nodes[node].holder.settled(attempts)
+            nodes[node].holder.removeSettledReports(attempts)
         case .stop(let attempt):
             holder(node) { [timestamp] in $0.stop(attempt, timestamp: timestamp, into: &$1) }
         case .askHolds(let attempts):
-            let answer = nodes[node].holder.answer(attempts)
+            let answer = nodes[node].holder.verifyHeldAttempts(attempts)
             send(.holds(answer.held, missing: answer.missing), from: node, to: from)
         case .holds(let held, let missing):
-            nodes[node].owner.holds(held, not: missing, at: now, timestamp: timestamp)
+            nodes[node].owner.handleLeaseVerification(confirmed: held, notHeld: missing, at: now, timestamp: timestamp)
         case .offer(let request):
             guard nodes[node].owner.term(of: request.ledger) != nil else { break }
             lastRequest += 1

@@ -14,7 +14,7 @@ extension Simulation {
         ]
         guard let wish = wishes.randomElement(using: &random) else { return }
         lastRequest += 1
-        let decision = nodes[node].owner.carryOut(
+        let decision = nodes[node].owner.applyChange(
             wish, for: id, request: lastRequest, at: now, timestamp: timestamp)
         log("\(nodes[node].name): \(wish) of \(id) is \(decision)")
         if wish == .retry, decision == .done { ghost.newRuns += 1 }

@@ -50,7 +50,7 @@ struct FenceCluster {
         var machine: ViewAgreement?
         var process = 0
         var permit = StartPermit()
-        var rests = LedgerRests(known: nil, at: .zero)
+        var rests = FencingDelays(known: nil, at: .zero)
         /// What the node has installed, not only decided.
         var view: View?
         var isDraining = false
@@ -111,7 +111,7 @@ struct FenceCluster {
 
     static let ledger = LedgerID(1)
     static let troubleBegins = Instant(nanoseconds: 3_000_000_000)
-    static let settings = ViewAgreement.Settings(coldStart: .milliseconds(500), joins: false)
+    static let settings = ViewAgreement.Settings(coldStartTimeout: .milliseconds(500), joinsFirstView: false)
 
     let seed: UInt64
     let flaw: FenceFlaw?
@@ -226,11 +226,11 @@ struct FenceCluster {
         case .heard(let number, let from, let index):
             guard !nodes[index].isDeaf else { return }
             let (name, address) = (nodes[from].name, nodes[from].address)
-            try handle(.heard(viewNumber: number, from: name, address: address), by: index)
+            try handle(.viewNumberSeen(viewNumber: number, from: name, address: address), by: index)
         case .ask(let request, let from, let index):
             guard nodes[index].isUp else { return }
             let reply = answer(request, by: index)
-            log("\(nodes[index].name) says \(reply.verdict) to \(request.asker) in \(request.view)")
+            log("\(nodes[index].name) says \(reply.verdict) to \(request.requester) in \(request.view)")
             send(.answer(reply, from: index, to: from, process: nodes[from].process), from: index, to: from)
         case .answer(let reply, let from, let index, let process):
             guard nodes[index].process == process else { return }
@@ -243,7 +243,7 @@ struct FenceCluster {
         case .round(let index, let process):
             guard nodes[index].process == process else { return }
             try ask(index)
-            let period = Double(Limits.fencePeriod.nanoseconds) / nodes[index].rate
+            let period = Double(Limits.permitRenewalInterval.nanoseconds) / nodes[index].rate
             queue.add(.round(index, process: process), at: now + .nanoseconds(Int64(period)))
         case .turn(let index):
             queue.add(.turn(index), at: now + milliseconds(5...60))
@@ -290,8 +290,8 @@ struct FenceCluster {
                 guard let to = nodes.firstIndex(where: { $0.name == name }) else { continue }
                 send(.deliver(message, to: to), from: index, to: to)
             case .install(let view): try install(view, at: index)
-            case .confirmed, .warm, .claim: break
-            case .refused(let refusal, let name):
+            case .confirmed, .coldStartEnded, .claim: break
+            case .rejected(let refusal, let name):
                 throw Violation(seed: seed, what: "\(nodes[index].name) refuses \(refusal) of \(name)")
             }
         }
@@ -306,16 +306,16 @@ struct FenceCluster {
         if flaw == .answerAfterAccept { record.accepted = nil }
         if flaw == .answerObsolete, let number = record.view?.number { request.view = max(request.view, number) }
         if flaw == .answerAcrossVoters, let voters = record.view?.voters { record.accepted?.view.voters = voters }
-        var reply = machine.answer(request)
-        reply.verdict = PermitDuty.verdict(on: request, by: record)
+        var reply = machine.permitReply(to: request)
+        reply.verdict = PermitPolicy.verdict(on: request, by: record)
         if flaw == .blankVoterAnswers { reply.disk = nodes[index].formerDisk }
         return reply
     }
 
     private mutating func ask(_ index: Int) throws(Violation) {
         guard let view = nodes[index].view, view.member(nodes[index].id) != nil else { return }
-        let number = nodes[index].permit.ask(at: clock(index))
-        let request = PermitRequest(asker: nodes[index].id, view: view.number, number: number)
+        let number = nodes[index].permit.registerRequest(at: clock(index))
+        let request = PermitRequest(requester: nodes[index].id, view: view.number, number: number)
         for voter in view.voters {
             guard let to = nodes.firstIndex(where: { $0.name == voter.name }) else { continue }
             if to == index {
@@ -329,12 +329,13 @@ struct FenceCluster {
     private mutating func take(_ reply: PermitReply, from: Int, at index: Int) throws(Violation) {
         switch reply.verdict {
         case .granted:
-            let number = flaw == .countFromReceipt ? nodes[index].permit.ask(at: clock(index)) : reply.number
-            nodes[index].permit.granted(number, by: StoreHolder(name: nodes[from].name, store: reply.disk))
+            let number =
+                flaw == .countFromReceipt ? nodes[index].permit.registerRequest(at: clock(index)) : reply.number
+            nodes[index].permit.recordGrant(number, by: StoreHolder(name: nodes[from].name, store: reply.disk))
         case .outdated(let newest):
             guard from != index else { return }
             let (name, address) = (nodes[from].name, nodes[from].address)
-            try handle(.heard(viewNumber: newest, from: name, address: address), by: index)
+            try handle(.viewNumberSeen(viewNumber: newest, from: name, address: address), by: index)
         case .withheld: break
         }
     }
@@ -347,7 +348,7 @@ struct FenceCluster {
         // What is true, and mostly known: who is down, who drains, who goes on as a later generation.
         let present = chance(70) ? nodes.map { (id: $0.id, isStopped: !$0.isUp || $0.isDraining) } : []
         if flaw == .waitForLastOnly, let before = nodes[index].view {
-            nodes[index].rests = LedgerRests(known: before, at: .zero)
+            nodes[index].rests = FencingDelays(known: before, at: .zero)
         }
         nodes[index].rests.install(view, at: clock(index)) { id in
             present.contains { $0.id == id ? $0.isStopped : $0.id.name == id.name && $0.id > id }
@@ -393,7 +394,7 @@ struct FenceCluster {
         node.known = [:]
         node.emptyIn = 0
         node.view = node.durable.view
-        node.rests = LedgerRests(known: node.durable.view, at: flaw == .forgetRestAtStart ? .zero : clock(index))
+        node.rests = FencingDelays(known: node.durable.view, at: flaw == .forgetRestAtStart ? .zero : clock(index))
         node.machine = ViewAgreement(
             myself: node.member, record: node.durable, settings: Self.settings,
             seed: random.next())
@@ -413,7 +414,7 @@ struct FenceCluster {
     }
 
     private func isOver(_ rest: Instant?, _ index: Int) -> Bool {
-        let margin: Duration = flaw == .restTooShort ? Limits.fenceRest - Limits.fence * 3 / 4 : .zero
+        let margin: Duration = flaw == .restTooShort ? Limits.fencingDelay - Limits.permitLifetime * 3 / 4 : .zero
         return rest.map { $0 - margin <= clock(index) } ?? true
     }
 
@@ -422,7 +423,7 @@ struct FenceCluster {
         let node = nodes[index]
         guard isPermitted(index), let ledger = node.view?.ledger(Self.ledger), ledger.primary == node.member.replica
         else { return nil }
-        let isRested = flaw == .restZero || isOver(node.rests.restsUntil(Self.ledger), index)
+        let isRested = flaw == .restZero || isOver(node.rests.fencedUntil(Self.ledger), index)
         return isRested ? ledger.term : nil
     }
 
@@ -445,7 +446,7 @@ struct FenceCluster {
         for (id, last) in nodes[index].known where nodes[index].view?.member(id) == nil {
             // What was given to it then it has given back since.
             if nodes.contains(where: { $0.id == id && $0.emptyIn > last }) { continue }
-            if flaw == .leasesRestNot || isOver(nodes[index].rests.restsUntil(leaseOf: id), index) {
+            if flaw == .leasesRestNot || isOver(nodes[index].rests.fencedUntil(leaseOf: id), index) {
                 revoked.insert(id)
             }
         }

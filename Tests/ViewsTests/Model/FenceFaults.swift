@@ -97,7 +97,7 @@ extension FenceCluster {
         if nodes[index].stillness == .asleep { nodes[index].slept += gap }
         nodes[index].stillness = .no
         log("\(nodes[index].id) wakes up")
-        if gap > Limits.fencePause, flaw != .ignorePause { nodes[index].permit.paused() }
+        if gap > Limits.permitPauseThreshold, flaw != .ignorePause { nodes[index].permit.handlePause() }
         let backlog = nodes[index].backlog
         nodes[index].backlog = []
         for happening in backlog { queue.add(happening, at: now) }

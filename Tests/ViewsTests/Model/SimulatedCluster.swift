@@ -121,9 +121,9 @@ struct SimulatedCluster {
     var isHealed = false
     var healedAt = Instant.distantFuture
     var registry = SimulatedRegistry()
-    var asks: [LearnerAsk] = []
-    var failedAsks: [LearnerAsk] = []
-    var complaints: [BackupComplaint] = []
+    var asks: [LearnerPromotion] = []
+    var failedAsks: [LearnerPromotion] = []
+    var complaints: [UnreachableBackup] = []
     var drained: [DrainedLedger] = []
     var lossPercent = 10
     /// Disks are lost, and nodes stay down in the end: in some runs.
@@ -148,15 +148,15 @@ struct SimulatedCluster {
         let count = isDuel ? 2 : Int.random(in: flaw == nil ? 1...7 : 2...5, using: &random)
         isContentious = isDuel || flaw != nil || chance(60)
         if isContentious {
-            timing.step = milliseconds(0...5)
-            timing.patience = milliseconds(1...40)
+            timing.rankDelay = milliseconds(0...5)
+            timing.decisionTimeout = milliseconds(1...40)
             timing.phaseTimeout = milliseconds(20...150)
             timing.backoff = milliseconds(1...30)
             timing.maximumBackoff = .milliseconds(200)
         }
-        timing.coldStart = milliseconds(200...4000)
+        timing.coldStartTimeout = milliseconds(200...4000)
         timing.claimInterval = milliseconds(20...500)
-        timing.survives = chance(80)
+        timing.allowsLocalProof = chance(80)
         if case .mutation(let mutation) = flaw { timing.mutation = mutation }
         registry.exists = flaw == .outside(.unmarkedClaim) || flaw == .outside(.reusedMark) || chance(60)
         registry.isForgetful = chance(50)
@@ -222,7 +222,7 @@ struct SimulatedCluster {
         case .heard(let number, let from, let index):
             guard nodes[from].group == nodes[index].group else { return }
             let sender = nodes[from]
-            try handle(.heard(viewNumber: number, from: sender.name, address: sender.address), by: index)
+            try handle(.viewNumberSeen(viewNumber: number, from: sender.name, address: sender.address), by: index)
         case .written(let index, let process):
             guard nodes[index].process == process else { return }
             try finishWrite(index)
@@ -274,16 +274,16 @@ struct SimulatedCluster {
                 try ghosts.installs(view, asks: asks)
                 installed = true
                 try tell(.installed(view, isVoter: view.voters.contains(nodes[index].voter)), to: index)
-            case .warm: log("\(nodes[index].name) is warm")
+            case .coldStartEnded: log("\(nodes[index].name) is warm")
             case .claim(let number, let mark):
                 guard nodes[index].machine?.isConfirmed == true else {
                     throw Violation(seed: seed, what: "\(nodes[index].name) claims \(number) unconfirmed")
                 }
-                try tell(.claim(number: number, mark: mark), to: index)
+                try tell(.claim(number: number, marker: mark), to: index)
             case .confirmed:
                 log("\(nodes[index].name) is confirmed")
                 try ghosts.confirms(nodes[index])
-            case .refused(let refusal, let name):
+            case .rejected(let refusal, let name):
                 throw Violation(seed: seed, what: "\(nodes[index].name) refuses \(refusal) of \(name)")
             }
         }
@@ -310,7 +310,7 @@ struct SimulatedCluster {
         if isDuel, strikes == 0 { return 3 }
         guard isContentious else { return lossPercent }
         return switch body {
-        case .prepare, .promise, .refuse, .current: lossPercent
+        case .prepare, .promise, .reject, .current: lossPercent
         case .propose, .accepted: 45
         case .decided, .wantView: 75
         }

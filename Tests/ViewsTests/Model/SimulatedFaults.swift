@@ -98,13 +98,13 @@ extension SimulatedCluster {
                 let learner = view.members.map(\.replica).filter({ !ledger.replicas.contains($0) })
                     .randomElement(using: &random)
             else { return }
-            asks.append(LearnerAsk(ledger: ledger.id, view: view.number, term: ledger.term, learner: learner))
+            asks.append(LearnerPromotion(ledger: ledger.id, view: view.number, term: ledger.term, learner: learner))
         case 3:
             if let ask = asks.last { failedAsks.append(ask) }
         case 4:
             guard let backup = ledger.backups.first else { return }
             complaints.append(
-                BackupComplaint(ledger: ledger.id, view: view.number, term: ledger.term, backup: backup))
+                UnreachableBackup(ledger: ledger.id, view: view.number, term: ledger.term, backup: backup))
         default:
             drained.append(DrainedLedger(ledger: ledger.id, view: view.number, term: ledger.term))
         }
@@ -116,7 +116,8 @@ extension SimulatedCluster {
         let peers = nodes[index].beliefs.filter { $0.id.name != nodes[index].name }.map { other in
             ViewAgreement.Peer(
                 id: other.id, disk: other.profile.disk, address: other.profile.peer,
-                isAlive: other.condition == .alive || other.condition == .suspect, isExitProven: other.isExitProven)
+                isAlive: other.condition == .alive || other.condition == .suspect, hasLocalExitProof: other.isExitProven
+            )
         }
         try handle(.peers(peers), by: index)
         if let number = nodes[index].machine?.installed?.number, let other = nodes.indices.randomElement(using: &random)
@@ -140,7 +141,7 @@ extension SimulatedCluster {
             for ledger in view.ledgers where chance(50) {
                 guard let backup = ledger.backups.randomElement(using: &random) else { continue }
                 observed.unreachableBackups.append(
-                    BackupComplaint(ledger: ledger.id, view: view.number, term: ledger.term, backup: backup))
+                    UnreachableBackup(ledger: ledger.id, view: view.number, term: ledger.term, backup: backup))
             }
         }
         if let planned = nodes[index].planned, planned.after == view.number, planned.from == observed {
@@ -163,14 +164,16 @@ extension SimulatedCluster {
     func observations(of index: Int) -> Observations {
         // Statements about earlier views are among them: the planner has to know that they are void.
         Observations(
-            nodes: nodes[index].beliefs, asks: Array(asks.suffix(20)), failedAsks: Array(failedAsks.suffix(5)),
+            nodes: nodes[index].beliefs, promotions: Array(asks.suffix(20)),
+            failedPromotions: Array(failedAsks.suffix(5)),
             unreachableBackups: Array(complaints.suffix(5)), drainedLedgers: Array(drained.suffix(5)),
-            tieMark: nodes[index].tie.mark(at: now), isTieMarkLost: nodes[index].tie.isLost)
+            tieMarker: nodes[index].tie.availableMarker(at: now), isTieMarkerLost: nodes[index].tie.isMarkerLost)
     }
 
     /// What the next view should be; a forced one if there is no other way.
     private func wish(of index: Int, after view: View, _ observed: Observations) -> View? {
-        guard nodes[index].machine?.isConfirmed == true, view.member(nodes[index].id) != nil, timing.survives else {
+        guard nodes[index].machine?.isConfirmed == true, view.member(nodes[index].id) != nil, timing.allowsLocalProof
+        else {
             return ViewPlanner.next(after: view, observed)
         }
         let living = view.voters.count { voter in
@@ -180,7 +183,7 @@ extension SimulatedCluster {
         guard isHasty || ViewPlanner.mayForce(after: view, observed) else {
             return ViewPlanner.next(after: view, observed)
         }
-        return ViewPlanner.forced(after: view, observed, salt: nodes[index].salt)
+        return ViewPlanner.forcedView(after: view, observed, salt: nodes[index].salt)
     }
 
     private mutating func believe(_ index: Int) {
@@ -221,7 +224,7 @@ extension SimulatedCluster {
                         && !ledger.replicas.contains { $0.name == other.name }
                 })
             else { continue }
-            let ask = LearnerAsk(
+            let ask = LearnerPromotion(
                 ledger: ledger.id, view: view.number, term: ledger.term,
                 learner: StoreHolder(name: learner.name, store: learner.store))
             if !asks.contains(ask) { asks.append(ask) }
@@ -306,7 +309,7 @@ extension SimulatedCluster {
         let report = RecoveryReport(newest, observed)
         guard report.isNeeded else { return }
         ghosts.isRecovered = true
-        guard let view = ViewPlanner.recovered(after: newest, observed, salt: nodes[index].salt) else { return }
+        guard let view = ViewPlanner.recoveryView(after: newest, observed, salt: nodes[index].salt) else { return }
         log("an operator forces \(view.summary)")
         guard Set(view.losses.map(\.ledger)).isSuperset(of: report.lostLedgers.map(\.id)),
             report.keptLedgers.allSatisfy({ view.ledger($0.id) != nil })

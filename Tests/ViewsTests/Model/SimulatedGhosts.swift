@@ -92,7 +92,7 @@ struct Ghosts {
         }
     }
 
-    mutating func installs(_ view: View, asks: [LearnerAsk]) throws(Violation) {
+    mutating func installs(_ view: View, asks: [LearnerPromotion]) throws(Violation) {
         if let known = views[view.number] {
             guard known == view else { throw fail("view \(view.number) has two contents") }
             return
@@ -117,7 +117,7 @@ struct Ghosts {
         // One of two, or survivors: who did not vote may not have been there.
         for ballot in ballots {
             let missing = previous.voters.filter { ballot[$0] == nil }
-            if previous.voters.count == 2, previous.tieMark != nil {
+            if previous.voters.count == 2, previous.tieMarker != nil {
                 guard let voter = ballot.keys.first, claims[view.number] == voter.name else { continue }
                 claimed += 1
                 return true
@@ -148,7 +148,7 @@ struct Ghosts {
     }
 
     /// The rules once more, told in another way than in the planner and in `validate(after:)`.
-    private func checkChange(from previous: View, to view: View, _ asks: [LearnerAsk]) throws(Violation) {
+    private func checkChange(from previous: View, to view: View, _ asks: [LearnerPromotion]) throws(Violation) {
         for ledger in view.ledgers {
             guard let before = previous.ledgers.first(where: { $0.id == ledger.id }) else {
                 let first = view.number < Limits.forcedJump ? Term.first : Term(view.number)
@@ -199,7 +199,7 @@ extension ViewMessage.Body {
         case .promise(let ballot, let accepted): "promise \(ballot), accepted \(accepted.map { "\($0.ballot)" } ?? "-")"
         case .propose(let ballot, _): "propose \(ballot)"
         case .accepted(let ballot): "accepted \(ballot)"
-        case .refuse(let ballot, let promised): "refuse \(ballot) for \(promised)"
+        case .reject(let ballot, let promised): "refuse \(ballot) for \(promised)"
         case .decided: "decided"
         case .wantView: "wantView"
         case .current: "current"

@@ -38,7 +38,7 @@ extension SimulatedCluster {
         let process = nodes[index].process
         for effect in effects {
             switch effect {
-            case .ask(let query):
+            case .query(let query):
                 log("\(nodes[index].name) asks the registry for \(query.key) as \(query.name)")
                 queue.add(.registry(.ask(query), of: index, process: process), at: now + registryDelay())
             case .granted(let number):
@@ -80,7 +80,7 @@ extension SimulatedCluster {
                 try ghosts.grants(query.key, to: nodes[index].name)
                 return try handle(.claimGranted(number: query.key), by: index)
             }
-            try tell(.answered(query, name), to: index)
+            try tell(.queryCompleted(query, name), to: index)
         case .emptied:
             if nodes[index].link.isConnected { try tell(.connected(isFresh: true), to: index) }
         }

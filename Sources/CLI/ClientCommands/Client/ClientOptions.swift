@@ -2,20 +2,20 @@ import ArgumentParser
 import Foundation
 
 /// The options of every client command: which cluster to use, and the output format.
-struct ChangeOptions: ParsableArguments {
+struct CommonOptions: ParsableArguments {
     @Flag(help: "Print the output and any error as JSON.")
     var json = false
 
     @OptionGroup var cluster: ClientOptions
 
     /// - Parameter sentence: for people.
-    func say(_ answer: ClusterClient.Answer, _ sentence: @autoclosure () -> String) {
-        say(answer, lines: json ? [] : [sentence()].filter { !$0.isEmpty })
+    func printResponse(_ response: ClusterClient.Response, orMessage message: @autoclosure () -> String) {
+        printResponse(response, orLines: json ? [] : [message()].filter { !$0.isEmpty })
     }
 
-    func say(_ answer: ClusterClient.Answer, lines: [String]) {
-        guard json else { return ApusClientCommands.say(lines) }
-        if !answer.body.isEmpty { ApusClientCommands.say(json: answer.body) }
+    func printResponse(_ response: ClusterClient.Response, orLines: [String]) {
+        guard json else { return ApusClientCommands.printOutput(orLines) }
+        if !response.body.isEmpty { ApusClientCommands.printJSON(response.body) }
     }
 }
 
@@ -31,34 +31,34 @@ struct ClientOptions: ParsableArguments {
     @Flag(help: "Allow sending the API token to other machines over unencrypted HTTP.")
     var insecure = false
 
-    func client() throws -> ClusterClient {
+    func makeClient() throws -> ClusterClient {
         let credentials = try Credentials(ProcessInfo.processInfo.environment, isInsecure: insecure)
-        credentials.use()
+        credentials.install()
         if let url = node ?? ProcessInfo.processInfo.environment["APUS_URL"], !url.isEmpty {
             // As the libraries have it: several are separated by commas.
-            let nodes = try url.split { $0 == "," || $0.isWhitespace }.map { try Self.normalized(String($0)) }
-            try credentials.check(nodes)
+            let nodes = try url.split { $0 == "," || $0.isWhitespace }.map { try Self.normalizedURL(String($0)) }
+            try credentials.requireSecureTransport(to: nodes)
             return ClusterClient(nodes: nodes)
         }
-        return try Self.localClient()
+        return try Self.makeLocalClient()
     }
 
     /// The same, for a verb that goes on while nodes come and go.
-    func watchClient() throws -> WatchClient {
-        guard isLocal else { return WatchClient(try client()) }
-        return WatchClient(try client(), refresh: { try Self.localClient() })
+    func makeWatchClient() throws -> WatchClient {
+        guard isLocal else { return WatchClient(try makeClient()) }
+        return WatchClient(try makeClient(), refresh: { try Self.makeLocalClient() })
     }
 
-    private static func localClient() throws -> ClusterClient {
+    private static func makeLocalClient() throws -> ClusterClient {
         // The port of a node that does not run may have been taken by another cluster.
-        let running = try ClusterFolder().require().nodes.filter { $0.process?.isAlive == true }
+        let running = try LocalClusterDirectory().requireState().nodes.filter { $0.process?.isAlive == true }
         return ClusterClient(nodes: running.map(\.url))
     }
 
     var isLocal: Bool { node == nil && (ProcessInfo.processInfo.environment["APUS_URL"] ?? "").isEmpty }
 
     /// `host:port` is read as `http://host:port`; a slash at the end is dropped.
-    static func normalized(_ text: String) throws -> String {
+    static func normalizedURL(_ text: String) throws -> String {
         let url = text.contains("://") ? text : "http://" + text
         guard let parts = URLComponents(string: url), parts.scheme == "http" || parts.scheme == "https",
             let host = parts.host, !host.isEmpty, parts.path.isEmpty || parts.path == "/", parts.query == nil

@@ -8,7 +8,7 @@ import HTTPTypes
 ///
 /// Nothing is sent twice: a submission that is not answered may have been accepted.
 struct ClusterClient: Sendable {
-    struct Answer: Sendable {
+    struct Response: Sendable {
         var status: UInt
         var body: [UInt8]
         /// The node that gave it.
@@ -19,13 +19,13 @@ struct ClusterClient: Sendable {
     let nodes: [String]
 
     /// How long it is waited for a node that is asked whether it is there.
-    static let probeLimit = Duration.milliseconds(800)
+    static let probeTimeout = Duration.milliseconds(800)
 
     /// What TLS may add: two more ways there and back, and reading the system's authorities.
-    private static let handshakeLimit = Duration.seconds(3)
+    private static let handshakeTimeout = Duration.seconds(3)
 
     /// Never shut down: it lives as long as the process.
-    static let http = Result {
+    static let httpClient = Result {
         // The variable by which Python, and most programs with OpenSSL, are told of an own authority.
         let authorities = ProcessInfo.processInfo.environment["SSL_CERT_FILE"].flatMap { $0.isEmpty ? nil : $0 }
         return try HTTPClient(name: "apus-client", authorities: authorities)
@@ -33,21 +33,22 @@ struct ClusterClient: Sendable {
 
     static func isReady(_ node: String) async -> Bool {
         // Dropped: who does not answer is not ready.
-        (try? await send(.get, "/readyz", to: node, limit: probeLimit).status) == 200
+        (try? await send(.get, "/readyz", to: node, timeout: probeTimeout).status) == 200
     }
 
     /// Why a node takes no requests, as it says itself; nil: it does, or says nothing.
-    static func unreadiness(_ node: String) async -> String? {
+    static func notReadyReason(of node: String) async -> String? {
         // Dropped: the failure that it would explain is told.
-        guard let answer = try? await send(.get, "/readyz", to: node, limit: probeLimit), answer.status != 200 else {
+        guard let response = try? await send(.get, "/readyz", to: node, timeout: probeTimeout), response.status != 200
+        else {
             return nil
         }
         // Dropped: the failure that it would explain is told.
-        return (try? answer.decoded(as: ProblemDocument.self))?.detail
+        return (try? response.decoded(as: ProblemDocument.self))?.detail
     }
 
     /// A node gave no answer.
-    struct NoAnswer: Error {
+    struct TransportError: Error {
         var failure: CommandFailure
         /// The request may have arrived: what it asks for may have been done.
         var mayHaveArrived: Bool
@@ -61,115 +62,118 @@ struct ClusterClient: Sendable {
     /// Sends one request to one node. Throws a sentence when there is no answer within `limit`.
     static func send(
         _ method: HTTPRequest.Method, _ path: String, to node: String, body: [UInt8]? = nil,
-        type: String = "application/json", limit: Duration
-    ) async throws -> Answer {
+        type: String = "application/json", timeout: Duration
+    ) async throws -> Response {
         do {
-            return try await exchange(method, path, with: node, body: body, type: type, limit: limit)
-        } catch let silence as NoAnswer {
-            throw silence.failure
+            return try await sendRaw(method, path, to: node, body: body, type: type, timeout: timeout)
+        } catch let transportError as TransportError {
+            throw transportError.failure
         }
     }
 
     /// The same. Throws `NoAnswer`, or that it was cancelled.
-    static func exchange(
-        _ method: HTTPRequest.Method, _ path: String, with node: String, body: [UInt8]? = nil,
-        type: String = "application/json", limit: Duration
-    ) async throws -> Answer {
+    static func sendRaw(
+        _ method: HTTPRequest.Method, _ path: String, to node: String, body: [UInt8]? = nil,
+        type: String = "application/json", timeout: Duration
+    ) async throws -> Response {
         var headers: HTTPFields = [.accept: "application/json"]
         if body != nil { headers[.contentType] = type }
-        try Credentials.current.sign(&headers, for: node)
-        var question = Question(
-            method, node + path, headers: headers, body: body, limit: limit, answerBytes: maximumBody)
-        question.connectLimit = .seconds(2)
-        let client = try http.get()
-        do throws(ApusWebClient.NoAnswer) {
-            let answer = try await client.ask(question)
-            guard !answer.isCut else { throw .broken("the response is larger than \(ByteSize.text(maximumBody))") }
-            return Answer(status: UInt(answer.status), body: answer.body, url: node)
+        try Credentials.current.addAuthorization(&headers, for: node)
+        var httpRequest = OutboundRequest(
+            method, node + path, headers: headers, body: body, timeout: timeout, maxResponseBytes: maxResponseBytes)
+        httpRequest.connectTimeout = .seconds(2)
+        let client = try httpClient.get()
+        do throws(ApusWebClient.TransferError) {
+            let response = try await client.send(httpRequest)
+            guard !response.isTruncated else {
+                throw .broken("the response is larger than \(ByteSize.format(maxResponseBytes))")
+            }
+            return Response(status: UInt(response.status), body: response.body, url: node)
         } catch {
             switch error {
             case .cancelled: throw CancellationError()
             case .timedOut(let isSent):
-                throw NoAnswer("\(node) did not respond within \(limit.argumentText)", mayHaveArrived: isSent)
+                throw TransportError("\(node) did not respond within \(timeout.argumentText)", mayHaveArrived: isSent)
             case .unreachable, .unknownHost, .refused:
-                throw NoAnswer("cannot connect to \(node)", mayHaveArrived: false)
+                throw TransportError("cannot connect to \(node)", mayHaveArrived: false)
             case .insecure(let reason):
-                var silence = NoAnswer(
+                var transportError = TransportError(
                     "TLS connection to \(node) failed: \(reason); to trust a private certificate authority, set SSL_CERT_FILE",
                     mayHaveArrived: false)
-                silence.failure.isOfTLS = true
-                throw silence
-            case .broken(let reason): throw NoAnswer("the request to \(node) failed: \(reason)", mayHaveArrived: true)
+                transportError.failure.isTLSFailure = true
+                throw transportError
+            case .broken(let reason):
+                throw TransportError("the request to \(node) failed: \(reason)", mayHaveArrived: true)
             }
         }
     }
 
     /// A page of tasks, or the result of one, with room.
-    private static let maximumBody = Limits.bodyBytes
+    private static let maxResponseBytes = Limits.bodyBytes
 
     /// Sends a GET to every node at once; the first answer that satisfies `isGood` wins, else any answer. Throws if there is
     /// none in time.
-    func first(
-        _ path: String, within limit: Duration = ClusterClient.probeLimit,
-        _ isGood: @escaping @Sendable (Answer) -> Bool
-    ) async throws -> Answer {
-        var distrust: CommandFailure?
-        let answer = await withTaskGroup(of: Result<Answer, any Error>.self) { group in
+    func firstResponse(
+        _ path: String, within timeout: Duration = ClusterClient.probeTimeout,
+        _ isAcceptable: @escaping @Sendable (Response) -> Bool
+    ) async throws -> Response {
+        var tlsFailure: CommandFailure?
+        let response = await withTaskGroup(of: Result<Response, any Error>.self) { group in
             for node in nodes {
-                let limit = node.hasPrefix("https:") ? limit + Self.handshakeLimit : limit
+                let timeout = node.hasPrefix("https:") ? timeout + Self.handshakeTimeout : timeout
                 group.addTask {
                     do {
-                        return .success(try await Self.exchange(.get, path, with: node, limit: limit))
+                        return .success(try await Self.sendRaw(.get, path, to: node, timeout: timeout))
                     } catch {
                         return .failure(error)
                     }
                 }
             }
-            var second: Answer?
+            var fallback: Response?
             for await outcome in group {
-                if case .failure(let silence as NoAnswer) = outcome, silence.failure.isOfTLS {
-                    distrust = silence.failure
+                if case .failure(let transportError as TransportError) = outcome, transportError.failure.isTLSFailure {
+                    tlsFailure = transportError.failure
                 }
-                guard case .success(let answer) = outcome else { continue }
-                if isGood(answer) {
+                guard case .success(let response) = outcome else { continue }
+                if isAcceptable(response) {
                     group.cancelAll()
-                    return Answer?.some(answer)
+                    return Response?.some(response)
                 }
-                second = second ?? answer
+                fallback = fallback ?? response
             }
-            return second
+            return fallback
         }
-        if let answer { return answer }
-        if let distrust { throw distrust }
+        if let response { return response }
+        if let tlsFailure { throw tlsFailure }
         guard !nodes.isEmpty else {
-            throw CommandFailure("no local node is running; start the cluster with `\(calledAs) up`", code: 2)
+            throw CommandFailure("no local node is running; start the cluster with `\(programName) up`", code: 2)
         }
         throw CommandFailure("no node is reachable; tried \(nodes.joined(separator: ", "))", code: 2)
     }
 
     /// A node that takes requests; one that is draining or fenced only if there is no better.
-    func living() async throws -> String {
-        try await first("/readyz") { $0.status == 200 }.url
+    func reachableNode() async throws -> String {
+        try await firstResponse("/readyz") { $0.status == 200 }.url
     }
 
     /// Asks a living node, and understands its answer.
-    func ask<Document: Decodable>(
-        _ method: HTTPRequest.Method, _ path: String, body: [UInt8]? = nil, limit: Duration = .seconds(10),
+    func request<Document: Decodable>(
+        _ method: HTTPRequest.Method, _ path: String, body: [UInt8]? = nil, timeout: Duration = .seconds(10),
         as type: Document.Type
-    ) async throws -> (document: Document, answer: Answer) {
-        let answer = try await Self.send(method, path, to: try await living(), body: body, limit: limit)
-        return (try answer.exactDocument(as: type), answer)
+    ) async throws -> (document: Document, response: Response) {
+        let response = try await Self.send(method, path, to: try await reachableNode(), body: body, timeout: timeout)
+        return (try response.exactDocument(as: type), response)
     }
 
     /// Deletes a resource. The response to a successful request has no body.
-    func delete(_ path: String, limit: Duration = .seconds(12)) async throws -> Answer {
-        let answer = try await Self.send(.delete, path, to: try await living(), limit: limit)
-        guard answer.status == 204 else { throw answer.problem }
-        return answer
+    func delete(_ path: String, timeout: Duration = .seconds(12)) async throws -> Response {
+        let response = try await Self.send(.delete, path, to: try await reachableNode(), timeout: timeout)
+        guard response.status == 204 else { throw response.problem }
+        return response
     }
 }
 
-extension ClusterClient.Answer {
+extension ClusterClient.Response {
     /// The document in a good answer; a problem document is thrown as a sentence.
     func document<Document: Decodable>(as type: Document.Type) throws -> Document {
         guard (200..<300).contains(status) else { throw problem }

@@ -22,7 +22,7 @@ package struct CommandPath {
         command = root
         rest = arguments.drop { $0 == "help" }
         while !command.configuration.subcommands.isEmpty, let word = rest.first, !word.hasPrefix("-") {
-            guard let next = subcommand(named: word) else { throw unknown(word) }
+            guard let next = subcommand(named: word) else { throw unknownCommandError(word) }
             command = next
             words.append(word)
             rest = rest.dropFirst()
@@ -30,41 +30,43 @@ package struct CommandPath {
     }
 
     /// A better error for a command line that failed to parse, if it has one of the common mistakes.
-    package var commonMistake: CommandFailure? { misplacedOptions ?? queueInPlaceOfNode }
+    package var commonMistake: CommandFailure? { misplacedOptionsError ?? queueInPlaceOfNodeError }
 
     /// `pause` and `resume` signal local nodes, but are easily mistaken for the queue commands.
-    private var queueInPlaceOfNode: CommandFailure? {
+    private var queueInPlaceOfNodeError: CommandFailure? {
         guard words == ["pause"] || words == ["resume"], let name = rest.first, !name.hasPrefix("-"),
             LocalNodeIndex(argument: name) == nil
         else { return nil }
         return CommandFailure(
-            "`\(prefix)` takes a local node, such as 2 or node-2; for a queue, run `\(calledAs) queues \(words[0]) \(name)`",
+            "`\(commandPrefix)` takes a local node, such as 2 or node-2; for a queue, run `\(programName) queues \(words[0]) \(name)`",
             code: 64)
     }
 
-    private var misplacedOptions: CommandFailure? {
+    private var misplacedOptionsError: CommandFailure? {
         guard let option = rest.first, let name = rest.first(where: { subcommand(named: $0) != nil }) else {
             return nil
         }
-        return CommandFailure("options must follow the command; put `\(option)` after `\(prefix) \(name)`", code: 64)
+        return CommandFailure(
+            "options must follow the command; put `\(option)` after `\(commandPrefix) \(name)`", code: 64)
     }
 
-    private var prefix: String { ([calledAs] + words).joined(separator: " ") }
+    private var commandPrefix: String { ([programName] + words).joined(separator: " ") }
 
     private func subcommand(named word: String) -> (any ParsableCommand.Type)? {
         command.configuration.subcommands.first { $0._commandName == word || $0.configuration.aliases.contains(word) }
     }
 
-    private func unknown(_ word: String) -> CommandFailure {
+    private func unknownCommandError(_ word: String) -> CommandFailure {
         let subcommands = command.configuration.subcommands
         let names = subcommands.flatMap { [$0._commandName] + $0.configuration.aliases }
         let nearest = Self.synonyms[word]?.first(where: names.contains) ?? nearestName(to: word, among: names)
-        let guess = nearest.map { "did you mean `\($0)`?" }
+        let suggestion = nearest.map { "did you mean `\($0)`?" }
         guard !words.isEmpty else {
-            return CommandFailure("unknown command `\(word)`; " + (guess ?? "see `\(calledAs) --help`"), code: 64)
+            return CommandFailure(
+                "unknown command `\(word)`; " + (suggestion ?? "see `\(programName) --help`"), code: 64)
         }
         return CommandFailure(
-            "`\(prefix)` has no subcommand `\(word)`" + (guess.map { "; \($0)" } ?? "")
+            "`\(commandPrefix)` has no subcommand `\(word)`" + (suggestion.map { "; \($0)" } ?? "")
                 + "\nSubcommands: \(subcommands.map { $0._commandName }.joined(separator: ", "))", code: 64)
     }
 }

@@ -10,27 +10,27 @@ struct Credentials: Sendable {
     /// It is sent to other machines without TLS, too.
     var isInsecure = false
 
-    private static let chosen = Mutex<Credentials?>(nil)
+    private static let installed = Mutex<Credentials?>(nil)
 
     /// Those of this process. Verbs that begin without `ClientOptions` ask nodes of this machine.
     static var current: Credentials {
-        get throws { try chosen.withLock { $0 } ?? Credentials(ProcessInfo.processInfo.environment) }
+        get throws { try installed.withLock { $0 } ?? Credentials(ProcessInfo.processInfo.environment) }
     }
 
     /// From now on they are those of every request.
-    func use() { Self.chosen.withLock { $0 = self } }
+    func install() { Self.installed.withLock { $0 = self } }
 
     init(_ environment: [String: String], isInsecure: Bool = false) throws(CommandFailure) {
         self.isInsecure = isInsecure
         // Files of secrets mostly end with a line end.
-        let said = (environment["APUS_TOKEN"] ?? "").trimmingCharacters(in: .whitespacesAndNewlines)
-        if !said.isEmpty {
-            guard said.wholeMatch(of: /apus_[A-Za-z0-9._-]+/) != nil else {
+        let providedToken = (environment["APUS_TOKEN"] ?? "").trimmingCharacters(in: .whitespacesAndNewlines)
+        if !providedToken.isEmpty {
+            guard providedToken.wholeMatch(of: /apus_[A-Za-z0-9._-]+/) != nil else {
                 throw CommandFailure(
-                    "APUS_TOKEN is not a valid API token; expected the value that `\(calledAs) tokens create` printed, which starts with apus_",
+                    "APUS_TOKEN is not a valid API token; expected the value that `\(programName) tokens create` printed, which starts with apus_",
                     code: 2)
             }
-            token = said
+            token = providedToken
         } else if let setting = environment["APUS_CLUSTER_KEY"], !setting.isEmpty {
             do {
                 token = try KeyRing.read(setting: setting).first.rootToken
@@ -41,24 +41,25 @@ struct Credentials: Sendable {
     }
 
     /// Refuses to go on if the token would cross a network in plain.
-    func check(_ nodes: [String]) throws(CommandFailure) {
-        guard token != nil, let node = nodes.first(where: { !maySend(to: $0) }) else { return }
+    func requireSecureTransport(to nodes: [String]) throws(CommandFailure) {
+        guard token != nil, let node = nodes.first(where: { !canSendToken(to: $0) }) else { return }
         throw CommandFailure(
             "refusing to send the API token to \(node) unencrypted; use https://, or pass --insecure if you trust the network",
             code: 2)
     }
 
     /// Members that a verb has learnt of by itself get no token if `check` would refuse them.
-    func sign(_ headers: inout HTTPFields, for node: String) {
-        if let token = token ?? ClusterFolder().rootToken(for: node), maySend(to: node) {
+    func addAuthorization(_ headers: inout HTTPFields, for node: String) {
+        if let token = token ?? LocalClusterDirectory().rootToken(for: node), canSendToken(to: node) {
             headers[.authorization] = "Bearer \(token)"
         }
     }
 
-    private func maySend(to node: String) -> Bool {
+    private func canSendToken(to node: String) -> Bool {
         guard let parts = URLComponents(string: node), let name = parts.host?.lowercased() else { return false }
         let host = name.trimmingCharacters(in: ["[", "]"])
         return isInsecure || parts.scheme == "https" || host == "localhost"
-            || isNumericHost(host) && (host.hasPrefix("127.") || host == "::1" || ownAddresses().contains(host))
+            || isNumericHost(host)
+                && (host.hasPrefix("127.") || host == "::1" || localInterfaceAddresses().contains(host))
     }
 }

@@ -4,15 +4,15 @@ import ApusPrimitives
 extension CommandFailure {
     /// Prints the error to standard error: as `Error: MESSAGE`, or as one line of JSON if the command line has `--json`.
     package func report(arguments: [String]) {
-        guard Self.wantsJSON(arguments) else { return complain(message) }
-        sayToStandardError(printable(json: String(decoding: json, as: UTF8.self)))
+        guard Self.wantsJSON(arguments) else { return printError(message) }
+        printToStandardError(escapeControlCharacters(json: String(decoding: json, as: UTF8.self)))
     }
 
     /// Looks at the raw arguments, because a usage error leaves no parsed command to ask.
     package static func wantsJSON(_ arguments: [String]) -> Bool { arguments.prefix { $0 != "--" }.contains("--json") }
 
     var json: [UInt8] {
-        var error = JSONFields("message", asCalled(message))
+        var error = JSONFields("message", substituteProgramName(in: message))
         error.add("exit_code", Int(code))
         error.add("problem", problem.map { RawJSON($0) })
         return JSONFields("error", error).bytes
@@ -23,7 +23,9 @@ extension ProblemDocument {
     /// The problem as an error message. Fields of the request are named after the options in `arguments` that set them.
     func message(arguments: [String]) -> String {
         let options = Set(arguments.map { String($0.prefix { $0 != "=" }) })
-        func label(_ pointer: String) -> String { Self.options(for: pointer).first(where: options.contains) ?? pointer }
+        func label(_ pointer: String) -> String {
+            Self.optionNames(for: pointer).first(where: options.contains) ?? pointer
+        }
         let code = " (HTTP \(status))"
         if errors.count == 1, let pointer = errors.first?.pointer, !pointer.isEmpty, detail.hasPrefix(pointer) {
             return label(pointer) + detail.dropFirst(pointer.count) + code
@@ -35,7 +37,7 @@ extension ProblemDocument {
     }
 
     /// The options that may have set a field or query parameter. Most have its name: `/unique/at_most` is `--unique-at-most`.
-    private static func options(for pointer: String) -> [String] {
+    private static func optionNames(for pointer: String) -> [String] {
         let field = String(pointer.dropFirst(pointer.hasPrefix("/task/") ? "/task/".count : 1))
         let renamed = [
             "max_retries": ["--retries"], "callback_url": ["--webhook", "--callback"], "interval": ["--every"],

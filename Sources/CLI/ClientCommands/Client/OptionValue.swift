@@ -6,7 +6,7 @@ import Foundation
 /// Parsers for option values. The argument parser prefixes their errors with the option and the rejected value.
 enum OptionValue {
     /// A duration, in the seconds that the API expects.
-    static func seconds(_ text: String) throws -> Double {
+    static func parseSeconds(_ text: String) throws -> Double {
         guard let duration = Duration(argument: text) else {
             throw ValidationError("expected a duration such as 500ms, 30s, 5m, 2h or 7d")
         }
@@ -15,34 +15,34 @@ enum OptionValue {
 
     /// A date and time, or a duration that counts back from now. A bare number is rejected, because reading a Unix
     /// timestamp or a year as an age would make a bulk action select the wrong tasks.
-    static func pastTime(_ text: String) throws -> Timestamp {
+    static func parsePastTime(_ text: String) throws -> Timestamp {
         guard Double(text) == nil else {
             throw ValidationError("expected a duration with a unit, such as 90s, or a time such as \(timeExamples)")
         }
-        return try pastTimeOrSeconds(text)
+        return try parsePastTimeOrSeconds(text)
     }
 
     /// Like `pastTime`, for the options that were released with a bare number of seconds.
-    static func pastTimeOrSeconds(_ text: String) throws -> Timestamp {
-        if let time = timestamp(text) { return time }
+    static func parsePastTimeOrSeconds(_ text: String) throws -> Timestamp {
+        if let time = parseTimestamp(text) { return time }
         guard let age = Duration(argument: text) else {
             throw ValidationError("expected a duration such as 15m or 2h, or a time such as \(timeExamples)")
         }
         return Timestamp(milliseconds: max(0, Timestamp.now.milliseconds - age.milliseconds))
     }
 
-    static func time(_ text: String) throws -> Timestamp {
-        guard let time = timestamp(text) else { throw ValidationError("expected a time such as \(timeExamples)") }
+    static func parseTime(_ text: String) throws -> Timestamp {
+        guard let time = parseTimestamp(text) else { throw ValidationError("expected a time such as \(timeExamples)") }
         return time
     }
 
     /// A number or a name. The node validates both, so that its range and names are defined in one place.
-    static func priority(_ text: String) -> JSONValue {
+    static func parsePriority(_ text: String) -> JSONValue {
         Int64(text).map { .integer($0) } ?? .string(text.lowercased())
     }
 
     /// `KEY=VALUE`. The value may be empty, or contain further equals signs.
-    static func pair(_ text: String) throws -> (key: String, value: String) {
+    static func parseKeyValue(_ text: String) throws -> (key: String, value: String) {
         let key = text.prefix { $0 != "=" }
         guard !key.isEmpty, key.count < text.count else {
             throw ValidationError("expected KEY=VALUE, such as customer=7")
@@ -53,7 +53,7 @@ enum OptionValue {
     private static let timeExamples = "2030-01-31T09:00:00Z or '2030-01-31 09:00' (local time)"
 
     /// RFC 3339, or a date with an optional time of day in the local time zone, as the commands print it.
-    private static func timestamp(_ text: String) -> Timestamp? {
+    private static func parseTimestamp(_ text: String) -> Timestamp? {
         if let time = Timestamp(rfc3339: text.replacing(" ", with: "T")) { return time }
         guard let match = text.wholeMatch(of: /(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)?/),
             let asUTC = Timestamp(rfc3339: "\(match.1)T\(match.2 ?? "00:00")\(match.3 ?? ":00")Z"),

@@ -29,7 +29,7 @@ struct ShortID {
     /// The only match. Throws if there are several, or if a node that was not searched could hold another.
     ///
     /// - Parameter noun: what was searched for, such as `task`.
-    func select(from matches: Matches, noun: String) throws(CommandFailure) -> TaskID {
+    func uniqueMatch(from matches: Matches, noun: String) throws(CommandFailure) -> TaskID {
         let list = matches.candidates.map { "\n  \($0.id)  \($0.summary)" }.joined()
         guard matches.candidates.count < 2 else {
             throw CommandFailure("short ID \(suffix) is ambiguous; use one of these full IDs:" + list)
@@ -50,32 +50,33 @@ struct ShortID {
 
 extension ClusterClient {
     /// The ID that an argument refers to. The task routes also accept the ID of a workflow, so workflows are searched too.
-    func resolveTask(_ text: String) async throws -> TaskID {
+    func resolveTaskID(_ text: String) async throws -> TaskID {
         if let id = TaskID(text) { return id }
-        let short = try shortID(text, noun: "task")
-        var matches = try await tasks(endingIn: short, at: "/api/tasks")
-        let workflows = try await workflows(endingIn: short)
+        let short = try parseShortID(text, noun: "task")
+        var matches = try await findTasks(endingIn: short, at: "/api/tasks")
+        let workflows = try await findWorkflows(endingIn: short)
         matches.candidates += workflows.candidates
         matches.missing.formUnion(workflows.missing)
-        return try short.select(from: matches, noun: "task")
+        return try short.uniqueMatch(from: matches, noun: "task")
     }
 
-    func resolveWorkflow(_ text: String) async throws -> TaskID {
+    func resolveWorkflowID(_ text: String) async throws -> TaskID {
         if let id = TaskID(text) { return id }
-        let short = try shortID(text, noun: "workflow")
-        return try short.select(from: try await workflows(endingIn: short), noun: "workflow")
+        let short = try parseShortID(text, noun: "workflow")
+        return try short.uniqueMatch(from: try await findWorkflows(endingIn: short), noun: "workflow")
     }
 
     /// - Parameter path: a route that lists tasks.
-    func tasks(endingIn short: ShortID, at path: String) async throws -> ShortID.Matches {
+    func findTasks(endingIn short: ShortID, at path: String) async throws -> ShortID.Matches {
         try await search(path, for: short, as: TaskListDocument.self) {
-            ShortID.Candidate(id: $0.id, summary: "task \(clipped($0.taskType, 40)), \(statusText($0.status))")
+            ShortID.Candidate(id: $0.id, summary: "task \(truncateText($0.taskType, to: 40)), \(statusText($0.status))")
         }
     }
 
-    private func workflows(endingIn short: ShortID) async throws -> ShortID.Matches {
+    private func findWorkflows(endingIn short: ShortID) async throws -> ShortID.Matches {
         try await search("/api/workflows", for: short, as: WorkflowListDocument.self) {
-            ShortID.Candidate(id: $0.id, summary: "workflow \(clipped($0.name ?? "without a name", 40)), \($0.status)")
+            ShortID.Candidate(
+                id: $0.id, summary: "workflow \(truncateText($0.name ?? "without a name", to: 40)), \($0.status)")
         }
     }
 
@@ -88,7 +89,7 @@ extension ClusterClient {
         var cursor: TaskID?
         do {
             repeat {
-                let found = try await page(path, filter, limit: Limits.pageTasks, after: cursor, as: type).document
+                let found = try await fetchPage(path, filter, limit: Limits.pageTasks, after: cursor, as: type).document
                 matches.candidates += found.items.map(describe).filter { $0.id.description.hasSuffix(short.suffix) }
                 matches.missing.formUnion(found.missing)
                 cursor = found.nextCursor
@@ -101,10 +102,10 @@ extension ClusterClient {
         return matches
     }
 
-    private func shortID(_ text: String, noun: String) throws(CommandFailure) -> ShortID {
+    private func parseShortID(_ text: String, noun: String) throws(CommandFailure) -> ShortID {
         guard let short = ShortID(text) else {
             throw CommandFailure(
-                "`\(clipped(text, 60))` is not a \(noun) ID; expected a UUID such as 01980f4e-5b6a-7c3d-8e9f-0123456789ab, "
+                "`\(truncateText(text, to: 60))` is not a \(noun) ID; expected a UUID such as 01980f4e-5b6a-7c3d-8e9f-0123456789ab, "
                     + "or its last 8 characters")
         }
         return short

@@ -10,12 +10,12 @@ struct TaskOptions: ParsableArguments {
 
     @Option(
         help: "The priority, from 1 (lowest) to 10 (highest), or low, normal, high or critical. (default: 5)",
-        transform: OptionValue.priority)
+        transform: OptionValue.parsePriority)
     var priority: JSONValue?
 
     @Option(
         help: .duration("The time limit for each attempt. (default: the queue's setting, or 5m)"),
-        transform: OptionValue.seconds)
+        transform: OptionValue.parseSeconds)
     var timeout: Double?
 
     @Option(help: "The number of retries after the first attempt. (default: the queue's setting, or 3)")
@@ -26,10 +26,10 @@ struct TaskOptions: ParsableArguments {
             "How the delay between retries grows: exponential, linear, fixed or none.", valueName: "strategy"))
     var backoff: String?
 
-    @Option(help: .duration("The delay before the first retry."), transform: OptionValue.seconds)
+    @Option(help: .duration("The delay before the first retry."), transform: OptionValue.parseSeconds)
     var backoffBase: Double?
 
-    @Option(help: .duration("The maximum delay between retries."), transform: OptionValue.seconds)
+    @Option(help: .duration("The maximum delay between retries."), transform: OptionValue.parseSeconds)
     var backoffMax: Double?
 
     @Option(
@@ -37,7 +37,8 @@ struct TaskOptions: ParsableArguments {
             "The fraction by which each retry delay varies at random, from 0 to 1.", valueName: "fraction"))
     var backoffJitter: Double?
 
-    @Option(help: .duration("Expire the task if it has not started within this time."), transform: OptionValue.seconds)
+    @Option(
+        help: .duration("Expire the task if it has not started within this time."), transform: OptionValue.parseSeconds)
     var expiresIn: Double?
 
     @Option(
@@ -47,12 +48,12 @@ struct TaskOptions: ParsableArguments {
 
     @Option(
         name: .customLong("result-ttl"), help: .duration("How long to keep the result or error."),
-        transform: OptionValue.seconds)
+        transform: OptionValue.parseSeconds)
     var resultTTL: Double?
 
     @Option(
         help: ArgumentHelp("A searchable label for the task. Can be repeated.", valueName: "key=value"),
-        transform: OptionValue.pair)
+        transform: OptionValue.parseKeyValue)
     var metadata: [(key: String, value: String)] = []
 
     @Option(
@@ -69,7 +70,7 @@ struct TaskOptions: ParsableArguments {
     var submittedBy: String?
 
     /// The node validates the values.
-    func task(_ type: String, payload: String? = nil) throws -> JSONFields {
+    func taskFields(_ type: String, payload: String? = nil) throws -> JSONFields {
         var retry = JSONFields("backoff", backoff)
         retry.add("base", backoffBase)
         retry.add("max", backoffMax)
@@ -78,16 +79,16 @@ struct TaskOptions: ParsableArguments {
         for (key, value) in metadata { labels.add(key, value) }
 
         var task = JSONFields("task_type", type)
-        task.add("payload", try payload.map { try givenJSON($0, as: "the payload") })
+        task.add("payload", try payload.map { try readJSONArgument($0, as: "the payload") })
         task.add("queue", queue)
         task.add("priority", priority)
         task.add("timeout", timeout)
         task.add("max_retries", retries)
-        task.add("retry", retry.unlessEmpty)
+        task.add("retry", retry.nilIfEmpty)
         task.add("expires_in", expiresIn)
         task.add("delivery", delivery?.replacing("-", with: "_"))
         task.add("result_ttl", resultTTL)
-        task.add("metadata", labels.unlessEmpty)
+        task.add("metadata", labels.nilIfEmpty)
         task.add("fairness_key", fairnessKey)
         task.add("callback_url", callback)
         task.add("submitted_by", submittedBy)

@@ -5,7 +5,7 @@ package import Foundation
 /// Helpers for files that people edit and save themselves.
 package enum TextFile {
     /// The contents as UTF-8, without a byte order mark. Windows PowerShell and Notepad may save files as UTF-16.
-    package static func utf8(_ contents: Data) -> Data {
+    package static func convertToUTF8(_ contents: Data) -> Data {
         if contents.starts(with: [0xEF, 0xBB, 0xBF]) { return contents.dropFirst(3) }
         let isLittleEndian = contents.starts(with: [0xFF, 0xFE])
         guard isLittleEndian || contents.starts(with: [0xFE, 0xFF]),
@@ -20,21 +20,22 @@ package enum TextFile {
     /// - Parameter path: - is the standard input.
     static func contents(of path: String, limit: Int) throws -> Data {
         let descriptor = path == "-" ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC)
-        func failure() -> ValidationError {
+        func readError() -> ValidationError {
             let reason = String(cString: strerror(errno))
-            return ValidationError("cannot read \(path.isEmpty ? "a file without a name" : name(of: path)): \(reason)")
+            return ValidationError(
+                "cannot read \(path.isEmpty ? "a file without a name" : displayName(of: path)): \(reason)")
         }
-        guard descriptor >= 0 else { throw failure() }
+        guard descriptor >= 0 else { throw readError() }
         defer { if path != "-" { close(descriptor) } }
         var contents = Data()
         var buffer = [UInt8](repeating: 0, count: 1 << 16)
         while true {
             let count = read(descriptor, &buffer, 1 << 16)
             if count == 0 { return contents }
-            guard count > 0 || errno == EINTR else { throw failure() }
+            guard count > 0 || errno == EINTR else { throw readError() }
             if count > 0 { contents.append(buffer, count: count) }
             guard contents.count <= limit else {
-                throw CommandFailure("\(name(of: path)) is too large; the limit is \(limit) bytes")
+                throw CommandFailure("\(displayName(of: path)) is too large; the limit is \(limit) bytes")
             }
         }
     }
@@ -42,27 +43,27 @@ package enum TextFile {
     /// Reads a JSON document, and reports a syntax error with its position.
     ///
     /// - Parameter path: - is the standard input.
-    static func json(at path: String) throws -> [UInt8] {
+    static func readJSON(at path: String) throws -> [UInt8] {
         // UTF-16 can take twice the bytes of the largest request body.
-        let bytes = Array(utf8(try contents(of: path, limit: 2 * Limits.bodyBytes)))
+        let bytes = Array(convertToUTF8(try contents(of: path, limit: 2 * Limits.bodyBytes)))
         guard bytes.contains(where: { $0 > 0x20 }) else {
-            throw CommandFailure("\(name(of: path)) is empty; expected JSON")
+            throw CommandFailure("\(displayName(of: path)) is empty; expected JSON")
         }
         guard !bytes.prefix(4).contains(0) else {
             throw CommandFailure(
-                "\(name(of: path)) is not UTF-8 (it looks like UTF-16 without a byte order mark, or UTF-32); save it as UTF-8"
+                "\(displayName(of: path)) is not UTF-8 (it looks like UTF-16 without a byte order mark, or UTF-32); save it as UTF-8"
             )
         }
         do throws(JSONError) {
             // In valid JSON a carriage return can only be whitespace, so this turns CRLF into LF and changes no value.
-            return try jsonValue(in: bytes).filter { $0 != 0x0D }
+            return try validatedJSON(in: bytes).filter { $0 != 0x0D }
         } catch {
-            throw CommandFailure(syntaxError(error.reason, at: error.offset, in: bytes, of: path))
+            throw CommandFailure(syntaxErrorMessage(error.reason, at: error.offset, in: bytes, of: path))
         }
     }
 
     /// Validates a JSON document, and returns it without a byte order mark or surrounding whitespace.
-    static func jsonValue(in bytes: [UInt8]) throws(JSONError) -> [UInt8] {
+    static func validatedJSON(in bytes: [UInt8]) throws(JSONError) -> [UInt8] {
         // The node enforces its own limit on the depth, and names the field.
         var parser = JSONPullParser(bytes, maximumDepth: 4 * Limits.jsonDepth)
         let range = try parser.skipValue()
@@ -73,13 +74,13 @@ package enum TextFile {
     /// `PATH:LINE:COLUMN: invalid JSON: REASON`
     ///
     /// - Parameter firstLine: the number of the line with which `bytes` begin.
-    static func syntaxError(
+    static func syntaxErrorMessage(
         _ reason: String, at offset: Int, in bytes: [UInt8], of path: String, firstLine: Int = 1
     ) -> String {
         let lines = bytes.prefix(offset).split(separator: 0x0A, omittingEmptySubsequences: false)
         let column = String(decoding: lines.last ?? [], as: UTF8.self).unicodeScalars.count + 1
-        return "\(name(of: path)):\(firstLine + lines.count - 1):\(column): invalid JSON: \(reason)"
+        return "\(displayName(of: path)):\(firstLine + lines.count - 1):\(column): invalid JSON: \(reason)"
     }
 
-    static func name(of path: String) -> String { path == "-" ? "standard input" : path }
+    static func displayName(of path: String) -> String { path == "-" ? "standard input" : path }
 }

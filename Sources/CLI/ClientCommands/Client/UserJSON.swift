@@ -12,7 +12,7 @@ private protocol ContainsUserJSON {
     mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON)
 }
 
-extension ClusterClient.Answer {
+extension ClusterClient.Response {
     /// Like `document(as:)`, but payloads and results are exactly the bytes that the cluster stores.
     func exactDocument<Document: Decodable>(as type: Document.Type) throws -> Document {
         guard (200..<300).contains(status), let container = type as? any ContainsUserJSON.Type else {
@@ -20,7 +20,7 @@ extension ClusterClient.Answer {
         }
         var parser = JSONPullParser(body, maximumDepth: 5 * Limits.jsonDepth)
         // Dropped: decoding reports a response that is not JSON.
-        guard let ranges = try? parser.ranges(at: container.userJSONPaths) else { return try document(as: type) }
+        guard let ranges = try? parser.valueRanges(at: container.userJSONPaths) else { return try document(as: type) }
         var masked = self
         for (number, range) in ranges.enumerated().reversed() {
             masked.body.replaceSubrange(range, with: Array(String(number).utf8))
@@ -36,8 +36,10 @@ extension ClusterClient.Answer {
 
 extension JSONPullParser {
     /// Reads the next value, and returns the positions of the values other than null at `paths`, in ascending order.
-    fileprivate mutating func ranges(at paths: [[String]]) throws(JSONError) -> [Range<Int>] {
-        func below(_ step: String) -> [[String]] { paths.filter { $0.first == step }.map { Array($0.dropFirst()) } }
+    fileprivate mutating func valueRanges(at paths: [[String]]) throws(JSONError) -> [Range<Int>] {
+        func childPaths(_ step: String) -> [[String]] {
+            paths.filter { $0.first == step }.map { Array($0.dropFirst()) }
+        }
         let kind = try peek()
         let isMatch = paths.contains(where: \.isEmpty)
         guard !isMatch, !paths.isEmpty, kind == .object || kind == .array else {
@@ -48,10 +50,10 @@ extension JSONPullParser {
         var isFirst = true
         if kind == .object {
             try beginObject()
-            while let key = try nextKey(isFirst: &isFirst) { found += try ranges(at: below(key)) }
+            while let key = try nextKey(isFirst: &isFirst) { found += try valueRanges(at: childPaths(key)) }
         } else {
             try beginArray()
-            while try nextElement(isFirst: &isFirst) { found += try ranges(at: below("*")) }
+            while try nextElement(isFirst: &isFirst) { found += try valueRanges(at: childPaths("*")) }
         }
         return found
     }

@@ -8,20 +8,25 @@ struct Alert: Decodable, Equatable, Sendable {
     var since: Timestamp?
 
     /// The response of either route.
-    private struct Response: Decodable {
+    private struct ResponseBody: Decodable {
         var alerts: [Alert]?
-        var troubles: [Alert]?
+        var legacyAlerts: [Alert]?
+
+        enum CodingKeys: String, CodingKey {
+            case alerts
+            case legacyAlerts = "troubles"
+        }
     }
 
     /// Falls back to the deprecated route, which is the only one on nodes of earlier releases.
-    static func fetch(_ get: (String) async throws -> ClusterClient.Answer) async throws -> [Alert] {
-        var answer = try await get("/api/alerts")
-        if answer.status == 404 { answer = try await get("/api/troubles") }
-        let response = try answer.document(as: Response.self)
-        return response.alerts ?? response.troubles ?? []
+    static func fetch(_ get: (String) async throws -> ClusterClient.Response) async throws -> [Alert] {
+        var response = try await get("/api/alerts")
+        if response.status == 404 { response = try await get("/api/troubles") }
+        let body = try response.document(as: ResponseBody.self)
+        return body.alerts ?? body.legacyAlerts ?? []
     }
 
     static func fetch(from client: ClusterClient) async throws -> [Alert] {
-        try await fetch { path in try await client.first(path) { $0.status < 500 } }
+        try await fetch { path in try await client.firstResponse(path) { $0.status < 500 } }
     }
 }

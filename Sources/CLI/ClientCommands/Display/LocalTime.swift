@@ -4,24 +4,28 @@ import Foundation
 /// Times for people: in the zone of who reads, which is named. `--json` has them as the API does.
 enum LocalTime {
     /// `2026-12-22 03:44:18.029 CET`
-    static func text(_ time: Timestamp) -> String {
-        let (text, zone) = parts(time)
+    static func format(_ time: Timestamp) -> String {
+        let (text, zone) = textAndZone(of: time)
         return "\(text) \(zone)"
     }
 
     /// For a column, whose title is `title(_:)` of one of its times.
-    static func cell(_ time: Timestamp) -> String { parts(time).text }
+    static func formatWithoutZone(_ time: Timestamp) -> String { textAndZone(of: time).text }
 
     /// `03:44:18.029`, of what has just happened.
-    static func clock(_ time: Timestamp) -> String { String(parts(time).text.drop { $0 != " " }.dropFirst()) }
+    static func formatTimeOfDay(_ time: Timestamp) -> String {
+        String(textAndZone(of: time).text.drop { $0 != " " }.dropFirst())
+    }
 
-    static func title(_ name: String, _ time: Timestamp?) -> String { "\(name) (\(parts(time ?? now).zone))" }
+    static func columnTitle(_ name: String, _ time: Timestamp?) -> String {
+        "\(name) (\(textAndZone(of: time ?? now).zone))"
+    }
 
     private static var now: Timestamp { Timestamp(milliseconds: Int64(Date.now.timeIntervalSince1970 * 1000)) }
 
-    private static func parts(_ time: Timestamp) -> (text: String, zone: String) {
+    private static func textAndZone(of time: Timestamp) -> (text: String, zone: String) {
         var seconds = time_t(time.milliseconds / 1000)
-        let rest = time.milliseconds - Int64(seconds) * 1000
+        let milliseconds = time.milliseconds - Int64(seconds) * 1000
         var parts = tm()
         localtime_r(&seconds, &parts)
         func padded(_ value: some BinaryInteger, _ width: Int = 2) -> String {
@@ -29,7 +33,8 @@ enum LocalTime {
             return String(repeating: "0", count: max(0, width - digits.count)) + digits
         }
         let date = "\(padded(Int(parts.tm_year) + 1900, 4))-\(padded(parts.tm_mon + 1))-\(padded(parts.tm_mday))"
-        let clock = "\(padded(parts.tm_hour)):\(padded(parts.tm_min)):\(padded(parts.tm_sec)).\(padded(rest, 3))"
+        let clock =
+            "\(padded(parts.tm_hour)):\(padded(parts.tm_min)):\(padded(parts.tm_sec)).\(padded(milliseconds, 3))"
         return ("\(date) \(clock)", parts.tm_zone.map { String(cString: $0) } ?? "local time")
     }
 }

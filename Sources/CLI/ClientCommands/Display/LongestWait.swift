@@ -22,5 +22,7 @@ struct LongestWait: Equatable {
     }
 
     /// `1.8s in queue mail`
-    var text: String { "\(span(seconds)) in queue \(clipped(queue, 24))\(isPaused ? " (paused)" : "")" }
+    var text: String {
+        "\(formatSeconds(seconds)) in queue \(truncateText(queue, to: 24))\(isPaused ? " (paused)" : "")"
+    }
 }

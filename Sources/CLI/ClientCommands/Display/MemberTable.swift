@@ -13,38 +13,41 @@ struct MemberTable {
     func lines(width: Int?, terminal: Terminal) -> [String] {
         let table = Table(
             columns: Self.columns + (isWide ? Self.wideColumns : []),
-            rows: members.map { cells($0) + (isWide ? wideCells($0) : []) })
-        return isWide ? table.folded(width: width, terminal: terminal) : table.lines(width: width, terminal: terminal)
+            rows: members.map { cells(for: $0) + (isWide ? wideCells(for: $0) : []) })
+        return isWide
+            ? table.splitLines(width: width, terminal: terminal) : table.lines(width: width, terminal: terminal)
     }
 
     private static var columns: [Table.Column] {
         [
-            .init(title: "node"), .init(title: "state", isWhole: true), .init(title: "address", rank: 4),
+            .init(title: "node"), .init(title: "state", isNeverTruncated: true),
+            .init(title: "address", dropPriority: 4),
             .init(title: "busy", isRightAligned: true), .init(title: "ready", isRightAligned: true),
-            .init(title: "unfinished", isRightAligned: true, rank: 2),
-            .init(title: "completed", isRightAligned: true, rank: 1),
-            .init(title: "stolen", isRightAligned: true, rank: 3),
-            .init(title: "journal", isRightAligned: true, rank: 5),
+            .init(title: "unfinished", isRightAligned: true, dropPriority: 2),
+            .init(title: "completed", isRightAligned: true, dropPriority: 1),
+            .init(title: "stolen", isRightAligned: true, dropPriority: 3),
+            .init(title: "journal", isRightAligned: true, dropPriority: 5),
         ]
     }
 
-    private func cells(_ member: MemberDocument) -> [Table.Cell] {
+    private func cells(for member: MemberDocument) -> [Table.Cell] {
         let isAlive = member.state == "alive"
         return [
-            Table.Cell(isWide ? member.name : clipped(member.name, 20)), state(member), Table.Cell(member.http),
+            Table.Cell(isWide ? member.name : truncateText(member.name, to: 20)), stateCell(for: member),
+            Table.Cell(member.http),
             Table.Cell(member.busy.map { "\($0)/\(member.slots)" } ?? "-"),
             isAlive ? Table.Cell(member.load.ready) : "-", isAlive ? Table.Cell(member.load.open) : "-",
             Table.Cell(member.completed), Table.Cell(member.stolen),
             member.disk?.isFull == true
-                ? Table.Cell("disk full", .red) : Table.Cell(member.disk.map { bytesText($0.journalBytes) } ?? "-"),
+                ? Table.Cell("disk full", .red) : Table.Cell(member.disk.map { formatBytes($0.journalBytes) } ?? "-"),
         ]
     }
 
-    private func state(_ member: MemberDocument) -> Table.Cell {
-        let (word, colour) = member.condition
-        guard ["suspect", "dead", "left"].contains(member.state) else { return Table.Cell(word, colour) }
+    private func stateCell(for member: MemberDocument) -> Table.Cell {
+        let (label, color) = member.displayState
+        guard ["suspect", "dead", "left"].contains(member.state) else { return Table.Cell(label, color) }
         let seconds = now.timeIntervalSince1970 - Double(member.since.milliseconds) / 1000
-        return Table.Cell("\(word) (\(age(seconds)))", colour)
+        return Table.Cell("\(label) (\(formatAge(seconds)))", color)
     }
 
     private static var wideColumns: [Table.Column] {
@@ -59,23 +62,25 @@ struct MemberTable {
         ]
     }
 
-    private func wideCells(_ member: MemberDocument) -> [Table.Cell] {
-        func milliseconds(_ seconds: Double) -> String { String(format: "%.1fms", 1000 * seconds) }
+    private func wideCells(for member: MemberDocument) -> [Table.Cell] {
+        func formatMilliseconds(_ seconds: Double) -> String { String(format: "%.1fms", 1000 * seconds) }
         func yesOrNo(_ value: Bool?) -> String? { value.map { $0 ? "yes" : "no" } }
         let disk = member.disk
         var results: String?
         if let bytes = disk?.resultBytes, let limit = disk?.resultLimitBytes {
-            results = "\(bytesText(bytes)) of \(bytesText(limit))"
+            results = "\(formatBytes(bytes)) of \(formatBytes(limit))"
         }
-        let lastSync = disk?.lastSyncAgeSeconds.map { "\(age($0)) ago" }
-        let slowestSync = disk.map { milliseconds($0.worstSyncSeconds) }
-        let workFiles = disk?.workBytes.map(bytesText)
-        let loop = member.turns.map { "\(milliseconds($0.usualWorkSeconds))/\(milliseconds($0.longestWorkSeconds))" }
+        let lastSync = disk?.lastSyncAgeSeconds.map { "\(formatAge($0)) ago" }
+        let slowestSync = disk.map { formatMilliseconds($0.worstSyncSeconds) }
+        let workFiles = disk?.workBytes.map(formatBytes)
+        let loop = member.turns.map {
+            "\(formatMilliseconds($0.usualWorkSeconds))/\(formatMilliseconds($0.longestWorkSeconds))"
+        }
         let view = member.view.number.map { "\($0)" }
         let texts: [String?] = [
             disk?.sync, lastSync, slowestSync, results, workFiles, loop, yesOrNo(member.mayStart),
             yesOrNo(member.reachesMajority), yesOrNo(member.isVoter), view, member.gossip, "\(member.generation)",
-            "\(age(member.dataAgeSeconds)) ago",
+            "\(formatAge(member.dataAgeSeconds)) ago",
         ]
         return [Table.Cell(member.failed), Table.Cell(member.duplicatesDiscarded)] + texts.map { Table.Cell($0 ?? "-") }
     }
@@ -83,14 +88,14 @@ struct MemberTable {
 
 extension MemberDocument {
     /// The node's state as `status`, `nodes` and `top` show it.
-    var condition: (String, Terminal.Colour?) {
+    var displayState: (String, Terminal.Color?) {
         switch state {
         case "alive" where load.isDraining: ("draining", .yellow)
         case "alive" where unready != nil: ("not ready", .yellow)
         case "alive": ("alive", .green)
         case "joining" where isVoter: ("rejoining", .yellow)
         case "dead", "absent": (state, .red)
-        case "left": (state, .grey)
+        case "left": (state, .gray)
         default: (state, .yellow)
         }
     }

@@ -12,56 +12,59 @@ let colorPrefix = "\u{1B}[\(UInt64.random(in: 1 << 62 ... .max));"
 /// The text with its control characters escaped, except for the program's own colors. Escaping twice changes nothing.
 ///
 /// - Parameter lineEnd: replaces LF.
-func printable(_ text: String, lineEnd: String = "\\n") -> String {
+func escapeControlCharacters(_ text: String, lineEnd: String = "\\n") -> String {
     let escaped = ControlCharacters.replacing(in: text) { $0 == "\n" ? lineEnd : "\\u{\(String($0.value, radix: 16))}" }
     return text.utf8.contains(0x1B)
         ? escaped.replacingBytes("\\u{1b}" + colorPrefix.dropFirst(), with: colorPrefix) : escaped
 }
 
 /// One line as it is sent to the terminal.
-func rendered(_ line: String, lineEnd: String = "\\n") -> String {
-    let text = printable(line, lineEnd: lineEnd)
+func renderForTerminal(_ line: String, lineEnd: String = "\\n") -> String {
+    let text = escapeControlCharacters(line, lineEnd: lineEnd)
     return line.utf8.contains(0x1B) ? text.replacingBytes(colorPrefix, with: "\u{1B}[") : text
 }
 
 /// Equivalent JSON without raw control characters. In valid JSON, LF, CR and tab can only be whitespace.
-func printable(json: String) -> String {
+func escapeControlCharacters(json: String) -> String {
     ControlCharacters.replacing(in: json) {
         $0 == "\n" || $0 == "\t" ? String($0) : $0 == "\r" ? " " : String(format: "\\u%04x", $0.value)
     }
 }
 
 /// Prints one line, without buffering. A line break inside it is escaped.
-package func say(_ line: String) { say([line]) }
+package func printOutput(_ line: String) { printOutput([line]) }
 
-package func say(_ lines: [String]) { writeToOutput(lines.map { rendered($0) + "\n" }.joined()) }
+package func printOutput(_ lines: [String]) { writeToOutput(lines.map { renderForTerminal($0) + "\n" }.joined()) }
 
 /// Prints text whose line breaks are the program's own. Use `say` for anything that contains task data.
-package func say(paragraph: String) { say(paragraph.components(separatedBy: "\n")) }
+package func printParagraph(_ paragraph: String) { printOutput(paragraph.components(separatedBy: "\n")) }
 
-func say(json: [UInt8]) { writeToOutput(printable(json: String(decoding: json, as: UTF8.self)) + "\n") }
+func printJSON(_ json: [UInt8]) {
+    writeToOutput(escapeControlCharacters(json: String(decoding: json, as: UTF8.self)) + "\n")
+}
 
 /// Prints a document that the command line builds itself as one line of JSON, with snake_case keys like the API's.
-package func say(encoding document: some Encodable) throws {
+package func printJSON(encoding document: some Encodable) throws {
     let encoder = JSONEncoder()
     encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes]
     encoder.keyEncodingStrategy = .convertToSnakeCase
-    say(json: Array(try encoder.encode(document)))
+    printJSON(Array(try encoder.encode(document)))
 }
 
 /// Overwrites the terminal's current line, and leaves the cursor at its end.
-func say(inPlace line: String) { writeToOutput("\r\u{1B}[K" + rendered(line)) }
+func printInPlace(_ line: String) { writeToOutput("\r\u{1B}[K" + renderForTerminal(line)) }
 
 /// Prints to standard error.
 ///
 /// - Parameter indent: of further lines, so that they cannot pass for messages of their own.
-package func sayToStandardError(_ message: String, indent: String = "  ") {
-    StandardError.write(rendered(message.replacingBytes("\n" + indent, with: "\n"), lineEnd: "\n" + indent) + "\n")
-    StandardError.shared.finish()
+package func printToStandardError(_ message: String, indent: String = "  ") {
+    StandardError.write(
+        renderForTerminal(message.replacingBytes("\n" + indent, with: "\n"), lineEnd: "\n" + indent) + "\n")
+    StandardError.shared.flush()
 }
 
 /// Writes without escaping: for screens that are assembled from `rendered` lines.
-func writeToOutput(_ screen: String) { writeWhole(Array(screen.utf8), to: STDOUT_FILENO) }
+func writeToOutput(_ screen: String) { writeAll(Array(screen.utf8), to: STDOUT_FILENO) }
 
 /// Standard output for the contents of a download or a backup, which must stay byte for byte.
 var rawOutput: FileHandle { .standardOutput }

@@ -3,7 +3,7 @@ enum ScreenText {
     static func width(_ text: String) -> Int { measure(text, upTo: .max).width }
 
     /// What fits. Colours that are cut off end.
-    static func clipped(_ text: String, to columns: Int) -> String {
+    static func truncated(_ text: String, to columns: Int) -> String {
         let (end, width) = measure(text, upTo: max(0, columns))
         guard end < text.unicodeScalars.endIndex else { return text }
         // The ellipsis takes the place of what would have to go in any case.
@@ -13,14 +13,14 @@ enum ScreenText {
     }
 
     /// Padded or clipped to exactly so many columns.
-    static func fitted(_ text: String, to columns: Int, isRightAligned: Bool = false) -> String {
-        let text = clipped(text, to: columns)
+    static func paddedOrTruncated(_ text: String, to columns: Int, isRightAligned: Bool = false) -> String {
+        let text = truncated(text, to: columns)
         let fill = String(repeating: " ", count: max(0, columns - width(text)))
         return isRightAligned ? fill + text : text + fill
     }
 
     /// All of it, in as many lines as it takes.
-    static func folded(_ text: String, to columns: Int) -> [String] {
+    static func hardWrapped(_ text: String, to columns: Int) -> [String] {
         var lines: [String] = []
         var rest = text
         while case let (end, width) = measure(rest, upTo: columns), end < rest.unicodeScalars.endIndex, width > 0 {
@@ -43,7 +43,7 @@ enum ScreenText {
             } else if scalar == "\u{1B}" {
                 isEscape = true
             } else {
-                let columns = columns(of: scalar)
+                let columns = columnWidth(of: scalar)
                 if width + columns > limit { return (index, width) }
                 width += columns
             }
@@ -52,7 +52,7 @@ enum ScreenText {
         return (index, width)
     }
 
-    private static func columns(of scalar: Unicode.Scalar) -> Int {
+    private static func columnWidth(of scalar: Unicode.Scalar) -> Int {
         if scalar.value < 0x300 { return scalar.value < 0x20 || scalar.value == 0x7F ? 0 : 1 }
         switch scalar.properties.generalCategory {
         case .nonspacingMark, .enclosingMark, .format, .control: return 0

@@ -11,14 +11,14 @@ struct StatusReport {
     var queues: QueuesDocument?
     var alerts: [Alert] = []
     /// Nil unless `up` started the cluster on this machine.
-    var local: ClusterState?
+    var local: LocalClusterState?
     var now: Date = .now
 
     /// 0 healthy, 1 degraded, 2 unreachable. The server decides on health, so that the dashboard agrees. A local node that
     /// has just been killed or paused counts too, so that `kill 2; status` fails before the cluster has noticed.
     var exitCode: Int32 {
         guard let cluster else { return 2 }
-        let stopped = Set(local?.nodes.filter { $0.condition != .running }.map(\.name) ?? [])
+        let stopped = Set(local?.nodes.filter { $0.processStatus != .running }.map(\.name) ?? [])
         let hasUndetectedFailure = cluster.members.contains { $0.state == "alive" && stopped.contains($0.name) }
         return cluster.isHealthy && !hasUndetectedFailure ? 0 : 1
     }
@@ -34,17 +34,17 @@ struct StatusReport {
         var sections: [[String]]
         if let cluster {
             sections = [
-                fields(cluster, terminal).flatMap { Self.lines(of: $0, width: width) },
+                summaryFields(cluster, terminal).flatMap { Self.lines(of: $0, width: width) },
                 MemberTable(members: cluster.members, isWide: isWide, now: now).lines(width: width, terminal: terminal),
-                warnings(cluster).flatMap { Self.message("Warning:", $0, width: width, terminal) },
-                applicationAlerts.flatMap { Self.message(label(of: $0), $0.text, width: width, terminal) },
+                warnings(cluster).flatMap { Self.messageLines("Warning:", $0, width: width, terminal) },
+                applicationAlerts.flatMap { Self.messageLines(label(of: $0), $0.text, width: width, terminal) },
             ]
         } else {
             sections = [
-                Self.lines(of: ("Health", terminal.paint("unreachable", .red) + ", no node responded"), width: width)
+                Self.lines(of: ("Health", terminal.colorize("unreachable", .red) + ", no node responded"), width: width)
             ]
         }
-        sections.append(localNodes(terminal).flatMap { wrapped($0, width: width) })
+        sections.append(stoppedLocalNodeLines(terminal).flatMap { wordWrap($0, width: width) })
         return Array(sections.filter { !$0.isEmpty }.joined(separator: [""]))
     }
 
@@ -55,29 +55,34 @@ struct StatusReport {
 
     private static func lines(of field: Field, width: Int?) -> [String] {
         let label = field.label.isEmpty ? "" : field.label + ":"
-        return wrapped(field.value, width: width.map { $0 - labelWidth }, indent: "").enumerated().map { index, line in
-            ScreenText.fitted(index == 0 ? label : "", to: labelWidth) + line
+        return wordWrap(field.value, width: width.map { $0 - labelWidth }, indent: "").enumerated().map { index, line in
+            ScreenText.paddedOrTruncated(index == 0 ? label : "", to: labelWidth) + line
         }
     }
 
-    private func fields(_ cluster: ClusterDocument, _ terminal: Terminal) -> [Field] {
+    private func summaryFields(_ cluster: ClusterDocument, _ terminal: Terminal) -> [Field] {
         let id = cluster.id.map { String($0.prefix(8)) } ?? "not bootstrapped yet"
         let alive = cluster.members.count { $0.state == "alive" }
         let total = cluster.members.count { $0.state != "left" }
-        let health = terminal.paint(cluster.status, cluster.isHealthy ? .green : .yellow)
+        let health = terminal.colorize(cluster.status, cluster.isHealthy ? .green : .yellow)
         let change = cluster.view.agree ? "" : ", membership change in progress"
-        let waiting = WaitingText.of(cluster.tasks?.reasons ?? [:], in: queues?.queues ?? [])
-        let lost: [String] = losses(cluster).map { terminal.paint($0, .red) }
+        let waiting = TaskCountText.waitReasonSummary(cluster.tasks?.reasons ?? [:], in: queues?.queues ?? [])
+        let lost: [String] = lostTaskLines(cluster).map { terminal.colorize($0, .red) }
         let groups: [(label: String, values: [String?])] = [
-            ("Cluster", ["\(terminal.paint(cluster.name, .bold)) (\(id))"]),
-            ("Health", ["\(health), \(alive) of \(counted(total, "node")) alive\(change)"]),
-            ("Storage", ["\(replicas(cluster, terminal)), \(sync(cluster)), \(results(cluster, terminal))"]),
-            ("Tasks", [tasks(cluster)]),
+            ("Cluster", ["\(terminal.colorize(cluster.name, .bold)) (\(id))"]),
+            ("Health", ["\(health), \(alive) of \(pluralize(total, "node")) alive\(change)"]),
+            (
+                "Storage",
+                [
+                    "\(replicationSummary(cluster, terminal)), \(syncPolicySummary(cluster)), \(resultStorageSummary(cluster, terminal))"
+                ]
+            ),
+            ("Tasks", [taskSummary(cluster)]),
             ("Waiting", [waiting]),
-            ("Longest wait", [longestWait(cluster)]),
-            ("Dead letters", [deadLetters(cluster)]),
-            ("Evicted", [evictedResults(cluster)]),
-            ("Failovers", failovers(cluster, terminal)),
+            ("Longest wait", [longestWaitSummary(cluster)]),
+            ("Dead letters", [deadLetterSummary(cluster)]),
+            ("Evicted", [evictionSummary(cluster)]),
+            ("Failovers", failoverLines(cluster, terminal)),
             ("Lost", lost),
         ]
         return groups.flatMap { group in
@@ -92,46 +97,46 @@ struct StatusReport {
         cluster.members.filter { !["left", "dead", "absent"].contains($0.state) }
     }
 
-    private func tasks(_ cluster: ClusterDocument) -> String {
-        if let sums = cluster.tasks { return WaitingText.sum(sums) }
+    private func taskSummary(_ cluster: ClusterDocument) -> String {
+        if let totals = cluster.tasks { return TaskCountText.totalsSummary(totals) }
         // Nodes of earlier releases report only counters, which restart with their process.
         let present = presentMembers(cluster)
         let unfinished = present.reduce(0) { $0 + Int($1.load.open) }
         let ready = present.reduce(0) { $0 + Int($1.load.ready) }
         let completed = cluster.members.reduce(0 as UInt64) { $0 &+ ($1.completed ?? 0) }
         let failed = cluster.members.reduce(0 as UInt64) { $0 &+ ($1.failed ?? 0) }
-        return "\(compact(unfinished)) unfinished (\(compact(ready)) ready); "
-            + "\(compact(completed)) completed and \(compact(failed)) failed since startup"
+        return "\(formatCount(unfinished)) unfinished (\(formatCount(ready)) ready); "
+            + "\(formatCount(completed)) completed and \(formatCount(failed)) failed since startup"
     }
 
     /// How long the oldest ready task has been waiting. Nil if no task is ready.
-    private func longestWait(_ cluster: ClusterDocument) -> String? {
+    private func longestWaitSummary(_ cluster: ClusterDocument) -> String? {
         if let queues { return LongestWait(queues.queues)?.text }
         let seconds = presentMembers(cluster).filter { $0.load.ready > 0 }.map(\.load.oldestAgeSeconds).max() ?? 0
-        return seconds > 0 ? span(seconds) : nil
+        return seconds > 0 ? formatSeconds(seconds) : nil
     }
 
-    private func replicas(_ cluster: ClusterDocument, _ terminal: Terminal) -> String {
-        let configured = counted(cluster.view.copies, "replica")
+    private func replicationSummary(_ cluster: ClusterDocument, _ terminal: Terminal) -> String {
+        let configured = pluralize(cluster.view.copies, "replica")
         if cluster.ledgers.contains(where: { !$0.isAvailable }) {
-            return "\(configured) (\(terminal.paint("some tasks unavailable", .red)))"
+            return "\(configured) (\(terminal.colorize("some tasks unavailable", .red)))"
         }
         if cluster.ledgers.contains(where: { !$0.isFullyReplicated }) {
-            return "\(configured) (\(terminal.paint("under-replicated", .yellow)))"
+            return "\(configured) (\(terminal.colorize("under-replicated", .yellow)))"
         }
         return configured
     }
 
     /// The `--sync` setting, with the number of nodes for each value if they differ.
-    private func sync(_ cluster: ClusterDocument) -> String {
+    private func syncPolicySummary(_ cluster: ClusterDocument) -> String {
         let counts = Dictionary(grouping: cluster.members.compactMap(\.disk?.sync)) { $0 }.mapValues(\.count).sorted {
             ($1.value, $0.key) < ($0.value, $1.key)
         }
         guard counts.count > 1 else { return "sync \(counts.first?.key ?? "unknown")" }
-        return "sync " + counts.map { "\($0.key) on \(counted($0.value, "node"))" }.joined(separator: " and ")
+        return "sync " + counts.map { "\($0.key) on \(pluralize($0.value, "node"))" }.joined(separator: " and ")
     }
 
-    private func results(_ cluster: ClusterDocument, _ terminal: Terminal) -> String {
+    private func resultStorageSummary(_ cluster: ClusterDocument, _ terminal: Terminal) -> String {
         let connections = cluster.members.compactMap(\.registry.isConnected)
         if connections.isEmpty { return "results stored on the nodes (no Redis)" }
         let disconnected = connections.count { !$0 }
@@ -139,51 +144,51 @@ struct StatusReport {
         var remarks: [String] = []
         if disconnected > 0 {
             remarks.append(
-                terminal.paint("\(disconnected) of \(counted(connections.count, "node")) disconnected", .yellow))
+                terminal.colorize("\(disconnected) of \(pluralize(connections.count, "node")) disconnected", .yellow))
         }
         if unwritten > 0 { remarks.append("\(unwritten) not written yet") }
         return "results in Redis" + (remarks.isEmpty ? "" : " (\(remarks.joined(separator: ", ")))")
     }
 
-    private func deadLetters(_ cluster: ClusterDocument) -> String? {
-        let letters = cluster.deadLetters
-        guard letters.count > 0 || letters.dropped > 0 else { return nil }
-        var text = "\(letters.count) (\(bytesText(letters.bytes)))"
-        if let oldest = letters.oldest { text += ", oldest failed \(elapsed(since: oldest)) ago" }
-        if letters.dropped > 0 { text += ", \(letters.dropped) evicted" }
-        return text + "; see `\(calledAs) dlq`"
+    private func deadLetterSummary(_ cluster: ClusterDocument) -> String? {
+        let deadLetters = cluster.deadLetters
+        guard deadLetters.count > 0 || deadLetters.dropped > 0 else { return nil }
+        var text = "\(deadLetters.count) (\(formatBytes(deadLetters.bytes)))"
+        if let oldest = deadLetters.oldest { text += ", oldest failed \(formatElapsed(since: oldest)) ago" }
+        if deadLetters.dropped > 0 { text += ", \(deadLetters.dropped) evicted" }
+        return text + "; see `\(programName) dlq`"
     }
 
-    private func evictedResults(_ cluster: ClusterDocument) -> String? {
-        guard cluster.outcomes.cut > 0 else { return nil }
-        return "\(counted(cluster.outcomes.cut, "result")) deleted early because result storage was full"
+    private func evictionSummary(_ cluster: ClusterDocument) -> String? {
+        guard cluster.outcomes.evicted > 0 else { return nil }
+        return "\(pluralize(cluster.outcomes.evicted, "result")) deleted early because result storage was full"
     }
 
-    private func failovers(_ cluster: ClusterDocument, _ terminal: Terminal) -> [String] {
+    private func failoverLines(_ cluster: ClusterDocument, _ terminal: Terminal) -> [String] {
         var lines: [String] = []
         if cluster.recovered > 0 || cluster.lost != 0 {
             let lost = cluster.lost.map { "\($0) lost" } ?? "an unknown number lost"
             lines.append(
-                "\(counted(cluster.recovered, "task")) recovered, \(terminal.paint(lost, cluster.lost == 0 ? nil : .red))"
+                "\(pluralize(cluster.recovered, "task")) recovered, \(terminal.colorize(lost, cluster.lost == 0 ? nil : .red))"
             )
         }
-        if let latest = Rescue.last(of: cluster.takeovers, at: now) { lines.append(latest.text(at: now)) }
+        if let latest = FailoverSummary.latest(of: cluster.failovers, at: now) { lines.append(latest.text(at: now)) }
         return lines
     }
 
     /// One line for each node whose tasks are lost.
-    private func losses(_ cluster: ClusterDocument) -> [String] {
+    private func lostTaskLines(_ cluster: ClusterDocument) -> [String] {
         Dictionary(grouping: cluster.losses, by: \.primary).sorted { $0.key < $1.key }.map { owner, losses in
             let counts = losses.compactMap(\.tasks)
-            let tasks = counts.count == losses.count ? counted(counts.reduce(0, &+), "task") : "tasks"
+            let tasks = counts.count == losses.count ? pluralize(counts.reduce(0, &+), "task") : "tasks"
             // The logs of the nodes identify a loss by these numbers.
             let ledgers = losses.map { "ledger \($0.ledger) in view \($0.view)" }.joined(separator: ", ")
             return "\(tasks) owned by \(owner); no replica survived (logged as \(ledgers))"
         }
     }
 
-    private func elapsed(since time: Timestamp) -> String {
-        age(now.timeIntervalSince1970 - Double(time.milliseconds) / 1000)
+    private func formatElapsed(since time: Timestamp) -> String {
+        formatAge(now.timeIntervalSince1970 - Double(time.milliseconds) / 1000)
     }
 
     // MARK: Warnings and alerts
@@ -196,34 +201,38 @@ struct StatusReport {
         return (cluster.warnings + (cluster.notices ?? [])).filter { !alertTexts.contains($0) }
     }
 
-    private func label(of alert: Alert) -> String { alert.since.map { "Alert (\(elapsed(since: $0))):" } ?? "Alert:" }
+    private func label(of alert: Alert) -> String {
+        alert.since.map { "Alert (\(formatElapsed(since: $0))):" } ?? "Alert:"
+    }
 
-    private static func message(_ label: String, _ text: String, width: Int?, _ terminal: Terminal) -> [String] {
+    private static func messageLines(_ label: String, _ text: String, width: Int?, _ terminal: Terminal) -> [String] {
         // An alert can quote a task's error, which may be very long.
-        wrapped(terminal.paint(label, .yellow) + " " + clipped(asCalled(text), 1000), width: width)
+        wordWrap(
+            terminal.colorize(label, .yellow) + " " + truncateText(substituteProgramName(in: text), to: 1000),
+            width: width)
     }
 
     // MARK: Local processes
 
-    private func localNodes(_ terminal: Terminal) -> [String] {
+    private func stoppedLocalNodeLines(_ terminal: Terminal) -> [String] {
         guard let nodes = local?.nodes, !nodes.isEmpty else { return [] }
         if nodes.allSatisfy({ $0.process == nil }) {
-            return ["The local cluster is stopped. Run `\(calledAs) up` to start it."]
+            return ["The local cluster is stopped. Run `\(programName) up` to start it."]
         }
-        return nodes.filter { $0.condition != .running }.map { node -> String in
-            let condition = node.condition
+        return nodes.filter { $0.processStatus != .running }.map { node -> String in
+            let condition = node.processStatus
             let hasLeft = cluster?.members.contains { $0.name == node.name && $0.state == "left" } ?? false
-            if hasLeft, condition == .ended {
-                return "\(node.name): left the cluster. Run `\(calledAs) restart \(node.index)` to add it again."
+            if hasLeft, condition == .exited {
+                return "\(node.name): left the cluster. Run `\(programName) restart \(node.index)` to add it again."
             }
             let advice =
                 switch condition {
-                case .paused: "Run `\(calledAs) resume \(node.index)` to resume it."
-                case .ended:
-                    "See `\(calledAs) logs \(node.index)`, or run `\(calledAs) restart \(node.index)` to start it."
-                case .running, .killed, .stopped: "Run `\(calledAs) restart \(node.index)` to start it."
+                case .paused: "Run `\(programName) resume \(node.index)` to resume it."
+                case .exited:
+                    "See `\(programName) logs \(node.index)`, or run `\(programName) restart \(node.index)` to start it."
+                case .running, .killed, .stopped: "Run `\(programName) restart \(node.index)` to start it."
                 }
-            return "\(node.name): \(terminal.paint(condition.text(at: now), .red)). \(advice)"
+            return "\(node.name): \(terminal.colorize(condition.text(at: now), .red)). \(advice)"
         }
     }
 }
@@ -231,10 +240,10 @@ struct StatusReport {
 /// Breaks the text between words into lines of at most `width` columns.
 ///
 /// - Parameter indent: the prefix of every line after the first.
-func wrapped(_ text: String, width: Int?, indent: String = "  ") -> [String] {
+func wordWrap(_ text: String, width: Int?, indent: String = "  ") -> [String] {
     guard let width else { return [text] }
     var lines = [""]
-    for word in printable(text).split(separator: " ") {
+    for word in escapeControlCharacters(text).split(separator: " ") {
         let line = lines[lines.count - 1]
         if line.isEmpty {
             lines[lines.count - 1] = String(word)

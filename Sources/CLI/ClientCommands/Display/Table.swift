@@ -7,34 +7,35 @@ package struct Table {
         var title: String
         var isRightAligned = false
         /// 0: never left out.
-        var rank = 0
+        var dropPriority = 0
         /// A part of its text is of no use.
-        var isWhole = false
+        var isNeverTruncated = false
 
-        package init(title: String, isRightAligned: Bool = false, rank: Int = 0, isWhole: Bool = false) {
+        package init(title: String, isRightAligned: Bool = false, dropPriority: Int = 0, isNeverTruncated: Bool = false)
+        {
             self.title = title
             self.isRightAligned = isRightAligned
-            self.rank = rank
-            self.isWhole = isWhole
+            self.dropPriority = dropPriority
+            self.isNeverTruncated = isNeverTruncated
         }
 
         /// Numbers and ids are whole by themselves.
-        fileprivate var mayBeCut: Bool { !isWhole && !isRightAligned && title != "id" }
+        fileprivate var isTruncatable: Bool { !isNeverTruncated && !isRightAligned && title != "id" }
     }
 
     package struct Cell: ExpressibleByStringLiteral {
         var text: String
-        var colour: Terminal.Colour?
+        var color: Terminal.Color?
 
-        package init(_ text: String, _ colour: Terminal.Colour? = nil) {
-            self.text = printable(text)
-            self.colour = colour
+        package init(_ text: String, _ color: Terminal.Color? = nil) {
+            self.text = escapeControlCharacters(text)
+            self.color = color
         }
 
         package init(stringLiteral text: String) { self.init(text) }
 
         /// A count; `-` if it is not known.
-        package init(_ count: (some BinaryInteger)?) { self.init(count.map(compact) ?? "-") }
+        package init(_ count: (some BinaryInteger)?) { self.init(count.map(formatCount) ?? "-") }
     }
 
     var columns: [Column]
@@ -48,18 +49,18 @@ package struct Table {
     /// Between two columns.
     private static let gap = "  "
     /// The last column is not cut below this.
-    private static let leastText = 12
+    private static let minLastColumnWidth = 12
     /// Nor is any below this, if that is not enough.
-    private static let leastName = 6
+    private static let minColumnWidth = 6
 
     /// All columns, in as many tables as it takes to stay within the width; each begins with the first column.
-    func folded(width: Int?, terminal: Terminal) -> [String] {
+    func splitLines(width: Int?, terminal: Terminal) -> [String] {
         guard let width else { return lines(width: nil, terminal: terminal) }
         var lines: [String] = []
         var rest = columns.indices.dropFirst()
         repeat {
             var shown = [0]
-            while let next = rest.first, shown.count == 1 || widthOf(shown + [next]) <= width {
+            while let next = rest.first, shown.count == 1 || requiredWidth(shown + [next]) <= width {
                 shown.append(next)
                 rest = rest.dropFirst()
             }
@@ -69,63 +70,66 @@ package struct Table {
         return lines
     }
 
-    private func widthOf(_ column: Int) -> Int {
+    private func requiredWidth(_ column: Int) -> Int {
         max(columns[column].title.count, rows.map { $0[column].text.count }.max() ?? 0)
     }
 
-    private func widthOf(_ shown: [Int]) -> Int {
-        shown.map { widthOf($0) }.reduce(0, +) + (shown.count - 1) * Self.gap.count
+    private func requiredWidth(_ shown: [Int]) -> Int {
+        shown.map { requiredWidth($0) }.reduce(0, +) + (shown.count - 1) * Self.gap.count
     }
 
     /// Lines, the titles first. `width` nil: as wide as it gets.
     package func lines(width: Int?, terminal: Terminal) -> [String] {
         var shown = Array(columns.indices)
-        var widths = columns.indices.map { widthOf($0) }
+        var widths = columns.indices.map { requiredWidth($0) }
         if let width {
-            while widthOf(shown) > width,
-                let victim = shown.filter({ columns[$0].rank > 0 }).max(by: { columns[$0].rank < columns[$1].rank })
+            while requiredWidth(shown) > width,
+                let droppedColumn = shown.filter({ columns[$0].dropPriority > 0 }).max(by: {
+                    columns[$0].dropPriority < columns[$1].dropPriority
+                })
             {
-                shown.removeAll { $0 == victim }
+                shown.removeAll { $0 == droppedColumn }
             }
-            var excess = widthOf(shown) - width
-            if let last = shown.last, columns[last].mayBeCut {
-                let cut = max(0, min(excess, widths[last] - Self.leastText))
-                widths[last] -= cut
-                excess -= cut
+            var excess = requiredWidth(shown) - width
+            if let last = shown.last, columns[last].isTruncatable {
+                let reduction = max(0, min(excess, widths[last] - Self.minLastColumnWidth))
+                widths[last] -= reduction
+                excess -= reduction
             }
-            while excess > 0, let widest = shown.filter({ columns[$0].mayBeCut }).max(by: { widths[$0] < widths[$1] }),
-                widths[widest] > Self.leastName
+            while excess > 0,
+                let widest = shown.filter({ columns[$0].isTruncatable }).max(by: { widths[$0] < widths[$1] }),
+                widths[widest] > Self.minColumnWidth
             {
                 widths[widest] -= 1
                 excess -= 1
             }
         }
-        func line(_ cells: [Cell]) -> String {
+        func renderRow(_ cells: [Cell]) -> String {
             var text = ""
-            for (place, column) in shown.enumerated() {
-                let isLast = place == shown.count - 1
+            for (position, column) in shown.enumerated() {
+                let isLast = position == shown.count - 1
                 var cell = cells[column]
-                cell.text = clipped(cell.text, widths[column])
+                cell.text = truncateText(cell.text, to: widths[column])
                 let fill = String(repeating: " ", count: max(0, widths[column] - cell.text.count))
-                let painted = terminal.paint(cell.text, cell.colour)
+                let painted = terminal.colorize(cell.text, cell.color)
                 text += columns[column].isRightAligned ? fill + painted : painted + (isLast ? "" : fill)
                 if !isLast { text += Self.gap }
             }
             return text
         }
-        return [line(columns.map { Cell($0.title.uppercased(), .grey) })] + rows.map(line)
+        return [renderRow(columns.map { Cell($0.title.uppercased(), .gray) })] + rows.map(renderRow)
     }
 }
 
 /// At most six characters: `99999`, then `100k`, `12345k`, `100M`.
-func compact(_ count: some BinaryInteger) -> String {
+func formatCount(_ count: some BinaryInteger) -> String {
     if count < 100_000 { return String(count) }
     if count < 100_000_000 { return String(count / 1000) + "k" }
     return String(count / 1_000_000) + "M"
 }
 
 /// At most seven characters: `512 B`, `9.9 kB`, `640 MB`, `1.2 GB`. Powers of 1000.
-func bytesText(_ count: UInt64) -> String {
+func formatBytes(_ count: UInt64) -> String {
     if count < 1000 { return "\(count) B" }
     var value = Double(count) / 1000
     var units = ["kB", "MB", "GB", "TB"][...]
@@ -139,6 +143,6 @@ func bytesText(_ count: UInt64) -> String {
 }
 
 /// The text, or its beginning and an ellipsis.
-func clipped(_ text: String, _ length: Int) -> String {
+func truncateText(_ text: String, to length: Int) -> String {
     text.count <= length ? text : text.prefix(length - 1) + "…"
 }

@@ -9,7 +9,7 @@ struct TaskReport {
     func lines(terminal: Terminal) -> [String] {
         var fields: [(String, String)] = [
             ("id", task.id.description),
-            ("status", terminal.paint(statusText(task.status), Self.colour(task.status))),
+            ("status", terminal.colorize(statusText(task.status), Self.color(forStatus: task.status))),
             ("type", task.taskType),
             ("queue", "\(task.queue), priority \(task.priority)"),
         ]
@@ -18,24 +18,28 @@ struct TaskReport {
             fields.append(("worker", worker + (task.stolenBy == nil ? "" : " (stolen)")))
         }
         var attempts = String(task.attempt)
-        if task.interruptions > 0 { attempts += ", " + counted(task.interruptions, "interruption") }
+        if task.interruptions > 0 { attempts += ", " + pluralize(task.interruptions, "interruption") }
         if task.duplicatesDiscarded > 0 {
-            attempts += ", \(counted(task.duplicatesDiscarded, "duplicate result")) discarded"
+            attempts += ", \(pluralize(task.duplicatesDiscarded, "duplicate result")) discarded"
         }
         let retries =
-            task.maxRetries == 0 ? "no retries" : "up to " + counted(task.maxRetries, "retry", plural: "retries")
+            task.maxRetries == 0 ? "no retries" : "up to " + pluralize(task.maxRetries, "retry", plural: "retries")
         fields.append(("attempts", "\(attempts) (\(retries))"))
-        fields.append(("created", LocalTime.text(task.createdAt)))
-        if let due = task.runAt, !isFinal(task.status) { fields.append(("due", LocalTime.text(due))) }
-        if let expiry = task.expiresAt, !isFinal(task.status) { fields.append(("expires", LocalTime.text(expiry))) }
+        fields.append(("created", LocalTime.format(task.createdAt)))
+        if let due = task.runAt, !isFinalStatus(task.status) { fields.append(("due", LocalTime.format(due))) }
+        if let expiry = task.expiresAt, !isFinalStatus(task.status) {
+            fields.append(("expires", LocalTime.format(expiry)))
+        }
         if let start = task.startedAt {
-            fields.append(("started", "\(LocalTime.text(start)) (waited \(span(task.createdAt, start)))"))
+            fields.append(("started", "\(LocalTime.format(start)) (waited \(formatInterval(task.createdAt, start)))"))
         }
         if let end = task.finishedAt {
-            fields.append(("finished", LocalTime.text(end) + (task.startedAt.map { " (ran \(span($0, end)))" } ?? "")))
+            fields.append(
+                ("finished", LocalTime.format(end) + (task.startedAt.map { " (ran \(formatInterval($0, end)))" } ?? ""))
+            )
         }
-        if task.isCancelRequested && !isFinal(task.status) { fields.append(("cancel", "requested")) }
-        fields += relations
+        if task.isCancelRequested && !isFinalStatus(task.status) { fields.append(("cancel", "requested")) }
+        fields += relationFields
         if let payload = task.payload { fields.append(("payload", payload.text)) }
         if let result = task.result {
             fields.append(("result", result.text))
@@ -44,15 +48,15 @@ struct TaskReport {
             fields.append(("result", "null"))
         } else if let bytes = task.resultBytes {
             let holders = (task.resultHolders ?? []).joined(separator: ", ")
-            let fate =
+            let availability =
                 holders.isEmpty ? "lost with the disks that stored it" : "stored on \(holders), currently unavailable"
-            fields.append(("result", terminal.paint("\(bytes) bytes, \(fate)", .yellow)))
+            fields.append(("result", terminal.colorize("\(bytes) bytes, \(availability)", .yellow)))
         }
         if let error = task.error {
             fields.append(
                 (
                     "error",
-                    terminal.paint("\(printable(error.type)): \(error.message)", .red)
+                    terminal.colorize("\(escapeControlCharacters(error.type)): \(error.message)", .red)
                         + (error.isRetryable ? "" : " (not retryable)")
                 ))
         }
@@ -68,7 +72,7 @@ struct TaskReport {
     }
 
     /// The fields that identify the task or connect it to other things.
-    private var relations: [(String, String)] {
+    private var relationFields: [(String, String)] {
         var fields: [(String, String)] = []
         if let workflow = task.workflow { fields.append(("workflow", workflow.description)) }
         if let schedule = task.schedule { fields.append(("schedule", schedule)) }
@@ -84,7 +88,8 @@ struct TaskReport {
         if !keys.isEmpty { fields.append(("keys", keys.joined(separator: ", "))) }
         if let unique = task.unique {
             fields.append(
-                ("unique", "\(unique.key) (on repeat: \(unique.onRepeat); \(counted(unique.requests, "submission")))"))
+                ("unique", "\(unique.key) (on repeat: \(unique.onRepeat); \(pluralize(unique.requests, "submission")))")
+            )
         }
         if let callback = task.callback {
             let status = callback.status.map { " (\(statusText($0)))" } ?? ""
@@ -97,18 +102,18 @@ struct TaskReport {
         return fields
     }
 
-    private func span(_ from: Timestamp, _ to: Timestamp) -> String {
+    private func formatInterval(_ from: Timestamp, _ to: Timestamp) -> String {
         // Two nodes' clocks may differ: what looks negative is shown as nothing.
         let milliseconds = max(0, to.milliseconds - from.milliseconds)
-        return milliseconds < 10_000 ? "\(milliseconds)ms" : age(Double(milliseconds) / 1000)
+        return milliseconds < 10_000 ? "\(milliseconds)ms" : formatAge(Double(milliseconds) / 1000)
     }
 
-    static func colour(_ status: String) -> Terminal.Colour? {
+    static func color(forStatus status: String) -> Terminal.Color? {
         switch status {
         case "completed": .green
         case "failed", "expired": .red
         case "paused": .yellow
-        case "cancelled": .grey
+        case "cancelled": .gray
         case "processing": .bold
         default: nil
         }

@@ -3,7 +3,7 @@ import Foundation
 /// Where output goes, and what it may look like there.
 package struct Terminal: Sendable {
     /// Colours, only for people: not in a pipe, and not with `NO_COLOR` (no-color.org).
-    var isColoured: Bool
+    var usesColor: Bool
     package var isInteractive: Bool
     /// Characters of a line; nil: as many as one likes.
     var columns: Int?
@@ -19,29 +19,29 @@ package struct Terminal: Sendable {
             columns = Int(size.ws_col)
             rows = Int(size.ws_row)
         }
-        isColoured = isInteractive && (environment["NO_COLOR"] ?? "").isEmpty && environment["TERM"] != "dumb"
+        usesColor = isInteractive && (environment["NO_COLOR"] ?? "").isEmpty && environment["TERM"] != "dumb"
     }
 
-    init(isColoured: Bool, isInteractive: Bool, columns: Int? = nil, rows: Int? = nil) {
-        self.isColoured = isColoured
+    init(usesColor: Bool, isInteractive: Bool, columns: Int? = nil, rows: Int? = nil) {
+        self.usesColor = usesColor
         self.isInteractive = isInteractive
         self.columns = columns
         self.rows = rows
     }
 
-    package enum Colour: String {
+    package enum Color: String {
         case red = "31"
         case green = "32"
         case yellow = "33"
-        case grey = "90"
+        case gray = "90"
         case cyan = "36"
         case bold = "1"
         case reversed = "7"
     }
 
-    func paint(_ text: String, _ colour: Colour?) -> String {
-        guard isColoured, let colour else { return text }
-        return "\(colorPrefix)\(colour.rawValue)m\(text)\(colorPrefix)0m"
+    func colorize(_ text: String, _ color: Color?) -> String {
+        guard usesColor, let color else { return text }
+        return "\(colorPrefix)\(color.rawValue)m\(text)\(colorPrefix)0m"
     }
 }
 
@@ -52,35 +52,35 @@ func isOutputClosed() -> Bool {
 }
 
 /// A progress line that is updated in place. It is shown only on a terminal, so that it stays out of pipes and logs.
-actor Progress {
+actor ProgressLine {
     private let terminal: Terminal
-    private var last = ""
-    private var isOpen = false
+    private var lastText = ""
+    private var isVisible = false
 
     init(_ terminal: Terminal = .output) { self.terminal = terminal }
 
     func show(_ text: String) {
-        guard terminal.isInteractive, text != last else { return }
-        last = text
-        say(inPlace: text)
-        isOpen = true
+        guard terminal.isInteractive, text != lastText else { return }
+        lastText = text
+        printInPlace(text)
+        isVisible = true
     }
 
     /// Erases the progress line, and prints `text` in its place if there is any.
     func clear(printing text: String? = nil) {
-        if isOpen { say(inPlace: "") }
-        (isOpen, last) = (false, "")
-        if let text { say(paragraph: text) }
+        if isVisible { printInPlace("") }
+        (isVisible, lastText) = (false, "")
+        if let text { printParagraph(text) }
     }
 
     /// Leaves what was shown last and begins a new line.
-    func end() {
-        if isOpen { say("") }
-        isOpen = false
+    func finish() {
+        if isVisible { printOutput("") }
+        isVisible = false
     }
 }
 
 /// `0.12s`
-package func shown(_ duration: Duration, digits: Int = 1) -> String {
+package func formatDuration(_ duration: Duration, digits: Int = 1) -> String {
     String(format: "%.\(digits)fs", duration / .seconds(1))
 }

@@ -4,7 +4,7 @@ import ApusPrimitives
 struct DrillPlan: Sendable {
     enum Fault: Hashable, Sendable {
         /// SIGKILL; started again after that time.
-        case kill(Int, startAfter: Duration)
+        case kill(Int, restartAfter: Duration)
         /// SIGSTOP, and SIGCONT after that time.
         case pause(Int, for: Duration)
 
@@ -28,13 +28,13 @@ struct DrillPlan: Sendable {
     /// node. What is broken is mended before the next fault is due, but for what that takes itself.
     ///
     /// - Parameter running: the numbers of the nodes that may be chosen, ascending.
-    mutating func next(running: [Int]) -> Fault? {
+    mutating func nextFault(running: [Int]) -> Fault? {
         guard let index = running.randomElement(using: &random) else { return nil }
         let longest = min(interval.milliseconds / 2, 4000)
         let time = Duration.milliseconds(Int64.random(in: longest / 4...longest, using: &random))
-        return Int.random(in: 0..<4, using: &random) < 3 ? .kill(index, startAfter: time) : .pause(index, for: time)
+        return Int.random(in: 0..<4, using: &random) < 3 ? .kill(index, restartAfter: time) : .pause(index, for: time)
     }
 
     /// Who is asked next.
-    mutating func target(of count: Int) -> Int { Int.random(in: 0..<count, using: &random) }
+    mutating func randomNodeIndex(count: Int) -> Int { Int.random(in: 0..<count, using: &random) }
 }

@@ -7,14 +7,14 @@ struct DrillRecord: Sendable {
         var node: String
         var at: Timestamp
         /// When it was started again, or went on; nil: not yet.
-        var until: Timestamp?
+        var recoveredAt: Timestamp?
         var isKill: Bool
         /// Tasks that the node was given right before, so that it has something to lose.
         var burst: [TaskID] = []
         /// Tasks of the highest priority that the node was given last: no backlog holds them up at its heir.
         var probes: [TaskID] = []
         /// When somebody else became the owner; nil: nobody had to, or nobody was seen to.
-        var takeover: Timestamp?
+        var failoverAt: Timestamp?
     }
 
     /// One outcome, as a node tells it: two of one task must not differ.
@@ -39,39 +39,40 @@ struct DrillRecord: Sendable {
         /// All different ones that were ever told.
         var outcomes: Set<Outcome> = []
 
-        mutating func heard(_ document: TaskDocument) {
-            if isFinal(document.status) { outcomes.insert(Outcome(document)) }
+        mutating func record(_ document: TaskDocument) {
+            if isFinalStatus(document.status) { outcomes.insert(Outcome(document)) }
             let discarded = max(self.document?.duplicatesDiscarded ?? 0, document.duplicatesDiscarded)
-            if self.document.map({ !isFinal($0.status) }) ?? true { self.document = document }
+            if self.document.map({ !isFinalStatus($0.status) }) ?? true { self.document = document }
             self.document?.duplicatesDiscarded = discarded
         }
     }
 
     var tasks: [TaskID: Task] = [:]
     /// Answered with 503 or 507: nothing was accepted.
-    var refused = 0
+    var rejected = 0
     /// Not known whether it was accepted: the connection broke, no answer came in time, or a 504.
-    var unanswered = 0
+    var indeterminate = 0
     /// Nobody listened.
-    var unreached = 0
+    var connectionFailures = 0
     var faults: [Fault] = []
     /// Nodes that ended though nobody killed them, as often as they did.
-    var ended: [String] = []
+    var unexpectedExits: [String] = []
     /// Nodes on which handlers ran each task, in the order in which the runs began.
     var runs: [TaskID: [String]] = [:]
 
     var unfinished: [TaskID] { tasks.filter { $0.value.outcomes.isEmpty }.map(\.key) }
 
-    mutating func accepted(_ ids: some Sequence<TaskID>, at time: Timestamp) {
+    mutating func recordAccepted(_ ids: some Sequence<TaskID>, at time: Timestamp) {
         for id in ids { tasks[id] = Task(acceptedAt: time) }
     }
 
     /// Lines `<task> <token> <node>`, as handlers write them. A line that is not one is told.
-    mutating func readRuns(_ text: String) throws {
+    mutating func parseExecutionLog(_ text: String) throws {
         for line in text.split(separator: "\n") {
             let words = line.split(separator: " ")
             guard words.count == 3, let id = TaskID(String(words[0])) else {
-                throw CommandFailure("invalid line in the drill's execution log: `\(clipped(String(line), 100))`")
+                throw CommandFailure(
+                    "invalid line in the drill's execution log: `\(truncateText(String(line), to: 100))`")
             }
             runs[id, default: []].append(String(words[2]))
         }

@@ -4,7 +4,7 @@ import ApusPrimitives
 /// What a drill has found out: made of the record alone.
 struct DrillReport: Sendable {
     /// Why a task was run more than once.
-    enum Cause: Hashable, Sendable {
+    enum RerunCause: Hashable, Sendable {
         /// Its attempt was interrupted, and the cluster knows.
         case interrupted
         /// One of its nodes was killed or stopped in its tracks while the task was open.
@@ -29,57 +29,62 @@ struct DrillReport: Sendable {
     /// Accepted, and without an outcome though all nodes are back.
     let lost: [TaskID]
     /// Ended in another way than `completed`, by its status.
-    let otherwise: [String: Int]
+    let otherStatuses: [String: Int]
     /// Two different outcomes were told.
-    let recordedTwice: [TaskID]
-    let runTwice: [Cause: Int]
+    let conflictingResults: [TaskID]
+    let rerunCounts: [RerunCause: Int]
     /// Later outcomes that owners have refused to record.
     let discarded: Int
-    let refused: Int
-    let unanswered: Int
-    let unreached: Int
+    let rejected: Int
+    let indeterminate: Int
+    let connectionFailures: Int
     let kills: Int
     let pauses: Int
     /// Nodes that ended by themselves.
-    let ended: [String]
+    let unexpectedExits: [String]
     /// From a kill to the first start, elsewhere, of a task that the killed node owned: ascending.
-    let recoveries: [Duration]
+    let failoverTimes: [Duration]
     /// The same for its tasks of ordinary priority, which wait behind what the others have: ascending.
-    let backlogs: [Duration]
+    let backlogTimes: [Duration]
 
     init(_ record: DrillRecord) {
         accepted = record.tasks.count
         completed = record.tasks.values.count { $0.document?.status == "completed" }
         lost = record.unfinished.sorted()
-        var otherwise: [String: Int] = [:]
+        var otherStatuses: [String: Int] = [:]
         for task in record.tasks.values {
-            guard let status = task.document?.status, isFinal(status), status != "completed" else { continue }
-            otherwise[status, default: 0] += 1
+            guard let status = task.document?.status, isFinalStatus(status), status != "completed" else { continue }
+            otherStatuses[status, default: 0] += 1
         }
-        self.otherwise = otherwise
-        recordedTwice = record.tasks.filter { $0.value.outcomes.count > 1 }.map(\.key).sorted()
-        var causes: [Cause: Int] = [:]
+        self.otherStatuses = otherStatuses
+        conflictingResults = record.tasks.filter { $0.value.outcomes.count > 1 }.map(\.key).sorted()
+        var causes: [RerunCause: Int] = [:]
         for (id, nodes) in record.runs where nodes.count > 1 {
             guard let task = record.tasks[id] else { continue }
-            causes[Self.cause(task, ran: nodes, record.faults), default: 0] += 1
+            causes[Self.rerunCause(of: task, ranOn: nodes, record.faults), default: 0] += 1
         }
-        runTwice = causes
+        rerunCounts = causes
         discarded = record.tasks.values.reduce(0) { $0 + Int($1.document?.duplicatesDiscarded ?? 0) }
-        (refused, unanswered, unreached) = (record.refused, record.unanswered, record.unreached)
+        (rejected, indeterminate, connectionFailures) = (
+            record.rejected, record.indeterminate, record.connectionFailures
+        )
         kills = record.faults.count(where: \.isKill)
         pauses = record.faults.count - kills
-        ended = record.ended
+        unexpectedExits = record.unexpectedExits
         let killed = record.faults.filter(\.isKill)
-        recoveries = killed.compactMap { Self.firstStart(of: $0.probes + $0.burst, after: $0, record.tasks) }.sorted()
-        backlogs = killed.compactMap { Self.firstStart(of: $0.burst, after: $0, record.tasks) }.sorted()
+        failoverTimes = killed.compactMap { Self.timeToFirstStart(of: $0.probes + $0.burst, after: $0, record.tasks) }
+            .sorted()
+        backlogTimes = killed.compactMap { Self.timeToFirstStart(of: $0.burst, after: $0, record.tasks) }.sorted()
     }
 
-    private static func cause(_ task: DrillRecord.Task, ran nodes: [String], _ faults: [DrillRecord.Fault]) -> Cause {
+    private static func rerunCause(of task: DrillRecord.Task, ranOn nodes: [String], _ faults: [DrillRecord.Fault])
+        -> RerunCause
+    {
         guard let document = task.document else { return .unexplained }
         if document.interruptions > 0 { return .interrupted }
         let end = document.finishedAt ?? Timestamp(milliseconds: .max)
         let isExplained = faults.contains { fault in
-            nodes.contains(fault.node) && fault.at <= end && task.acceptedAt <= fault.until ?? end
+            nodes.contains(fault.node) && fault.at <= end && task.acceptedAt <= fault.recoveredAt ?? end
         }
         if isExplained { return .fault }
         return document.attempt > 1 ? .retried : .unexplained
@@ -87,13 +92,15 @@ struct DrillReport: Sendable {
 
     /// Of what the node owned when it was killed, the first that started elsewhere once it had another owner: what was
     /// granted to others before the kill does not count.
-    private static func firstStart(of ids: [TaskID], after kill: DrillRecord.Fault, _ tasks: [TaskID: DrillRecord.Task])
+    private static func timeToFirstStart(
+        of ids: [TaskID], after kill: DrillRecord.Fault, _ tasks: [TaskID: DrillRecord.Task]
+    )
         -> Duration?
     {
-        guard let takeover = kill.takeover else { return nil }
+        guard let failoverAt = kill.failoverAt else { return nil }
         let starts = ids.compactMap { id -> Timestamp? in
             guard let document = tasks[id]?.document, document.worker != kill.node, let start = document.startedAt,
-                start >= takeover
+                start >= failoverAt
             else { return nil }
             return start
         }
@@ -101,67 +108,74 @@ struct DrillReport: Sendable {
     }
 
     /// 1 if anything is lost or has two outcomes, or a node has ended by itself.
-    var exitCode: Int32 { lost.isEmpty && recordedTwice.isEmpty && ended.isEmpty ? 0 : 1 }
+    var exitCode: Int32 { lost.isEmpty && conflictingResults.isEmpty && unexpectedExits.isEmpty ? 0 : 1 }
 
     /// The verdict first, then the numbers that it rests on.
     func lines(terminal: Terminal) -> [String] {
-        let summary = wrapped(verdict, width: terminal.columns).map {
-            terminal.paint($0, exitCode == 0 ? .green : .red)
+        let summary = wordWrap(verdict, width: terminal.columns).map {
+            terminal.colorize($0, exitCode == 0 ? .green : .red)
         }
-        return summary + times.flatMap { wrapped($0, width: terminal.columns) } + [""] + table(terminal)
+        return summary + failoverTimeLines.flatMap { wordWrap($0, width: terminal.columns) } + [""]
+            + statisticsLines(terminal)
     }
 
     private var verdict: String {
-        let counts = "\(completed) of \(counted(accepted, "task")) completed, \(lost.count) lost"
-        let exits = ended.isEmpty ? "" : "; a node exited unexpectedly"
+        let counts = "\(completed) of \(pluralize(accepted, "task")) completed, \(lost.count) lost"
+        let exits = unexpectedExits.isEmpty ? "" : "; a node exited unexpectedly"
         return
-            "\(exitCode == 0 ? "PASSED" : "FAILED"): \(counts), \(recordedTwice.count) with conflicting results\(exits)"
+            "\(exitCode == 0 ? "PASSED" : "FAILED"): \(counts), \(conflictingResults.count) with conflicting results\(exits)"
     }
 
     /// The takeover and the backlog apart: the first is the cluster's doing, the second that of its load.
-    private var times: [String] {
-        func summary(_ times: [Duration]) -> String? {
-            times.last.map { "p50 \(shown(times[times.count / 2], digits: 2)), max \(shown($0, digits: 2))" }
+    private var failoverTimeLines: [String] {
+        func percentileSummary(_ times: [Duration]) -> String? {
+            times.last.map {
+                "p50 \(formatDuration(times[times.count / 2], digits: 2)), max \(formatDuration($0, digits: 2))"
+            }
         }
-        guard let failover = summary(recoveries) else { return ["Failover time: not measured"] }
-        let backlog = summary(backlogs).map { "Failover time including queue wait: \($0)" }
-        return ["Failover time: \(failover) (measured for \(recoveries.count) of \(counted(kills, "kill")))"]
+        guard let failover = percentileSummary(failoverTimes) else { return ["Failover time: not measured"] }
+        let backlog = percentileSummary(backlogTimes).map { "Failover time including queue wait: \($0)" }
+        return ["Failover time: \(failover) (measured for \(failoverTimes.count) of \(pluralize(kills, "kill")))"]
             + [backlog].compactMap(\.self)
     }
 
-    private func table(_ terminal: Terminal) -> [String] {
+    private func statisticsLines(_ terminal: Terminal) -> [String] {
         func line(_ title: String, _ count: Int, _ remark: String = "", isBad: Bool = false) -> String {
             let value = String(count)
             let fill = String(repeating: " ", count: max(1, 28 - title.count - value.count))
-            return title + fill + terminal.paint(value, isBad ? .red : nil) + (remark.isEmpty ? "" : "   " + remark)
+            return title + fill + terminal.colorize(value, isBad ? .red : nil) + (remark.isEmpty ? "" : "   " + remark)
         }
-        var notTaken: [String] = []
-        if refused > 0 { notTaken.append("\(refused) rejected") }
-        if unreached > 0 { notTaken.append("\(unreached) failed to connect") }
-        if unanswered > 0 { notTaken.append("\(unanswered) without a response") }
-        let others = otherwise.sorted { $0.key < $1.key }.map { "\($0.value) \($0.key)" }.joined(separator: ", ")
-        let duplicates = discarded == 0 ? "" : "(\(counted(discarded, "duplicate result")) discarded)"
+        var failedSubmissions: [String] = []
+        if rejected > 0 { failedSubmissions.append("\(rejected) rejected") }
+        if connectionFailures > 0 { failedSubmissions.append("\(connectionFailures) failed to connect") }
+        if indeterminate > 0 { failedSubmissions.append("\(indeterminate) without a response") }
+        let others = otherStatuses.sorted { $0.key < $1.key }.map { "\($0.value) \($0.key)" }.joined(separator: ", ")
+        let duplicates = discarded == 0 ? "" : "(\(pluralize(discarded, "duplicate result")) discarded)"
         var lines = [
             line("Kills", kills), line("Pauses", pauses),
             line(
-                "Accepted", accepted, notTaken.isEmpty ? "" : "(other submissions: \(notTaken.joined(separator: ", ")))"
+                "Accepted", accepted,
+                failedSubmissions.isEmpty ? "" : "(other submissions: \(failedSubmissions.joined(separator: ", ")))"
             ),
             line("Completed", completed, others.isEmpty ? "" : "(other tasks: \(others))"),
-            line("Lost", lost.count, Self.sample(lost), isBad: !lost.isEmpty),
+            line("Lost", lost.count, Self.abbreviatedIDs(lost), isBad: !lost.isEmpty),
             line(
-                "Conflicting results", recordedTwice.count,
-                recordedTwice.isEmpty ? duplicates : Self.sample(recordedTwice), isBad: !recordedTwice.isEmpty),
-            line("Ran more than once", runTwice.values.reduce(0, +)),
+                "Conflicting results", conflictingResults.count,
+                conflictingResults.isEmpty ? duplicates : Self.abbreviatedIDs(conflictingResults),
+                isBad: !conflictingResults.isEmpty),
+            line("Ran more than once", rerunCounts.values.reduce(0, +)),
         ]
-        let order: [Cause] = [.interrupted, .fault, .retried, .unexplained]
-        for cause in order { if let count = runTwice[cause] { lines.append("  \(count) \(cause.text)") } }
-        if !ended.isEmpty {
-            lines.append(terminal.paint("Exited unexpectedly (see the logs): \(ended.joined(separator: ", "))", .red))
+        let order: [RerunCause] = [.interrupted, .fault, .retried, .unexplained]
+        for cause in order { if let count = rerunCounts[cause] { lines.append("  \(count) \(cause.text)") } }
+        if !unexpectedExits.isEmpty {
+            lines.append(
+                terminal.colorize(
+                    "Exited unexpectedly (see the logs): \(unexpectedExits.joined(separator: ", "))", .red))
         }
         return lines
     }
 
-    private static func sample(_ ids: [TaskID]) -> String {
+    private static func abbreviatedIDs(_ ids: [TaskID]) -> String {
         ids.prefix(3).map(\.description).joined(separator: ", ") + (ids.count > 3 ? ", ..." : "")
     }
 }
@@ -194,20 +208,21 @@ struct DrillDocument: Encodable {
         pauses = report.pauses
         accepted = report.accepted
         completed = report.completed
-        otherStatuses = report.otherwise
+        otherStatuses = report.otherStatuses
         lost = report.lost.map(\.description)
-        conflictingResults = report.recordedTwice.map(\.description)
+        conflictingResults = report.conflictingResults.map(\.description)
         discardedResults = report.discarded
-        let causes = report.runTwice
+        let causes = report.rerunCounts
         ranMoreThanOnce = [
             "interrupted": causes[.interrupted, default: 0], "start_not_replicated": causes[.fault, default: 0],
             "retried": causes[.retried, default: 0], "unexplained": causes[.unexplained, default: 0],
         ]
         failedSubmissions = [
-            "rejected": report.refused, "connection_failed": report.unreached, "no_response": report.unanswered,
+            "rejected": report.rejected, "connection_failed": report.connectionFailures,
+            "no_response": report.indeterminate,
         ]
-        unexpectedExits = report.ended
-        failoverSeconds = report.recoveries.map { $0 / .seconds(1) }
-        backlogSeconds = report.backlogs.map { $0 / .seconds(1) }
+        unexpectedExits = report.unexpectedExits
+        failoverSeconds = report.failoverTimes.map { $0 / .seconds(1) }
+        backlogSeconds = report.backlogTimes.map { $0 / .seconds(1) }
     }
 }

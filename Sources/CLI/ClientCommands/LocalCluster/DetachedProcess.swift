@@ -38,7 +38,7 @@ func launchDetached(
     sigfillset(&all)
     try check(posix_spawnattr_setsigmask(&attributes, &none))
     try check(posix_spawnattr_setsigdefault(&attributes, &all))
-    let flags = newSession | Int16(POSIX_SPAWN_SETSIGMASK) | Int16(POSIX_SPAWN_SETSIGDEF)
+    let flags = newSessionFlag | Int16(POSIX_SPAWN_SETSIGMASK) | Int16(POSIX_SPAWN_SETSIGDEF)
     try check(posix_spawnattr_setflags(&attributes, flags))
 
     var pid: pid_t = 0
@@ -70,7 +70,7 @@ func withCStrings<Result>(
 
 /// `POSIX_SPAWN_SETSID` of glibc 2.26 and later, which Swift does not import: a session of its own, so that neither the end
 /// of the terminal nor Ctrl-C reaches it.
-private let newSession: Int16 = 0x80
+private let newSessionFlag: Int16 = 0x80
 
 private func openDescriptors() throws(LaunchError) -> [Int32] {
     do {

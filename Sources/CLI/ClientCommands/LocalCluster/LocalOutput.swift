@@ -6,11 +6,15 @@ struct LocalOutput: ParsableArguments {
     var json = false
 
     /// Prints a line for people. With `--json` it is left out, so that standard output holds a single document.
-    func say(_ line: String) { if !json { ApusClientCommands.say(line) } }
+    func printMessage(_ line: String) { if !json { ApusClientCommands.printOutput(line) } }
 
     /// Prints the sentence, or with `--json` the state of the node.
-    func report(_ node: ClusterState.Node, _ sentence: String) throws {
-        if json { try ApusClientCommands.say(encoding: LocalNodeDocument(node)) } else { ApusClientCommands.say(sentence) }
+    func printNodeState(_ node: LocalClusterState.Node, _ message: String) throws {
+        if json {
+            try ApusClientCommands.printJSON(encoding: LocalNodeDocument(node))
+        } else {
+            ApusClientCommands.printOutput(message)
+        }
     }
 }
 
@@ -22,17 +26,17 @@ struct LocalNodeDocument: Encodable {
     var state: String
     var pid: Int32?
 
-    init(_ node: ClusterState.Node) {
+    init(_ node: LocalClusterState.Node) {
         name = node.name
         url = node.url
         pid = node.process?.pid
-        switch (node.condition, node.lastAction?.kind) {
+        switch (node.processStatus, node.lastAction?.kind) {
         // SIGSTOP takes effect asynchronously, so a node that was just paused may still appear to run.
         case (.running, .paused), (.paused, _): state = "paused"
         case (.running, _): state = "running"
         case (.killed, _): state = "killed"
         case (.stopped, _): state = "stopped"
-        case (.ended, _): state = "exited"
+        case (.exited, _): state = "exited"
         }
     }
 }
@@ -46,7 +50,7 @@ struct LocalClusterDocument: Encodable {
     /// Nil unless Redis is running.
     var redisPort: UInt16?
 
-    init(_ state: ClusterState?, in home: ClusterFolder) {
+    init(_ state: LocalClusterState?, in home: LocalClusterDirectory) {
         name = state?.cluster
         directory = home.path
         nodes = (state?.nodes ?? []).map(LocalNodeDocument.init)

@@ -5,20 +5,21 @@ import Foundation
 ///
 /// Every write is in its log when it is answered: results outlive `down`, and a Redis that is killed.
 struct LocalRedis {
-    let home: ClusterFolder
+    let home: LocalClusterDirectory
 
     /// Starts Redis unless it is running, and returns a message for the user. The port is kept, since running nodes use it.
     ///
     /// A cluster that has never had a Redis goes without one while `redis-server` is not installed. It gets one only when all
     /// its nodes are stopped, so that they all store results in the same place.
-    func ensure(in state: inout ClusterState) async throws -> String {
+    func ensureRunning(in state: inout LocalClusterState) async throws -> String {
         if state.redis == nil {
             let consequence = "Nodes find each other through seeds and store results themselves."
             if findExecutable("redis-server") == nil {
                 return "The cluster is running without Redis, because redis-server is not installed. \(consequence)"
             }
             if state.nodes.contains(where: { $0.process?.isAlive == true }) {
-                return "The cluster is running without Redis. To add it, run `\(calledAs) down` and `\(calledAs) up`."
+                return
+                    "The cluster is running without Redis. To add it, run `\(programName) down` and `\(programName) up`."
             }
         }
         if let redis = state.redis, let process = redis.process, process.isAlive {
@@ -28,21 +29,21 @@ struct LocalRedis {
             }
             return "Redis is running on port \(redis.port)."
         }
-        let port = try port(for: state)
+        let port = try choosePort(for: state)
         let process = try await start(port: port, password: try home.redisPassword(of: state))
-        state.redis = ClusterState.Redis(port: port, process: process)
+        state.redis = LocalClusterState.Redis(port: port, process: process)
         try home.save(state)
         return "Started Redis on port \(port)."
     }
 
-    private func port(for state: ClusterState) throws -> UInt16 {
+    private func choosePort(for state: LocalClusterState) throws -> UInt16 {
         if let port = state.redis?.port {
             if Ports.isFree(port) { return port }
             if state.nodes.contains(where: { $0.process?.isAlive == true }) {
-                let holder = Ports.holder(of: port).map { " by \($0)" } ?? ""
+                let holder = Ports.listeningProcess(of: port).map { " by \($0)" } ?? ""
                 throw CommandFailure(
                     "cannot restart Redis: the running nodes expect it on port \(port), which is in use\(holder); "
-                        + "free the port, or run `\(calledAs) down` and `\(calledAs) up`")
+                        + "free the port, or run `\(programName) down` and `\(programName) up`")
             }
         }
         // Not the usual port, so that nobody takes this one for the machine's own.
@@ -56,52 +57,53 @@ struct LocalRedis {
         guard let executable = findExecutable("redis-server") else {
             throw CommandFailure(
                 "the cluster in \(home.path) stores its results in Redis, but redis-server is not in PATH; "
-                    + "install it, or delete the cluster with `\(calledAs) down --wipe`")
+                    + "install it, or delete the cluster with `\(programName) down --wipe`")
         }
-        try home.create(home.redisFolder)
-        let log = home.redisFolder + "/log"
+        try home.createDirectory(home.redisDirectory)
+        let log = home.redisDirectory + "/log"
         // A Redis that is told to keep a log, and finds none, does not look at the snapshot that an earlier version left.
-        let isFollowing = !hasFile("dump.rdb") || hasFile("appendonlydir") || hasFile("appendonly.aof")
+        let startsWithAOF = !hasFile("dump.rdb") || hasFile("appendonlydir") || hasFile("appendonly.aof")
         let process = try launchDetached(
             executable,
             [
-                "--port", String(port), "--bind", "127.0.0.1", "--dir", home.redisFolder, "--daemonize", "no",
-                "--pidfile", home.redisFolder + "/pid", "--appendonly", isFollowing ? "yes" : "no",
+                "--port", String(port), "--bind", "127.0.0.1", "--dir", home.redisDirectory, "--daemonize", "no",
+                "--pidfile", home.redisDirectory + "/pid", "--appendonly", startsWithAOF ? "yes" : "no",
                 // The log has everything: snapshots beside it would take as much time as the results themselves.
                 "--save", "",
             ] + (password == nil ? [] : ["--include", home.redisPasswordFile]),
             environment: ProcessInfo.processInfo.environment, log: log)
-        let answers = try await eventually(within: .seconds(15), every: .milliseconds(20)) {
+        let isResponding = try await pollUntil(within: .seconds(15), every: .milliseconds(20)) {
             guard process.isAlive else { return true }
-            return isItself(process, on: port, password: password)
+            return isListening(process, on: port, password: password)
         }
-        guard answers, process.isAlive else {
+        guard isResponding, process.isAlive else {
             process.signal(SIGKILL)
-            throw CommandFailure("Redis failed to start on port \(port); its log ends with:\n" + lastLines(of: log, 10))
+            throw CommandFailure(
+                "Redis failed to start on port \(port); its log ends with:\n" + logExcerpt(of: log, 10))
         }
-        if !isFollowing { _ = askRedis(port, "CONFIG SET appendonly yes") }
+        if !startsWithAOF { _ = sendRedisCommand(port, "CONFIG SET appendonly yes") }
         return process
     }
 
     private func hasFile(_ name: String) -> Bool {
-        FileManager.default.fileExists(atPath: home.redisFolder + "/" + name)
+        FileManager.default.fileExists(atPath: home.redisDirectory + "/" + name)
     }
 
     /// Whether the Redis that answers on `port` is that process, and not another that was faster.
-    private func isItself(_ process: ProcessIdentity, on port: UInt16, password: String?) -> Bool {
-        askRedis(port, (password.map { "AUTH \($0)\r\n" } ?? "") + "INFO server")?.contains(
+    private func isListening(_ process: ProcessIdentity, on port: UInt16, password: String?) -> Bool {
+        sendRedisCommand(port, (password.map { "AUTH \($0)\r\n" } ?? "") + "INFO server")?.contains(
             "process_id:\(process.pid)\r\n") == true
     }
 }
 
 /// What the Redis on a port of this machine answers to one command, as far as it comes in one piece; nil if none listens.
-func askRedis(_ port: UInt16, _ command: String) -> String? {
+func sendRedisCommand(_ port: UInt16, _ command: String) -> String? {
     let descriptor = socket(AF_INET, Int32(SOCK_STREAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
     guard descriptor >= 0 else { return nil }
     defer { close(descriptor) }
-    var limit = timeval(tv_sec: 1, tv_usec: 0)
-    setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &limit, socklen_t(MemoryLayout<timeval>.size))
-    var address = Ports.loopback(port)
+    var timeout = timeval(tv_sec: 1, tv_usec: 0)
+    setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &timeout, socklen_t(MemoryLayout<timeval>.size))
+    var address = Ports.loopbackAddress(port)
     let connected = withUnsafePointer(to: &address) { pointer in
         pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
             connect(descriptor, $0, socklen_t(MemoryLayout<sockaddr_in>.size)) == 0
@@ -110,20 +112,20 @@ func askRedis(_ port: UInt16, _ command: String) -> String? {
     guard connected else { return nil }
     let request = Array((command + "\r\n").utf8)
     guard send(descriptor, request, request.count, Int32(MSG_NOSIGNAL)) == request.count else { return nil }
-    var answer = [UInt8](repeating: 0, count: 4096)
-    let count = recv(descriptor, &answer, answer.count, 0)
-    return count > 0 ? String(decoding: answer[..<count], as: UTF8.self) : nil
+    var response = [UInt8](repeating: 0, count: 4096)
+    let count = recv(descriptor, &response, response.count, 0)
+    return count > 0 ? String(decoding: response[..<count], as: UTF8.self) : nil
 }
 
 /// The program of that name in `PATH`.
 func findExecutable(_ name: String) -> String? {
-    let folders = ProcessInfo.processInfo.environment["PATH"] ?? "/usr/local/bin:/usr/bin:/bin"
-    return folders.split(separator: ":").map { "\($0)/\(name)" }
+    let directories = ProcessInfo.processInfo.environment["PATH"] ?? "/usr/local/bin:/usr/bin:/bin"
+    return directories.split(separator: ":").map { "\($0)/\(name)" }
         .first { FileManager.default.isExecutableFile(atPath: $0) }
 }
 
 /// The end of a log, indented, for an error.
-func lastLines(of path: String, _ count: Int) -> String {
+func logExcerpt(of path: String, _ count: Int) -> String {
     // Dropped: that is what the user is told.
     guard let text = try? String(contentsOfFile: path, encoding: .utf8), !text.isEmpty else {
         return "  (\(path) is empty or unreadable)"

@@ -5,14 +5,14 @@ enum PortChoice: Equatable, Sendable {
     /// The first free ones from 8000 up.
     case automatic
 
-    static let standard = PortChoice.fixed(from: 8000)
+    static let defaultPorts = PortChoice.fixed(from: 8000)
 
     /// As the nodes that there are have them: in their row, or anywhere if they have none.
-    static func following(_ nodes: [ClusterState.Node]) -> PortChoice {
-        guard let first = nodes.first else { return .standard }
+    static func inferred(from nodes: [LocalClusterState.Node]) -> PortChoice {
+        guard let first = nodes.first else { return .defaultPorts }
         let start = Int(first.httpPort) - first.index + 1
-        let isRow = nodes.allSatisfy { Int($0.httpPort) == start + $0.index - 1 }
-        return UInt16(exactly: start).flatMap { isRow ? .fixed(from: $0) : nil } ?? .automatic
+        let isConsecutive = nodes.allSatisfy { Int($0.httpPort) == start + $0.index - 1 }
+        return UInt16(exactly: start).flatMap { isConsecutive ? .fixed(from: $0) : nil } ?? .automatic
     }
 
     /// `auto`, or the port of node 1.
@@ -39,7 +39,7 @@ enum PortChoice: Equatable, Sendable {
                 throw CommandFailure(
                     "port \(Int(start) + index - 1) for node-\(index) is out of range; choose a lower --ports value")
             }
-            try requireFree(port, for: "node-\(index)")
+            try requireFreePort(port, for: "node-\(index)")
             guard !taken.contains(port) else {
                 throw CommandFailure(
                     "port \(port) for node-\(index) is assigned to another node of this cluster; use `apus up --ports auto`"
@@ -51,9 +51,9 @@ enum PortChoice: Equatable, Sendable {
 }
 
 /// Throws an error that names the port, and who has it as far as can be seen.
-func requireFree(_ port: UInt16, for node: String) throws {
+func requireFreePort(_ port: UInt16, for node: String) throws {
     if Ports.isFree(port) { return }
-    let holder = Ports.holder(of: port) ?? "another process"
+    let holder = Ports.listeningProcess(of: port) ?? "another process"
     throw CommandFailure(
         "port \(port) for \(node) is in use by \(holder); stop that process, or use free ports with "
             + "`apus up --ports auto`")

@@ -21,7 +21,7 @@ enum Ports {
             var yes: Int32 = 1
             setsockopt(descriptor, SOL_SOCKET, SO_REUSEADDR, &yes, socklen_t(MemoryLayout<Int32>.size))
         }
-        var address = loopback(port)
+        var address = loopbackAddress(port)
         return withUnsafePointer(to: &address) { pointer in
             pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { address in
                 guard bind(descriptor, address, socklen_t(MemoryLayout<sockaddr_in>.size)) == 0 else { return false }
@@ -31,7 +31,7 @@ enum Ports {
         }
     }
 
-    static func loopback(_ port: UInt16) -> sockaddr_in {
+    static func loopbackAddress(_ port: UInt16) -> sockaddr_in {
         var address = sockaddr_in()
         address.sin_family = sa_family_t(AF_INET)
         address.sin_port = port.bigEndian
@@ -40,12 +40,12 @@ enum Ports {
     }
 
     /// Who listens on a TCP port, as far as this user may see: `redis-server (PID 812)`.
-    static func holder(of port: UInt16) -> String? {
-        let inodes = ["/proc/net/tcp", "/proc/net/tcp6"].flatMap { listeners(in: $0, port: port) }
+    static func listeningProcess(of port: UInt16) -> String? {
+        let inodes = ["/proc/net/tcp", "/proc/net/tcp6"].flatMap { listenerInodes(in: $0, port: port) }
         guard !inodes.isEmpty else { return nil }
         let links = Set(inodes.map { "socket:[\($0)]" })
-        for pid in entries("/proc").compactMap({ Int32($0) }).sorted() {
-            for descriptor in entries("/proc/\(pid)/fd") {
+        for pid in directoryEntries("/proc").compactMap({ Int32($0) }).sorted() {
+            for descriptor in directoryEntries("/proc/\(pid)/fd") {
                 // The process may end, or close the descriptor, while we look.
                 // Dropped: it was closed meanwhile.
                 let link = try? FileManager.default.destinationOfSymbolicLink(atPath: "/proc/\(pid)/fd/\(descriptor)")
@@ -60,7 +60,7 @@ enum Ports {
 
     /// Inodes of the sockets that listen on `port`. Columns of the table: number, local address, remote address, state
     /// (0A: listening), ..., the tenth is the inode.
-    private static func listeners(in table: String, port: UInt16) -> [Substring] {
+    private static func listenerInodes(in table: String, port: UInt16) -> [Substring] {
         // Without IPv6 there is no second table. The kernel hands out a long one in pieces, of which `String(contentsOfFile:)` reads
         // only the first.
         // Dropped: without IPv6 there is no second table.
@@ -74,9 +74,9 @@ enum Ports {
         }
     }
 
-    private static func entries(_ folder: String) -> [String] {
+    private static func directoryEntries(_ directory: String) -> [String] {
         // Folders of other users' processes cannot be read: their sockets stay unknown.
         // Dropped: others' processes stay unknown.
-        (try? FileManager.default.contentsOfDirectory(atPath: folder)) ?? []
+        (try? FileManager.default.contentsOfDirectory(atPath: directory)) ?? []
     }
 }

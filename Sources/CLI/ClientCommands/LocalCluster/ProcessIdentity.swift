@@ -8,7 +8,7 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
         /// By SIGSTOP.
         case stopped
         /// Ended; a zombie that nobody has waited for counts as ended.
-        case gone
+        case exited
     }
 
     let pid: Int32
@@ -17,24 +17,24 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
 
     /// Nil if there is no such process.
     init?(pid: Int32) {
-        guard let status = Self.status(of: pid), let boot = Self.currentBoot else { return nil }
+        guard let status = Self.readStatus(of: pid), let boot = Self.currentBootID else { return nil }
         self.pid = pid
         startTicks = status.startTicks
         self.boot = boot
     }
 
     var state: State {
-        guard boot == Self.currentBoot, let status = Self.status(of: pid), status.startTicks == startTicks else {
-            return .gone
+        guard boot == Self.currentBootID, let status = Self.readStatus(of: pid), status.startTicks == startTicks else {
+            return .exited
         }
         switch status.letter {
-        case "Z", "X", "x": return .gone
+        case "Z", "X", "x": return .exited
         case "T", "t": return .stopped
         default: return .running
         }
     }
 
-    var isAlive: Bool { state != .gone }
+    var isAlive: Bool { state != .exited }
 
     /// False if the process has ended, or is not ours to signal.
     @discardableResult
@@ -43,10 +43,10 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
     }
 
     /// Waits until it has ended. False if it has not at the deadline.
-    func awaitEnd(for limit: Duration) async throws -> Bool {
-        try await eventually(within: limit, every: .milliseconds(20)) {
+    func waitForExit(within timeout: Duration) async throws -> Bool {
+        try await pollUntil(within: timeout, every: .milliseconds(20)) {
             reap()
-            return state == .gone
+            return state == .exited
         }
     }
 
@@ -56,9 +56,9 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
         _ = waitpid(pid, &status, WNOHANG)
     }
 
-    private static var currentBoot: String? { contents(of: "/proc/sys/kernel/random/boot_id")?.trimmed }
+    private static var currentBootID: String? { contents(of: "/proc/sys/kernel/random/boot_id")?.trimmed }
 
-    private static func status(of pid: Int32) -> (letter: Character, startTicks: UInt64)? {
+    private static func readStatus(of pid: Int32) -> (letter: Character, startTicks: UInt64)? {
         // The name of the program stands in parentheses and may hold anything: what counts begins after the last one.
         guard let text = contents(of: "/proc/\(pid)/stat"), let parenthesis = text.lastIndex(of: ")") else {
             return nil
@@ -74,13 +74,13 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
 }
 
 /// Asks again and again until `condition` holds. False if it does not at the deadline.
-func eventually(
-    within limit: Duration, every pause: Duration, _ condition: () async throws -> Bool
+func pollUntil(
+    within timeout: Duration, every interval: Duration, _ condition: () async throws -> Bool
 ) async throws -> Bool {
-    let deadline = ContinuousClock.now + limit
+    let deadline = ContinuousClock.now + timeout
     while true {
         if try await condition() { return true }
         if ContinuousClock.now >= deadline { return false }
-        try await Task.sleep(for: pause)
+        try await Task.sleep(for: interval)
     }
 }

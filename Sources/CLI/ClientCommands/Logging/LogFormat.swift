@@ -14,7 +14,7 @@ package enum LogFormat: String, Sendable {
 
     /// `auto` is text wherever people read: on a terminal, in a file (such as those of `up`, which `logs` shows, or of a shell's `2>`), and
     /// in the journal of systemd. What remains are pipes and sockets: there a collector listens, of containers above all, and gets JSON.
-    package init(_ choice: Choice, descriptor: Int32 = STDERR_FILENO, journal: String?) {
+    package init(_ choice: Choice, descriptor: Int32 = STDERR_FILENO, journalStream: String?) {
         switch choice {
         case .text: self = .text
         case .json: self = .json
@@ -26,7 +26,7 @@ package enum LogFormat: String, Sendable {
             }
             let isPipe = status.st_mode & S_IFMT == S_IFIFO || status.st_mode & S_IFMT == S_IFSOCK
             // systemd says so in `JOURNAL_STREAM`, which programs that are started from there inherit.
-            let isJournal = journal == "\(status.st_dev):\(status.st_ino)"
+            let isJournal = journalStream == "\(status.st_dev):\(status.st_ino)"
             self = isPipe && !isJournal ? .json : .text
         }
     }

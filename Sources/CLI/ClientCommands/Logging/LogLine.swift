@@ -10,16 +10,18 @@ struct LogLine {
     private let message: String
     private let node: String
     /// First what many events have.
-    private let rest: [(key: String, value: String)]
+    private let extraFields: [(key: String, value: String)]
 
     init(at time: Timestamp, _ level: Logger.Level, _ message: String, node: NodeName, _ metadata: Logger.Metadata) {
         (self.time, self.level, self.message, self.node) = (time, level.rawValue, message, node.rawValue)
-        rest = Self.ordered(metadata.map { ($0, "\($1)") })
+        extraFields = Self.sortedForDisplay(metadata.map { ($0, "\($1)") })
     }
 
-    private static func ordered(_ fields: [(key: String, value: String)]) -> [(key: String, value: String)] {
-        let known = JSONLogLine.known + ["reason", "effect"]
-        return fields.sorted { (known.firstIndex(of: $0.0) ?? .max, $0.0) < (known.firstIndex(of: $1.0) ?? .max, $1.0) }
+    private static func sortedForDisplay(_ fields: [(key: String, value: String)]) -> [(key: String, value: String)] {
+        let leadingKeys = JSONLogLine.commonKeys + ["reason", "effect"]
+        return fields.sorted {
+            (leadingKeys.firstIndex(of: $0.0) ?? .max, $0.0) < (leadingKeys.firstIndex(of: $1.0) ?? .max, $1.0)
+        }
     }
 
     /// Nil: it is no event in JSON.
@@ -27,7 +29,7 @@ struct LogLine {
         guard bytes.first == UInt8(ascii: "{"),
             // Dropped: most lines of a log are no JSON.
             var fields = try? JSONDecoder().decode([String: JSONValue].self, from: Data(bytes)),
-            case .string(let told)? = fields.removeValue(forKey: "time"), let time = Timestamp(rfc3339: told),
+            case .string(let timeText)? = fields.removeValue(forKey: "time"), let time = Timestamp(rfc3339: timeText),
             case .string(let level)? = fields.removeValue(forKey: "level"),
             case .string(let message)? = fields.removeValue(forKey: "message")
         else { return nil }
@@ -35,7 +37,7 @@ struct LogLine {
         self.level = level
         self.message = message
         node = if case .string(let name)? = fields.removeValue(forKey: "node") { name } else { "" }
-        rest = Self.ordered(
+        extraFields = Self.sortedForDisplay(
             fields.map { key, value in
                 if case .string(let text) = value { return (key, text) }
                 return (key, String(decoding: JSONWriter.bytes(of: value), as: UTF8.self))
@@ -45,10 +47,11 @@ struct LogLine {
     /// One line, unless the message or a value has several. Control characters are escaped.
     func text(terminal: Terminal) -> String {
         let name = level.padding(toLength: 8, withPad: " ", startingAt: 0)
-        let fields = rest.map { " " + terminal.paint("\($0.key)=", .grey) + Self.quotedIfNeeded($0.value) }.joined()
+        let fields = extraFields.map { " " + terminal.colorize("\($0.key)=", .gray) + Self.quotedIfNeeded($0.value) }
+            .joined()
         let source = node.isEmpty ? "" : node + ": "
-        let line = "\(LocalTime.text(time)) \(terminal.paint(name, colour)) \(source)\(message)"
-        return rendered(line + (fields.isEmpty ? "" : " " + fields), lineEnd: "\n    ")
+        let line = "\(LocalTime.format(time)) \(terminal.colorize(name, color)) \(source)\(message)"
+        return renderForTerminal(line + (fields.isEmpty ? "" : " " + fields), lineEnd: "\n    ")
     }
 
     /// Quotes a value with spaces, so that it does not run into the next key. Lists and multi-line text are clear without.
@@ -57,11 +60,11 @@ struct LogLine {
         return "\"" + value.replacing("\"", with: "\\\"") + "\""
     }
 
-    private var colour: Terminal.Colour? {
+    private var color: Terminal.Color? {
         switch level {
         case "critical", "error": .red
         case "warning": .yellow
-        case "trace", "debug": .grey
+        case "trace", "debug": .gray
         default: nil
         }
     }

@@ -6,7 +6,7 @@ struct LogTail {
     private var file: Int32
     private var position: Int
     /// The beginning of a line whose end is not there yet.
-    private var open: [UInt8] = []
+    private var partialLine: [UInt8] = []
 
     /// - Parameter lines: how many of what is there.
     init(_ path: String, lines: Int) throws {
@@ -14,10 +14,10 @@ struct LogTail {
         file = -1
         position = 0
         try reopen()
-        position = Self.beginning(ofLast: lines, in: file)
+        position = Self.startOffset(ofLast: lines, in: file)
     }
 
-    private static let block = 1 << 16
+    private static let blockBytes = 1 << 16
 
     private mutating func reopen() throws {
         if file >= 0 { close(file) }
@@ -27,18 +27,18 @@ struct LogTail {
     }
 
     /// Where so many lines begin, found from the end: a log may be large.
-    private static func beginning(ofLast lines: Int, in file: Int32) -> Int {
+    private static func startOffset(ofLast lines: Int, in file: Int32) -> Int {
         let size = lseek(file, 0, SEEK_END)
         var end = size
-        var left = lines
+        var remainingLines = lines
         while end > 0 {
-            let begin = max(0, end - block)
+            let begin = max(0, end - blockBytes)
             let bytes = read(file, at: begin, upTo: end - begin)
             for index in bytes.indices.reversed() where bytes[index] == UInt8(ascii: "\n") {
                 // The end of the last line begins none.
                 if begin + index == size - 1 { continue }
-                left -= 1
-                if left <= 0 { return lines == 0 ? size : begin + index + 1 }
+                remainingLines -= 1
+                if remainingLines <= 0 { return lines == 0 ? size : begin + index + 1 }
             }
             end = begin
         }
@@ -52,34 +52,37 @@ struct LogTail {
     }
 
     /// What has come since the last time, in whole lines with their ends; empty: nothing.
-    mutating func more() -> [ArraySlice<UInt8>] {
+    mutating func readNewLines() -> [ArraySlice<UInt8>] {
         var lines: [ArraySlice<UInt8>] = []
         while lines.isEmpty {
-            let bytes = Self.read(file, at: position, upTo: Self.block)
+            let bytes = Self.read(file, at: position, upTo: Self.blockBytes)
             if bytes.isEmpty { return [] }
             position += bytes.count
-            open += bytes
-            var begin = open.startIndex
-            while let end = open[begin...].firstIndex(of: UInt8(ascii: "\n")) {
-                lines.append(open[begin...end])
+            partialLine += bytes
+            var begin = partialLine.startIndex
+            while let end = partialLine[begin...].firstIndex(of: UInt8(ascii: "\n")) {
+                lines.append(partialLine[begin...end])
                 begin = end + 1
             }
-            open.removeFirst(begin)
+            partialLine.removeFirst(begin)
         }
         return lines
     }
 
     /// A last line without an end.
-    mutating func rest() -> [UInt8] {
-        defer { open = [] }
-        return open
+    mutating func takePartialLine() -> [UInt8] {
+        defer { partialLine = [] }
+        return partialLine
     }
 
     /// Goes on with the file that has the name now, if it is another one, or begins again.
-    mutating func follow() throws {
-        var (mine, named) = (stat(), stat())
+    mutating func reopenIfRotated() throws {
+        var (openFile, fileAtPath) = (stat(), stat())
         // While it is being replaced there is none.
-        guard stat(path, &named) == 0, fstat(file, &mine) == 0 else { return }
-        if named.st_ino != mine.st_ino || named.st_dev != mine.st_dev || named.st_size < position { try reopen() }
+        guard stat(path, &fileAtPath) == 0, fstat(file, &openFile) == 0 else { return }
+        if fileAtPath.st_ino != openFile.st_ino || fileAtPath.st_dev != openFile.st_dev || fileAtPath.st_size < position
+        {
+            try reopen()
+        }
     }
 }

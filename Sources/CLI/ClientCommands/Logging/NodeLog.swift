@@ -6,13 +6,13 @@ package import Logging
 /// Where the loggers of a node write: a line of text or of JSON for each event, to the standard error.
 ///
 /// The level is the shared one, unless one was set for a logger of its own.
-package struct NodeLog: LogHandler {
-    private let shared: SharedLogLevel
+package struct NodeLogHandler: LogHandler {
+    private let sharedLevel: SharedLogLevel
     private let node: NodeName
     private let write: @Sendable (String) -> Void
     /// Where people read it; nil: JSON.
     private let terminal: Terminal?
-    private var own: Logger.Level?
+    private var levelOverride: Logger.Level?
 
     /// - Parameter write: takes lines, each with its end.
     package init(
@@ -21,14 +21,14 @@ package struct NodeLog: LogHandler {
     ) {
         self.node = node
         self.write = write
-        shared = level
+        sharedLevel = level
         terminal = format == .text ? Terminal(descriptor: STDERR_FILENO) : nil
         metadataProvider = LoggingSystem.metadataProvider
     }
 
     package var logLevel: Logger.Level {
-        get { own ?? shared.level }
-        set { own = newValue }
+        get { levelOverride ?? sharedLevel.level }
+        set { levelOverride = newValue }
     }
 
     package var metadata: Logger.Metadata = [:]

@@ -22,39 +22,39 @@ package final class StandardError: Sendable {
     private let capacity: Int
     private let state = Mutex(State())
     /// Of this process, for good.
-    private let all = Atomic<UInt64>(0)
+    private let totalDropped = Atomic<UInt64>(0)
 
     init(descriptor: Int32, capacity: Int = 1 << 20) {
         self.descriptor = descriptor
         self.capacity = capacity
     }
 
-    package var loss: LogLoss {
-        LogLoss(lines: all.load(ordering: .relaxed), isGoingOn: state.withLock { $0.dropped > 0 })
+    package var loss: DroppedLogLines {
+        DroppedLogLines(lines: totalDropped.load(ordering: .relaxed), isOngoing: state.withLock { $0.dropped > 0 })
     }
 
     func write(_ line: String) {
-        let isFirst = state.withLock { state in
+        let needsDrainThread = state.withLock { state in
             var rest = Array(line.utf8)[...]
-            if state.queue.isEmpty, !state.isDraining { rest = writeAtOnce(rest) }
+            if state.queue.isEmpty, !state.isDraining { rest = writeWithoutBlocking(rest) }
             guard !rest.isEmpty else { return false }
             guard state.queue.count + rest.count <= capacity else {
                 state.dropped += 1
-                all.add(1, ordering: .relaxed)
+                totalDropped.add(1, ordering: .relaxed)
                 return false
             }
             state.queue += rest
             defer { state.isDraining = true }
             return !state.isDraining
         }
-        if isFirst { drain() }
+        if needsDrainThread { startDrainThread() }
     }
 
     /// What did not fit. Another process may fill the pipe between the look and the write: that would wait for a moment, so
     /// only as much is written as a pipe that has room takes at once.
-    private func writeAtOnce(_ bytes: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
+    private func writeWithoutBlocking(_ bytes: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
         var rest = bytes
-        while !rest.isEmpty, hasRoom(within: 0) {
+        while !rest.isEmpty, isWritable(within: 0) {
             guard let count = writeSome(rest.prefix(Int(PIPE_BUF))) else { return [] }
             rest = rest.dropFirst(count)
         }
@@ -62,10 +62,10 @@ package final class StandardError: Sendable {
     }
 
     /// - Parameter limit: in milliseconds; -1: none.
-    private func hasRoom(within limit: Int32) -> Bool {
+    private func isWritable(within timeoutMilliseconds: Int32) -> Bool {
         var poll = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
         // An error, or nobody at the other end: the write tells, and does not wait.
-        return Glibc.poll(&poll, 1, limit) > 0
+        return Glibc.poll(&poll, 1, timeoutMilliseconds) > 0
     }
 
     /// Nil: nobody reads any more.
@@ -74,10 +74,10 @@ package final class StandardError: Sendable {
         return count > 0 ? count : count < 0 && (errno == EINTR || errno == EAGAIN) ? 0 : nil
     }
 
-    private func drain() {
+    private func startDrainThread() {
         let thread = Thread { [self] in
-            while let part = next() {
-                _ = hasRoom(within: -1)
+            while let part = nextChunk() {
+                _ = isWritable(within: -1)
                 let count = writeSome(part[...])
                 state.withLock { $0.queue.removeFirst(min(count ?? $0.queue.count, $0.queue.count)) }
             }
@@ -86,11 +86,11 @@ package final class StandardError: Sendable {
     }
 
     /// Nil: all is written.
-    private func next() -> [UInt8]? {
+    private func nextChunk() -> [UInt8]? {
         state.withLock { state in
             if state.queue.isEmpty, state.dropped > 0 {
                 state.queue = Array(
-                    "Warning: dropped \(counted(state.dropped, "log line")) because the log was not read fast enough\n"
+                    "Warning: dropped \(pluralize(state.dropped, "log line")) because the log was not read fast enough\n"
                         .utf8)
                 state.dropped = 0
             }
@@ -100,14 +100,14 @@ package final class StandardError: Sendable {
     }
 
     /// Gives who reads it some time for what is left: the last lines tell why a process ends.
-    package func finish() {
+    package func flush() {
         let end = ContinuousClock.now + .seconds(1)
         while state.withLock({ $0.isDraining }), ContinuousClock.now < end { usleep(1000) }
     }
 }
 
 /// Writes all of it, without a buffer. Nothing happens if nobody reads any more.
-func writeWhole(_ bytes: [UInt8], to descriptor: Int32) {
+func writeAll(_ bytes: [UInt8], to descriptor: Int32) {
     var rest = bytes[...]
     while !rest.isEmpty {
         let count = rest.withUnsafeBytes { write(descriptor, $0.baseAddress, $0.count) }

@@ -26,25 +26,25 @@ struct TopDocument: Encodable {
         let table = TopTable(history, by: grouping)
         let cells = Dictionary(table.rows.map { ($0.name, $0.cells) }) { first, _ in first }
         by = grouping.rawValue
-        rows = table.order(by: table.standardOrder, isReversed: false).map { name in
+        rows = table.sortedRowNames(by: table.defaultSortColumn, isReversed: false).map { name in
             var row: [String: Value] = ["name": .text(name)]
             for (column, cell) in zip(table.columns, cells[name] ?? []) {
-                if let key = column.key { row[key] = Value(cell.order) }
+                if let key = column.key { row[key] = Value(cell.sortValue) }
             }
             return row.merging(Self.details(of: name, by: grouping, in: history.last)) { $1 }
         }
     }
 
     /// Values that the table shows as text or merges into another column.
-    private static func details(of name: String, by grouping: TopGrouping, in moment: TopMoment?) -> [String: Value] {
+    private static func details(of name: String, by grouping: TopGrouping, in sample: TopSample?) -> [String: Value] {
         switch grouping {
         case .type:
             return [:]
         case .queue:
-            guard let queue = moment?.queues.first(where: { $0.name == name }) else { return [:] }
+            guard let queue = sample?.queues.first(where: { $0.name == name }) else { return [:] }
             return ["paused": .flag(queue.settings.isPaused), "longest_wait_seconds": Value(queue.oldestAgeSeconds)]
         case .node:
-            guard let member = moment?.cluster.members.first(where: { $0.name == name }) else { return [:] }
+            guard let member = sample?.cluster.members.first(where: { $0.name == name }) else { return [:] }
             return [
                 "state": .text(member.state), "draining": .flag(member.load.isDraining),
                 "slots": .number(Double(member.slots)),

@@ -5,62 +5,63 @@ struct TopList: Equatable {
     private(set) var selected: String?
     private(set) var marked: Set<String> = []
     /// The first row that is seen.
-    private(set) var first = 0
+    private(set) var firstVisibleIndex = 0
     /// The order is renewed although a row is selected.
     var isFollowing = false
     private var orderedAt = -Double.infinity
 
     /// Rows do not move under the eyes of who reads them.
-    private static let orderInterval = 2.0
+    private static let reorderIntervalSeconds = 2.0
 
     /// - Parameters:
     ///   - names: of all rows, in the order that they should have now.
     ///   - isNew: by the user's wish: at once.
-    mutating func renew(_ names: [String], at now: Double, isNew: Bool = false) {
-        let isFree = selected == nil || isFollowing
-        if isNew || isFree && now - orderedAt >= Self.orderInterval {
+    mutating func updateRows(_ names: [String], at now: Double, forceReorder: Bool = false) {
+        let canReorder = selected == nil || isFollowing
+        if forceReorder || canReorder && now - orderedAt >= Self.reorderIntervalSeconds {
             order = names
             orderedAt = now
         } else {
-            let there = Set(names)
+            let present = Set(names)
             let known = Set(order)
-            order = order.filter(there.contains) + names.filter { !known.contains($0) }
+            order = order.filter(present.contains) + names.filter { !known.contains($0) }
         }
         marked.formIntersection(names)
         if let selected, !names.contains(selected) { self.selected = nil }
     }
 
     /// - Parameter height: how many rows are seen.
-    mutating func move(by steps: Int, height: Int) {
+    mutating func moveSelection(by steps: Int, height: Int) {
         guard !order.isEmpty else { return }
         // Without a selection it begins at what is seen: at the top going down, at the bottom going up.
-        let start = selected.flatMap(order.firstIndex) ?? (steps > 0 ? first - 1 : first + height)
+        let start =
+            selected.flatMap(order.firstIndex) ?? (steps > 0 ? firstVisibleIndex - 1 : firstVisibleIndex + height)
         let target = start + steps
         selected = order[min(max(0, target), order.count - 1)]
-        show(height: height)
+        scrollToSelection(height: height)
     }
 
     mutating func deselect() { selected = nil }
 
-    mutating func mark(height: Int) {
+    mutating func toggleMark(height: Int) {
         guard let selected else { return }
         if marked.remove(selected) == nil { marked.insert(selected) }
-        move(by: 1, height: height)
+        moveSelection(by: 1, height: height)
     }
 
-    mutating func unmark() { marked = [] }
+    mutating func clearMarks() { marked = [] }
 
     /// Scrolls so far that the selected row is seen.
-    mutating func show(height: Int) {
+    mutating func scrollToSelection(height: Int) {
         let height = max(1, height)
-        first = min(first, max(0, order.count - height))
-        guard let place = selected.flatMap(order.firstIndex) else { return }
-        if place < first { first = place }
-        if place >= first + height { first = place - height + 1 }
+        firstVisibleIndex = min(firstVisibleIndex, max(0, order.count - height))
+        guard let selectedIndex = selected.flatMap(order.firstIndex) else { return }
+        if selectedIndex < firstVisibleIndex { firstVisibleIndex = selectedIndex }
+        if selectedIndex >= firstVisibleIndex + height { firstVisibleIndex = selectedIndex - height + 1 }
     }
 
-    func visible(height: Int) -> ArraySlice<String> { order.dropFirst(first).prefix(max(0, height)) }
+    func visibleRows(height: Int) -> ArraySlice<String> { order.dropFirst(firstVisibleIndex).prefix(max(0, height)) }
 
     /// What an action is for: the marked rows, or else the selected one.
-    var chosen: [String] { marked.isEmpty ? selected.map { [$0] } ?? [] : order.filter(marked.contains) }
+    var actionTargets: [String] { marked.isEmpty ? selected.map { [$0] } ?? [] : order.filter(marked.contains) }
 }

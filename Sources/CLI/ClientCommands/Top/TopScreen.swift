@@ -26,77 +26,84 @@ struct TopScreen {
     private var height: Int { max(8, terminal.rows ?? 24) }
 
     /// Older data looks old.
-    private static let staleAfter = 5.0
+    private static let staleAfterSeconds = 5.0
     /// For the mark and the pointer before each row.
-    private static let gutter = 2
+    private static let gutterWidth = 2
 
     mutating func lines(_ state: inout TopState) -> [String] {
-        var lines = head(state)
-        let bottom = foot(state)
+        var lines = headerLines(state)
+        let bottom = footerLine(state)
         switch state.layer.page {
         case .table(let grouping):
             state.pausedQueues = Set((data.history.last?.queues ?? []).filter(\.settings.isPaused).map(\.name))
-            lines += table(TopTable(data.history, by: grouping), &state, room: height - lines.count - 1)
+            lines += tableLines(TopTable(data.history, by: grouping), &state, availableLines: height - lines.count - 1)
         case .tasks(let scope):
             let table = TopTable(data.tasks ?? [], of: scope, now: data.date)
-            lines += self.table(table, &state, room: height - lines.count - 1)
-        case .task: lines += text(data.details ?? ["Loading..."], &state, room: height - lines.count - 1)
-        case .keys: lines += text(Self.keys(state.mayWrite), &state, room: height - lines.count - 1)
+            lines += self.tableLines(table, &state, availableLines: height - lines.count - 1)
+        case .task:
+            lines += scrolledLines(data.details ?? ["Loading..."], &state, availableLines: height - lines.count - 1)
+        case .help:
+            lines += scrolledLines(Self.helpLines(state.allowsWrites), &state, availableLines: height - lines.count - 1)
         }
         lines = Array(lines.prefix(height - 1))
         lines += Array(repeating: "", count: height - 1 - lines.count)
-        return (lines + [bottom]).map { ScreenText.clipped($0, to: width) }
+        return (lines + [bottom]).map { ScreenText.truncated($0, to: width) }
     }
 
     // MARK: Around the table
 
-    private var age: Double? { data.history.last.map { data.now - $0.at } }
+    private var dataAgeSeconds: Double? { data.history.last.map { data.now - $0.at } }
 
     /// The cluster in a line, its nodes in another, and where one is.
-    private func head(_ state: TopState) -> [String] {
-        [summary(state), nodes(), tabs(state), ""]
+    private func headerLines(_ state: TopState) -> [String] {
+        [summaryLine(state), nodeLine(), tabLine(state), ""]
     }
 
-    private func summary(_ state: TopState) -> String {
-        guard let moment = data.history.last else { return data.problem ?? "Connecting to the cluster..." }
-        let cluster = moment.cluster
+    private func summaryLine(_ state: TopState) -> String {
+        guard let sample = data.history.last else { return data.problem ?? "Connecting to the cluster..." }
+        let cluster = sample.cluster
         let alive = cluster.members.count { $0.state == "alive" }
         let total = cluster.members.count { $0.state != "left" }
         var parts = [
-            terminal.paint(cluster.name, .bold), terminal.paint(cluster.status, cluster.isHealthy ? .green : .yellow),
+            terminal.colorize(cluster.name, .bold),
+            terminal.colorize(cluster.status, cluster.isHealthy ? .green : .yellow),
         ]
         // Before the figures, which they qualify.
-        if state.isPaused { parts.append(terminal.paint("frozen", .yellow)) }
-        if let age, age > 2, !state.isPaused { parts.append(terminal.paint("updated \(brief(age)) ago", .red)) }
-        parts += ["\(alive)/\(total) nodes", "\(moment.workers.busy)/\(moment.workers.slots) slots"]
+        if state.isPaused { parts.append(terminal.colorize("frozen", .yellow)) }
+        if let dataAgeSeconds, dataAgeSeconds > 2, !state.isPaused {
+            parts.append(terminal.colorize("updated \(formatShortDuration(dataAgeSeconds)) ago", .red))
+        }
+        parts += ["\(alive)/\(total) nodes", "\(sample.workers.busy)/\(sample.workers.slots) slots"]
         if let rate = data.history.completionRate {
             parts.append("\(String(format: rate < 9.95 ? "%.1f" : "%.0f", rate)) tasks/s")
         }
-        if let wait = LongestWait(moment.queues) {
-            parts.append("max wait \(brief(wait.seconds)) (\(wait.isPaused ? "paused" : clipped(wait.queue, 24)))")
+        if let wait = LongestWait(sample.queues) {
+            parts.append(
+                "max wait \(formatShortDuration(wait.seconds)) (\(wait.isPaused ? "paused" : truncateText(wait.queue, to: 24)))"
+            )
         }
         return parts.joined(separator: "  ")
     }
 
     /// Those that need attention first, then as many as there is room for.
-    private func nodes() -> String {
+    private func nodeLine() -> String {
         let members = (data.history.last?.cluster.members ?? []).filter { $0.state != "left" }
         let sorted = members.filter { $0.state != "alive" } + members.filter { $0.state == "alive" }
         var text = ""
-        for (place, member) in sorted.enumerated() {
-            let (word, colour) = member.condition
+        for (position, member) in sorted.enumerated() {
+            let (label, color) = member.displayState
             var next = member.name
             if member.state == "alive" {
-                if word != "alive" { next += " " + terminal.paint(word, colour) }
+                if label != "alive" { next += " " + terminal.colorize(label, color) }
                 let count = "\(member.busy.map(String.init) ?? "?")/\(member.slots)"
                 let shapes = member.slots <= 8 ? member.busy : nil
-                let slots = shapes.map { TopTable.slots($0, of: member.slots, width: 8) } ?? count
-                next += " " + terminal.paint(slots, .cyan)
+                let slots = shapes.map { TopTable.renderSlots($0, of: member.slots, width: 8) } ?? count
+                next += " " + terminal.colorize(slots, .cyan)
             } else {
                 let seconds = data.date - Double(member.since.milliseconds) / 1000
-                next += " " + terminal.paint("\(word) \(ApusClientCommands.age(seconds))", colour)
+                next += " " + terminal.colorize("\(label) \(ApusClientCommands.formatAge(seconds))", color)
             }
-            let rest = sorted.count - place
+            let rest = sorted.count - position
             if ScreenText.width(text) + ScreenText.width(next) + 14 > width, rest > 1 {
                 return text + "and \(rest) more"
             }
@@ -105,96 +112,102 @@ struct TopScreen {
         return text
     }
 
-    private func tabs(_ state: TopState) -> String {
+    private func tabLine(_ state: TopState) -> String {
         let failed = data.history.last?.cluster.deadLetters.count ?? 0
         let tabs: [(String, TopState.Page)] = [
             ("1:types", .table(.type)), ("2:queues", .table(.queue)), ("3:nodes", .table(.node)),
-            ("4:failed" + (failed > 0 ? " (\(compact(failed)))" : ""), .tasks(.failed)),
+            ("4:failed" + (failed > 0 ? " (\(formatCount(failed)))" : ""), .tasks(.failed)),
         ]
         var text = tabs.map { name, page in
-            let isHere = state.layers[0].page == page
+            let isSelected = state.layers[0].page == page
             // Without colours, brackets tell.
-            return isHere ? terminal.paint(terminal.isColoured ? " \(name) " : "[\(name)]", .reversed) : " \(name) "
+            return isSelected
+                ? terminal.colorize(terminal.usesColor ? " \(name) " : "[\(name)]", .reversed) : " \(name) "
         }.joined(separator: " ")
         for layer in state.layers.dropFirst() {
             switch layer.page {
-            case .tasks(let scope): text += " › " + printable(scope.title, lineEnd: " ")
+            case .tasks(let scope): text += " › " + escapeControlCharacters(scope.title, lineEnd: " ")
             case .task: text += " › task"
-            case .keys: text += " › help"
+            case .help: text += " › help"
             case .table: break
             }
         }
         return text
     }
 
-    private func foot(_ state: TopState) -> String {
-        if let question = state.question {
-            return terminal.paint(printable(question.question, lineEnd: " ") + " [y/N]", .yellow)
+    private func footerLine(_ state: TopState) -> String {
+        if let action = state.pendingAction {
+            return terminal.colorize(
+                escapeControlCharacters(action.confirmationPrompt, lineEnd: " ") + " [y/N]", .yellow)
         }
-        if state.isTyping { return "/" + state.layer.filter + "▏  Enter apply  Esc clear" }
-        if let message = state.message { return terminal.paint(printable(message, lineEnd: " "), .yellow) }
+        if state.isEditingFilter { return "/" + state.layer.filter + "▏  Enter apply  Esc clear" }
+        if let message = state.message {
+            return terminal.colorize(escapeControlCharacters(message, lineEnd: " "), .yellow)
+        }
         if let problem = data.problem, data.history.last != nil {
-            return terminal.paint(printable(problem, lineEnd: " "), .red)
+            return terminal.colorize(escapeControlCharacters(problem, lineEnd: " "), .red)
         }
         var hints: [String] = []
         if !state.layer.filter.isEmpty { hints.append("filter \"\(state.layer.filter)\" (Esc clears)") }
         if state.layer.list.isFollowing { hints.append("following") }
-        let leave = state.layers.count > 1 ? "q back" : "q quit"
+        let quitHint = state.layers.count > 1 ? "q back" : "q quit"
         switch state.layer.page {
-        case .table(.queue) where state.mayWrite:
-            hints.append("↑↓ select  Enter tasks  P pause/resume  / filter  < > sort  ? help  \(leave)")
-        case .table: hints.append("↑↓ select  Enter tasks  / filter  < > sort  I reverse  p freeze  ? help  \(leave)")
+        case .table(.queue) where state.allowsWrites:
+            hints.append("↑↓ select  Enter tasks  P pause/resume  / filter  < > sort  ? help  \(quitHint)")
+        case .table:
+            hints.append("↑↓ select  Enter tasks  / filter  < > sort  I reverse  p freeze  ? help  \(quitHint)")
         case .tasks:
-            let changes = state.mayWrite ? "r retry  c cancel" : "/ filter"
-            hints.append("↑↓ select  Enter details  Space mark  \(changes)  ? help  \(leave)")
-        case .task: hints.append("↑↓ scroll  \(state.mayWrite ? "r retry  c cancel  " : "")\(leave)")
-        case .keys: hints.append("↑↓ scroll  \(leave)")
+            let changes = state.allowsWrites ? "r retry  c cancel" : "/ filter"
+            hints.append("↑↓ select  Enter details  Space mark  \(changes)  ? help  \(quitHint)")
+        case .task: hints.append("↑↓ scroll  \(state.allowsWrites ? "r retry  c cancel  " : "")\(quitHint)")
+        case .help: hints.append("↑↓ scroll  \(quitHint)")
         }
-        return terminal.paint(hints.joined(separator: "  "), .grey)
+        return terminal.colorize(hints.joined(separator: "  "), .gray)
     }
 
     // MARK: The rest
 
     /// - Parameter room: lines, with that of the titles.
-    private func table(_ table: TopTable, _ state: inout TopState, room: Int) -> [String] {
+    private func tableLines(_ table: TopTable, _ state: inout TopState, availableLines: Int) -> [String] {
         var table = table
         let isEmpty = table.rows.isEmpty
         table.filter(state.layer.filter)
-        state.height = room - 1
-        (state.columns, state.standardOrder) = (table.columns.count, table.standardOrder)
+        state.height = availableLines - 1
+        (state.columnCount, state.defaultSortColumn) = (table.columns.count, table.defaultSortColumn)
         let sorting = state.sorting
-        let names = table.order(by: sorting.column, isReversed: sorting.isReversed)
-        let order = TopOrder(sorting: sorting, filter: state.layer.filter)
-        state.layer.list.renew(names, at: data.now, isNew: order != state.layer.drawn)
-        state.layer.drawn = order
-        state.layer.list.show(height: state.height)
+        let names = table.sortedRowNames(by: sorting.column, isReversed: sorting.isReversed)
+        let order = TopRowOrder(sorting: sorting, filter: state.layer.filter)
+        state.layer.list.updateRows(names, at: data.now, forceReorder: order != state.layer.lastDrawnOrder)
+        state.layer.lastDrawnOrder = order
+        state.layer.list.scrollToSelection(height: state.height)
         let list = state.layer.list
-        let layout = table.layout(width: max(1, width - Self.gutter))
+        let layout = table.layout(width: max(1, width - Self.gutterWidth))
         let rows = Dictionary(table.rows.map { ($0.name, $0) }) { first, _ in first }
-        let isStale = age ?? 0 > Self.staleAfter && !state.isPaused
-        let plain = Terminal(isColoured: false, isInteractive: terminal.isInteractive)
+        let isStale = dataAgeSeconds ?? 0 > Self.staleAfterSeconds && !state.isPaused
+        let plain = Terminal(usesColor: false, isInteractive: terminal.isInteractive)
         var lines = [
-            "  " + table.titles(layout, sorted: sorting.column, isReversed: sorting.isReversed, terminal: terminal)
+            "  " + table.headerLine(layout, sorted: sorting.column, isReversed: sorting.isReversed, terminal: terminal)
         ]
-        for name in list.visible(height: state.height) {
+        for name in list.visibleRows(height: state.height) {
             guard let row = rows[name] else { continue }
             let isSelected = name == list.selected
             let gutter = (list.marked.contains(name) ? "*" : " ") + (isSelected ? "›" : " ")
             if isSelected {
-                lines.append(terminal.paint(gutter + table.line(row, layout, terminal: plain), .reversed))
+                lines.append(terminal.colorize(gutter + table.rowLine(row, layout, terminal: plain), .reversed))
             } else if isStale {
-                lines.append(terminal.paint(gutter + table.line(row, layout, terminal: plain), .grey))
+                lines.append(terminal.colorize(gutter + table.rowLine(row, layout, terminal: plain), .gray))
             } else {
-                lines.append(gutter + table.line(row, layout, terminal: terminal))
+                lines.append(gutter + table.rowLine(row, layout, terminal: terminal))
             }
         }
         if table.rows.isEmpty, data.history.last != nil {
-            lines.append("  " + (isEmpty ? nothing(state.layer.page) : "No rows match \"\(state.layer.filter)\"."))
+            lines.append(
+                "  " + (isEmpty ? emptyMessage(for: state.layer.page) : "No rows match \"\(state.layer.filter)\"."))
         }
         return lines
     }
 
-    private func nothing(_ page: TopState.Page) -> String {
+    private func emptyMessage(for page: TopState.Page) -> String {
         switch page {
         case .table: "No activity in the last minute."
         case .tasks where data.tasks == nil: "Loading..."
@@ -203,14 +216,14 @@ struct TopScreen {
         }
     }
 
-    private func text(_ lines: [String], _ state: inout TopState, room: Int) -> [String] {
-        let lines = lines.flatMap { ScreenText.folded($0, to: width) }
-        state.height = room
-        state.layer.scroll = min(state.layer.scroll, max(0, lines.count - room))
-        return Array(lines.dropFirst(state.layer.scroll).prefix(room))
+    private func scrolledLines(_ lines: [String], _ state: inout TopState, availableLines: Int) -> [String] {
+        let lines = lines.flatMap { ScreenText.hardWrapped($0, to: width) }
+        state.height = availableLines
+        state.layer.scroll = min(state.layer.scroll, max(0, lines.count - availableLines))
+        return Array(lines.dropFirst(state.layer.scroll).prefix(availableLines))
     }
 
-    static func keys(_ mayWrite: Bool) -> [String] {
+    static func helpLines(_ mayWrite: Bool) -> [String] {
         [
             "1 2 3 4     Show types, queues, nodes or failed tasks (also t u n f, Tab)",
             "↑ ↓ j k     Select a row (also PgUp, PgDn, Home, End); Esc deselects",

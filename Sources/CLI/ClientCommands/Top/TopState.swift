@@ -1,7 +1,7 @@
 import ApusPrimitives
 
 /// What rows are sorted and chosen by.
-struct TopOrder: Equatable {
+struct TopRowOrder: Equatable {
     var sorting: TopState.Sorting
     var filter: String
 }
@@ -10,9 +10,9 @@ struct TopOrder: Equatable {
 struct TopState {
     enum Page: Equatable {
         case table(TopGrouping)
-        case tasks(TopScope)
+        case tasks(TopTaskScope)
         case task(TaskID)
-        case keys
+        case help
     }
 
     struct Sorting: Equatable {
@@ -30,36 +30,36 @@ struct TopState {
         /// Of a page of text.
         var scroll = 0
         /// What the rows were sorted and chosen by when they were drawn last.
-        var drawn: TopOrder?
+        var lastDrawnOrder: TopRowOrder?
     }
 
     /// What has to be done for a key.
-    enum Command: Equatable {
+    enum Effect: Equatable {
         case quit
         /// Another page is seen, which needs its data.
         case load
-        case act(TopAction)
+        case perform(TopAction)
     }
 
-    let mayWrite: Bool
+    let allowsWrites: Bool
     private(set) var layers: [Layer]
     /// The text of a filter is being typed.
-    private(set) var isTyping = false
+    private(set) var isEditingFilter = false
     private(set) var isPaused = false
     /// Waits for a yes.
-    private(set) var question: TopAction?
+    private(set) var pendingAction: TopAction?
     /// What an action has led to.
     var message: String?
     /// Rows or lines that are seen below the titles: known once something was drawn.
     var height = 10
     /// The table that was drawn last: what a key needs to know of it.
-    var columns = 1
-    var standardOrder = 0
+    var columnCount = 1
+    var defaultSortColumn = 0
     /// Of the queue table.
     var pausedQueues: Set<String> = []
 
-    init(_ grouping: TopGrouping = .type, mayWrite: Bool = false) {
-        self.mayWrite = mayWrite
+    init(_ grouping: TopGrouping = .type, allowsWrites: Bool = false) {
+        self.allowsWrites = allowsWrites
         layers = [Layer(page: .table(grouping))]
     }
 
@@ -68,42 +68,42 @@ struct TopState {
         set { layers[layers.count - 1] = newValue }
     }
 
-    var sorting: Sorting { layer.sorting ?? Sorting(column: standardOrder) }
+    var sorting: Sorting { layer.sorting ?? Sorting(column: defaultSortColumn) }
 
     // MARK: Keys
 
-    mutating func press(_ key: Key) -> Command? {
+    mutating func handleKey(_ key: KeyPress) -> Effect? {
         message = nil
-        if let action = question {
-            question = nil
-            return key == .character("y") || key == .character("Y") ? .act(action) : nil
+        if let action = pendingAction {
+            pendingAction = nil
+            return key == .character("y") || key == .character("Y") ? .perform(action) : nil
         }
-        if isTyping {
-            type(key)
+        if isEditingFilter {
+            editFilter(with: key)
             return nil
         }
         switch key {
         case .character("q"), .escape,
             .left where layers.count > 1:
-            return back(key)
-        case .character("1"), .character("t"): return go(to: .table(.type))
-        case .character("2"), .character("u"): return go(to: .table(.queue))
-        case .character("3"), .character("n"): return go(to: .table(.node))
-        case .character("4"), .character("f"): return go(to: .tasks(.failed))
-        case .tab: return go(to: next)
-        case .character("?"), .character("h"): return open(.keys)
+            return handleBackKey(key)
+        case .character("1"), .character("t"): return switchTab(to: .table(.type))
+        case .character("2"), .character("u"): return switchTab(to: .table(.queue))
+        case .character("3"), .character("n"): return switchTab(to: .table(.node))
+        case .character("4"), .character("f"): return switchTab(to: .tasks(.failed))
+        case .tab: return switchTab(to: nextTab)
+        case .character("?"), .character("h"): return pushPage(.help)
         case .character("p"): isPaused.toggle()
         default:
             switch layer.page {
-            case .keys, .task: scroll(key)
-            case .table, .tasks: return pressInList(key)
+            case .help, .task: handleScrollKey(key)
+            case .table, .tasks: return handleListKey(key)
             }
-            if case .task(let id) = layer.page { return pressAtTask(key, id) }
+            if case .task(let id) = layer.page { return handleTaskPageKey(key, id) }
         }
         return nil
     }
 
-    private var next: Page {
+    private var nextTab: Page {
         switch layers[0].page {
         case .table(.type): .table(.queue)
         case .table(.queue): .table(.node)
@@ -112,27 +112,27 @@ struct TopState {
         }
     }
 
-    private mutating func go(to page: Page) -> Command? {
+    private mutating func switchTab(to page: Page) -> Effect? {
         guard layers.count > 1 || layer.page != page else { return nil }
         layers = [Layer(page: page)]
         return .load
     }
 
-    private mutating func open(_ page: Page) -> Command? {
+    private mutating func pushPage(_ page: Page) -> Effect? {
         guard layer.page != page else { return nil }
         layers.append(Layer(page: page))
         return .load
     }
 
     /// One thing less: the filter, the marks, the selection, the page.
-    private mutating func back(_ key: Key) -> Command? {
+    private mutating func handleBackKey(_ key: KeyPress) -> Effect? {
         if key == .escape {
             if !layer.filter.isEmpty {
                 layer.filter = ""
                 return nil
             }
             if !layer.list.marked.isEmpty {
-                layer.list.unmark()
+                layer.list.clearMarks()
                 return nil
             }
             if layers.count == 1 {
@@ -145,58 +145,58 @@ struct TopState {
         return .load
     }
 
-    private mutating func type(_ key: Key) {
+    private mutating func editFilter(with key: KeyPress) {
         switch key {
         case .character(let character): layer.filter.append(character)
         case .backspace: if !layer.filter.isEmpty { layer.filter.removeLast() }
-        case .enter: isTyping = false
+        case .enter: isEditingFilter = false
         case .escape:
             layer.filter = ""
-            isTyping = false
-        default: isTyping = false
+            isEditingFilter = false
+        default: isEditingFilter = false
         }
     }
 
-    private mutating func pressInList(_ key: Key) -> Command? {
+    private mutating func handleListKey(_ key: KeyPress) -> Effect? {
         switch key {
-        case .down, .character("j"): layer.list.move(by: 1, height: height)
-        case .up, .character("k"): layer.list.move(by: -1, height: height)
-        case .pageDown: layer.list.move(by: height, height: height)
-        case .pageUp: layer.list.move(by: -height, height: height)
-        case .home, .character("g"): layer.list.move(by: -.max / 2, height: height)
-        case .end, .character("G"): layer.list.move(by: .max / 2, height: height)
-        case .character(" "): layer.list.mark(height: height)
-        case .character("/"): isTyping = true
+        case .down, .character("j"): layer.list.moveSelection(by: 1, height: height)
+        case .up, .character("k"): layer.list.moveSelection(by: -1, height: height)
+        case .pageDown: layer.list.moveSelection(by: height, height: height)
+        case .pageUp: layer.list.moveSelection(by: -height, height: height)
+        case .home, .character("g"): layer.list.moveSelection(by: -.max / 2, height: height)
+        case .end, .character("G"): layer.list.moveSelection(by: .max / 2, height: height)
+        case .character(" "): layer.list.toggleMark(height: height)
+        case .character("/"): isEditingFilter = true
         case .character("F"): layer.list.isFollowing.toggle()
-        case .character("<"): sort(by: -1)
-        case .character(">"): sort(by: 1)
+        case .character("<"): moveSortColumn(by: -1)
+        case .character(">"): moveSortColumn(by: 1)
         case .character("I"): layer.sorting = Sorting(column: sorting.column, isReversed: !sorting.isReversed)
-        case .enter, .right: return openSelected()
-        case .character("P"), .character("r"), .character("c"): change(key)
+        case .enter, .right: return openSelectedRow()
+        case .character("P"), .character("r"), .character("c"): handleActionKey(key)
         default: break
         }
         return nil
     }
 
-    private mutating func sort(by steps: Int) {
-        layer.sorting = Sorting(column: (sorting.column + steps + columns) % columns)
+    private mutating func moveSortColumn(by steps: Int) {
+        layer.sorting = Sorting(column: (sorting.column + steps + columnCount) % columnCount)
     }
 
-    private mutating func openSelected() -> Command? {
+    private mutating func openSelectedRow() -> Effect? {
         guard let name = layer.list.selected else {
-            layer.list.move(by: 1, height: height)
+            layer.list.moveSelection(by: 1, height: height)
             return nil
         }
         switch layer.page {
-        case .table(.type): return open(.tasks(.type(name)))
-        case .table(.queue): return open(.tasks(.queue(name)))
-        case .table(.node): return open(.tasks(.node(name)))
-        case .tasks: return TaskID(row: name).flatMap { open(.task($0)) }
-        case .task, .keys: return nil
+        case .table(.type): return pushPage(.tasks(.type(name)))
+        case .table(.queue): return pushPage(.tasks(.queue(name)))
+        case .table(.node): return pushPage(.tasks(.node(name)))
+        case .tasks: return TaskID(row: name).flatMap { pushPage(.task($0)) }
+        case .task, .help: return nil
         }
     }
 
-    private mutating func scroll(_ key: Key) {
+    private mutating func handleScrollKey(_ key: KeyPress) {
         let steps: Int
         switch key {
         case .down, .character("j"), .enter: steps = 1
@@ -211,35 +211,38 @@ struct TopState {
 
     // MARK: Changes
 
-    private mutating func change(_ key: Key) {
-        let chosen = layer.list.chosen
+    private mutating func handleActionKey(_ key: KeyPress) {
+        let targets = layer.list.actionTargets
         switch (layer.page, key) {
         case (.table(.queue), .character("P")):
-            guard let queue = layer.list.selected else { return choose("a queue") }
-            ask(pausedQueues.contains(queue) ? .resumeQueue(queue) : .pauseQueue(queue))
-        case (.tasks, .character("r")): chosen.isEmpty ? choose("a task") : ask(.retry(Self.ids(chosen)))
-        case (.tasks, .character("c")): chosen.isEmpty ? choose("a task") : ask(.cancel(Self.ids(chosen)))
+            guard let queue = layer.list.selected else { return promptToSelect("a queue") }
+            requestConfirmation(for: pausedQueues.contains(queue) ? .resumeQueue(queue) : .pauseQueue(queue))
+        case (.tasks, .character("r")):
+            targets.isEmpty ? promptToSelect("a task") : requestConfirmation(for: .retry(Self.taskIDs(ofRows: targets)))
+        case (.tasks, .character("c")):
+            targets.isEmpty
+                ? promptToSelect("a task") : requestConfirmation(for: .cancel(Self.taskIDs(ofRows: targets)))
         default: break
         }
     }
 
-    private mutating func pressAtTask(_ key: Key, _ id: TaskID) -> Command? {
-        if key == .character("r") { ask(.retry([id.description])) }
-        if key == .character("c") { ask(.cancel([id.description])) }
+    private mutating func handleTaskPageKey(_ key: KeyPress, _ id: TaskID) -> Effect? {
+        if key == .character("r") { requestConfirmation(for: .retry([id.description])) }
+        if key == .character("c") { requestConfirmation(for: .cancel([id.description])) }
         return nil
     }
 
-    private static func ids(_ rows: [String]) -> [String] {
+    private static func taskIDs(ofRows rows: [String]) -> [String] {
         Set(rows.compactMap { TaskID(row: $0) }).sorted().map(\.description)
     }
 
-    private mutating func choose(_ what: String) { message = "Select \(what) with the arrow keys first." }
+    private mutating func promptToSelect(_ noun: String) { message = "Select \(noun) with the arrow keys first." }
 
-    private mutating func ask(_ action: TopAction) {
-        guard mayWrite else {
+    private mutating func requestConfirmation(for action: TopAction) {
+        guard allowsWrites else {
             message = "Read-only mode. Start `top` with --write to make changes."
             return
         }
-        question = action
+        pendingAction = action
     }
 }

@@ -5,13 +5,13 @@ struct TopTable {
     struct Column {
         var title: String
         /// Characters that it needs, and those that it can use.
-        var least: Int
-        var most: Int
+        var minWidth: Int
+        var maxWidth: Int
         var isRightAligned = true
         /// Begins with the least when it is sorted by.
         var isAscending = false
         /// Those with the greatest go first when there is no room, and then the last ones. The first column always stays.
-        var rank = 0
+        var dropPriority = 0
         /// The field that holds the column's numeric value in `--json`. Nil if there is none.
         var key: String?
 
@@ -20,21 +20,24 @@ struct TopTable {
         }
 
         /// - Parameter width: as much of it as the longest text takes.
-        static func text(_ title: String, _ width: ClosedRange<Int>, rank: Int = 0) -> Column {
+        static func text(_ title: String, _ width: ClosedRange<Int>, dropPriority: Int = 0) -> Column {
             Column(
-                title: title, least: width.lowerBound, most: width.upperBound, isRightAligned: false, isAscending: true,
-                rank: rank)
+                title: title, minWidth: width.lowerBound, maxWidth: width.upperBound, isRightAligned: false,
+                isAscending: true,
+                dropPriority: dropPriority)
         }
 
         /// Seconds since something happened: the newest first.
-        static func ago(_ title: String) -> Column { Column(title: title, least: 7, most: 7, isAscending: true) }
+        static func ago(_ title: String) -> Column { Column(title: title, minWidth: 7, maxWidth: 7, isAscending: true) }
 
-        static func number(_ title: String, _ width: Int, rank: Int = 0, key: String? = nil) -> Column {
-            Column(title: title, least: width, most: width, rank: rank, key: key)
+        static func number(_ title: String, _ width: Int, dropPriority: Int = 0, key: String? = nil) -> Column {
+            Column(title: title, minWidth: width, maxWidth: width, dropPriority: dropPriority, key: key)
         }
 
-        static func bar(_ title: String, rank: Int = 0, key: String? = nil) -> Column {
-            Column(title: title, least: title.count + 1, most: 32, isRightAligned: false, rank: rank, key: key)
+        static func bar(_ title: String, dropPriority: Int = 0, key: String? = nil) -> Column {
+            Column(
+                title: title, minWidth: title.count + 1, maxWidth: 32, isRightAligned: false,
+                dropPriority: dropPriority, key: key)
         }
     }
 
@@ -58,22 +61,24 @@ struct TopTable {
         }
         var content: Content
         /// What it is sorted by; nil: after all others, and by the name.
-        var order: Double?
-        var colour: Terminal.Colour?
+        var sortValue: Double?
+        var color: Terminal.Color?
 
-        static func text(_ text: String, order: Double? = nil, _ colour: Terminal.Colour? = nil) -> Cell {
-            Cell(content: .text(text), order: order, colour: colour)
+        static func text(_ text: String, order: Double? = nil, _ color: Terminal.Color? = nil) -> Cell {
+            Cell(content: .text(text), sortValue: order, color: color)
         }
 
         static func count(_ count: (some BinaryInteger)?) -> Cell {
-            .text(count.map(compact) ?? "-", order: count.map { Double($0) })
+            .text(count.map(formatCount) ?? "-", order: count.map { Double($0) })
         }
 
         static func rate(_ rate: Double?) -> Cell {
-            .text(rate.map { $0 < 99.95 ? String(format: "%.1f", $0) : compact(Int($0.rounded())) } ?? "-", order: rate)
+            .text(
+                rate.map { $0 < 99.95 ? String(format: "%.1f", $0) : formatCount(Int($0.rounded())) } ?? "-",
+                order: rate)
         }
 
-        static func time(_ seconds: Double?) -> Cell { .text(seconds.map(brief) ?? "-", order: seconds) }
+        static func time(_ seconds: Double?) -> Cell { .text(seconds.map(formatShortDuration) ?? "-", order: seconds) }
     }
 
     struct Row: Equatable {
@@ -85,7 +90,7 @@ struct TopTable {
     var columns: [Column]
     var rows: [Row]
     /// What it is sorted by, unless the user says something else.
-    var standardOrder: Int
+    var defaultSortColumn: Int
 
     /// Only rows with this somewhere in their texts.
     mutating func filter(_ text: String) {
@@ -94,32 +99,34 @@ struct TopTable {
     }
 
     /// Names of the rows.
-    func order(by column: Int, isReversed: Bool) -> [String] {
+    func sortedRowNames(by column: Int, isReversed: Bool) -> [String] {
         let isAscending = columns[column].isAscending != isReversed
-        return rows.sorted { some, other in
-            let (a, b) = (some.cells[column].order, other.cells[column].order)
+        return rows.sorted { row, other in
+            let (a, b) = (row.cells[column].sortValue, other.cells[column].sortValue)
             if a != b {
                 // What is not known stands at the end, whichever way it is sorted.
                 guard let a, let b else { return a != nil }
                 return isAscending ? a < b : a > b
             }
             let (left, right) =
-                a == nil ? (some.cells[column].content.text, other.cells[column].content.text) : ("", "")
-            guard left != right else { return some.name < other.name }
+                a == nil ? (row.cells[column].content.text, other.cells[column].content.text) : ("", "")
+            guard left != right else { return row.name < other.name }
             return isAscending ? left < right : left > right
         }.map(\.name)
     }
 
     /// The same for scripts, with numbers in place of pictures.
-    var plain: Table {
+    var plainTable: Table {
         let shown = columns.indices.filter { columns[$0].title != "SLOTS" }
         var table = Table(columns: shown.map { Table.Column(title: columns[$0].title, isRightAligned: $0 > 0) })
         let rows = Dictionary(rows.map { ($0.name, $0) }) { first, _ in first }
-        table.rows = order(by: standardOrder, isReversed: false).compactMap { rows[$0] }.map { row in
+        table.rows = sortedRowNames(by: defaultSortColumn, isReversed: false).compactMap { rows[$0] }.map { row in
             shown.map { column in
                 let cell = row.cells[column]
-                if case .bar(let part) = cell.content { return Table.Cell(String(format: "%.1f%%", part * 100)) }
-                return Table.Cell(printable(cell.content.text, lineEnd: " "), cell.colour)
+                if case .bar(let fraction) = cell.content {
+                    return Table.Cell(String(format: "%.1f%%", fraction * 100))
+                }
+                return Table.Cell(escapeControlCharacters(cell.content.text, lineEnd: " "), cell.color)
             }
         }
         return table
@@ -136,34 +143,37 @@ struct TopTable {
 
     func layout(width: Int) -> Layout {
         var shown = Array(columns.indices)
-        func least() -> Int { shown.reduce(0) { $0 + columns[$1].least } + (shown.count - 1) * Self.gap }
-        while least() > width, shown.count > 1 {
-            let victim = shown.dropFirst().max { (columns[$0].rank, $0) < (columns[$1].rank, $1) }
-            shown.removeAll { $0 == victim }
+        func requiredWidth() -> Int { shown.reduce(0) { $0 + columns[$1].minWidth } + (shown.count - 1) * Self.gap }
+        while requiredWidth() > width, shown.count > 1 {
+            let droppedColumn = shown.dropFirst().max {
+                (columns[$0].dropPriority, $0) < (columns[$1].dropPriority, $1)
+            }
+            shown.removeAll { $0 == droppedColumn }
         }
-        var widths = shown.map { columns[$0].least }
-        var rest = width - least()
-        for (place, column) in shown.enumerated() where rest > 0 && columns[column].most > columns[column].least {
-            let more = min(rest, max(0, wish(column) - widths[place]))
-            widths[place] += more
-            rest -= more
+        var widths = shown.map { columns[$0].minWidth }
+        var rest = width - requiredWidth()
+        for (position, column) in shown.enumerated()
+        where rest > 0 && columns[column].maxWidth > columns[column].minWidth {
+            let extra = min(rest, max(0, preferredWidth(of: column) - widths[position]))
+            widths[position] += extra
+            rest -= extra
         }
         return Layout(parts: Array(zip(shown, widths)))
     }
 
     /// A text needs no more than its length, and a picture can use all that it gets.
-    private func wish(_ column: Int) -> Int {
+    private func preferredWidth(of column: Int) -> Int {
         let texts = rows.map { row -> Int in
             switch row.cells[column].content {
             case .text(let text), .id(let text): ScreenText.width(text)
             case .bar, .slots: .max
             }
         }
-        return min(columns[column].most, texts.max() ?? .max)
+        return min(columns[column].maxWidth, texts.max() ?? .max)
     }
 
     /// - Parameter sorted: gets an arrow.
-    func titles(_ layout: Layout, sorted: Int, isReversed: Bool, terminal: Terminal) -> String {
+    func headerLine(_ layout: Layout, sorted: Int, isReversed: Bool, terminal: Terminal) -> String {
         let cells = layout.parts.map { column, width -> String in
             let isAscending = columns[column].isAscending != isReversed
             var title = columns[column].title
@@ -172,46 +182,49 @@ struct TopTable {
                 title = ScreenText.width(title) < width ? title : String(title.dropLast())
                 title += isAscending ? "▴" : "▾"
             }
-            let text = ScreenText.fitted(title, to: width, isRightAligned: columns[column].isRightAligned)
-            return terminal.paint(text, column == sorted ? .bold : .grey)
+            let text = ScreenText.paddedOrTruncated(title, to: width, isRightAligned: columns[column].isRightAligned)
+            return terminal.colorize(text, column == sorted ? .bold : .gray)
         }
         return cells.joined(separator: String(repeating: " ", count: Self.gap))
     }
 
-    func line(_ row: Row, _ layout: Layout, terminal: Terminal) -> String {
+    func rowLine(_ row: Row, _ layout: Layout, terminal: Terminal) -> String {
         layout.parts.map { column, width in
             let cell = row.cells[column]
             let text: String =
                 switch cell.content {
                 case .text(let text):
-                    ScreenText.fitted(
-                        printable(text, lineEnd: " "), to: width, isRightAligned: columns[column].isRightAligned)
-                case .id(let id): ScreenText.fitted(id.count <= width ? id : "…" + id.suffix(width - 1), to: width)
-                case .bar(let part): ScreenText.fitted(Self.bar(part, width: width), to: width)
-                case .slots(let busy, let all): ScreenText.fitted(Self.slots(busy, of: all, width: width), to: width)
+                    ScreenText.paddedOrTruncated(
+                        escapeControlCharacters(text, lineEnd: " "), to: width,
+                        isRightAligned: columns[column].isRightAligned)
+                case .id(let id):
+                    ScreenText.paddedOrTruncated(id.count <= width ? id : "…" + id.suffix(width - 1), to: width)
+                case .bar(let fraction): ScreenText.paddedOrTruncated(Self.renderBar(fraction, width: width), to: width)
+                case .slots(let busy, let all):
+                    ScreenText.paddedOrTruncated(Self.renderSlots(busy, of: all, width: width), to: width)
                 }
-            return terminal.paint(text, cell.colour)
+            return terminal.colorize(text, cell.color)
         }.joined(separator: String(repeating: " ", count: Self.gap))
     }
 
     /// To an eighth of a character.
-    static func bar(_ part: Double, width: Int) -> String {
-        let eighths = Int((min(1, max(0, part)) * Double(width * 8)).rounded())
+    static func renderBar(_ fraction: Double, width: Int) -> String {
+        let eighths = Int((min(1, max(0, fraction)) * Double(width * 8)).rounded())
         // Something is never shown as nothing.
-        guard eighths > 0 else { return part > 0 ? "▏" : "" }
+        guard eighths > 0 else { return fraction > 0 ? "▏" : "" }
         let rest = ["", "▏", "▎", "▍", "▌", "▋", "▊", "▉"][eighths % 8]
         return String(repeating: "█", count: eighths / 8) + rest
     }
 
     /// A shape for each, as long as there is room.
-    static func slots(_ busy: Int, of all: Int, width: Int) -> String {
-        guard all <= width else { return bar(Double(busy) / Double(max(1, all)), width: width) }
+    static func renderSlots(_ busy: Int, of all: Int, width: Int) -> String {
+        guard all <= width else { return renderBar(Double(busy) / Double(max(1, all)), width: width) }
         return String(repeating: "■", count: min(busy, all)) + String(repeating: "□", count: max(0, all - busy))
     }
 }
 
 /// For a narrow column: `12ms`, `1.8s`, `45s`, `5m`.
-func brief(_ seconds: Double) -> String {
+func formatShortDuration(_ seconds: Double) -> String {
     if seconds < 0.0995 { return "\(Int((max(0, seconds) * 1000).rounded()))ms" }
-    return seconds < 9.95 ? String(format: "%.1fs", seconds) : age(seconds)
+    return seconds < 9.95 ? String(format: "%.1fs", seconds) : formatAge(seconds)
 }

@@ -4,7 +4,7 @@ import ApusPrimitives
 import Foundation
 
 /// Which tasks a page of `top` lists.
-enum TopScope: Hashable, Sendable {
+enum TopTaskScope: Hashable, Sendable {
     case type(String)
     case queue(String)
     /// What runs there.
@@ -22,13 +22,13 @@ enum TopScope: Hashable, Sendable {
 
     /// The queries that find them; none: the slots tell.
     private var queries: [String] {
-        func both(_ filter: String, _ name: String) -> [String] {
+        func runningAndRecentQueries(_ filter: String, _ name: String) -> [String] {
             let value = name.urlEscaped
             return ["\(filter)=\(value)&status=processing", "\(filter)=\(value)"]
         }
         return switch self {
-        case .type(let name): both("task_type", name)
-        case .queue(let name): both("queue", name)
+        case .type(let name): runningAndRecentQueries("task_type", name)
+        case .queue(let name): runningAndRecentQueries("queue", name)
         case .node: []
         case .failed: ["status=failed"]
         }
@@ -72,7 +72,7 @@ struct TopTask: Equatable, Sendable {
     var error: String?
 
     /// Unique in a list; see `TaskID(row:)`.
-    var row: String { slot.map { "\(id)\(TaskID.slotMark)\($0)" } ?? "\(id)" }
+    var row: String { slot.map { "\(id)\(TaskID.slotSeparator)\($0)" } ?? "\(id)" }
 
     init(_ task: TaskDocument) {
         id = task.id
@@ -85,7 +85,7 @@ struct TopTask: Equatable, Sendable {
         attempts = Int(task.attempt)
         node = task.worker
         owner = task.node
-        error = task.error?.line
+        error = task.error?.summaryLine
     }
 
     /// Nil: the slot is free.
@@ -103,45 +103,45 @@ struct TopTask: Equatable, Sendable {
 }
 
 extension TaskID {
-    fileprivate static let slotMark: Character = "/"
+    fileprivate static let slotSeparator: Character = "/"
 
     /// Of a `TopTask.row`.
-    init?(row: String) { self.init(String(row.prefix { $0 != Self.slotMark })) }
+    init?(row: String) { self.init(String(row.prefix { $0 != Self.slotSeparator })) }
 }
 
 extension [TopTask] {
     /// What a user reads stays there, as far as it is known: elsewhere the newest tasks push the others out.
     ///
     /// - Parameter fresh: of the same page.
-    func kept(with fresh: [TopTask]) -> [TopTask] {
-        let news = Dictionary(fresh.map { ($0.row, $0) }) { first, _ in first }
+    func updatedInPlace(with fresh: [TopTask]) -> [TopTask] {
+        let freshByRow = Dictionary(fresh.map { ($0.row, $0) }) { first, _ in first }
         return map { task in
-            if let new = news[task.row] { return new }
+            if let new = freshByRow[task.row] { return new }
             var old = task
             // It has gone on meanwhile, and only its own page tells how far.
-            if !isFinal(task.status) { old.status = "?" }
+            if !isFinalStatus(task.status) { old.status = "?" }
             return old
         }
     }
 }
 
 extension TopTable {
-    init(_ tasks: [TopTask], of scope: TopScope, now: Double) {
+    init(_ tasks: [TopTask], of scope: TopTaskScope, now: Double) {
         let isFailed = scope == .failed
         // Slots do not tell when their tasks were created, and they may run those of others.
         let isSlots = if case .node = scope { true } else { false }
         columns = [
             .text("TYPE", 10...30),
             isFailed ? .ago("FAILED") : .text("STATUS", 10...10),
-            .text("QUEUE", 7...20, rank: 2),
-            isFailed ? .number("ATTEMPTS", 9, rank: 3) : isSlots ? .text("OWNER", 7...20) : .ago("AGE"),
-            .number("RUNTIME", 8), .text("NODE", 6...20, rank: 1),
+            .text("QUEUE", 7...20, dropPriority: 2),
+            isFailed ? .number("ATTEMPTS", 9, dropPriority: 3) : isSlots ? .text("OWNER", 7...20) : .ago("AGE"),
+            .number("RUNTIME", 8), .text("NODE", 6...20, dropPriority: 1),
             isFailed ? .text("ERROR", 30...200) : .text("ID", 9...36),
         ]
-        standardOrder = 1
+        defaultSortColumn = 1
         func ago(_ time: Timestamp?) -> Double? { time.map { max(0, now - Double($0.milliseconds) / 1000) } }
-        rows = tasks.enumerated().map { place, task in
-            let ran = task.startedAt.map { start in
+        rows = tasks.enumerated().map { position, task in
+            let runtime = task.startedAt.map { start in
                 max(
                     0,
                     (task.finishedAt.map { Double($0.milliseconds) / 1000 } ?? now) - Double(start.milliseconds) / 1000)
@@ -153,15 +153,16 @@ extension TopTable {
                     isFailed
                         ? .time(ago(task.finishedAt))
                         : .text(
-                            task.status == "processing" ? "running" : task.status, order: Double(place),
-                            TaskReport.colour(task.status)),
+                            task.status == "processing" ? "running" : task.status, order: Double(position),
+                            TaskReport.color(forStatus: task.status)),
                     .text(task.queue),
                     isFailed
                         ? .count(task.attempts) : isSlots ? .text(task.owner ?? "-") : .time(ago(task.createdAt)),
-                    .time(ran),
+                    .time(runtime),
                     .text(task.node ?? "-"),
                     isFailed
-                        ? .text(task.error ?? "-") : Cell(content: .id(task.id.description), order: nil, colour: .grey),
+                        ? .text(task.error ?? "-")
+                        : Cell(content: .id(task.id.description), sortValue: nil, color: .gray),
                 ])
         }
     }

@@ -13,23 +13,23 @@ extension Seed {
 }
 
 /// Looks names of seeds up until the node has joined: an orchestrator gives a name to a node only once that has begun to run.
-struct SeedWatch {
+struct SeedResolver {
     let node: Node
     let logger: Logger
 
     private static let interval = Duration.seconds(1)
 
-    func run(after first: [Seed]) async {
-        guard first.contains(where: { !isNumericHost($0.name.host) }) else { return }
-        for seed in first where seed.addresses.isEmpty {
+    func run(startingWith initialSeeds: [Seed]) async {
+        guard initialSeeds.contains(where: { !isNumericHost($0.name.host) }) else { return }
+        for seed in initialSeeds where seed.addresses.isEmpty {
             logger.warning("cannot resolve seed \(seed.name) yet; retrying")
         }
-        var known = first
-        while !Task.isCancelled, await node.service.unreadiness() != nil {
+        var known = initialSeeds
+        while !Task.isCancelled, await node.service.notReadyReason() != nil {
             do { try await Task.sleep(for: Self.interval) } catch { return }
             let found = await withCheckedContinuation { continuation in
                 DispatchQueue.global().async {
-                    continuation.resume(returning: first.map { Seed(resolving: $0.name) })
+                    continuation.resume(returning: initialSeeds.map { Seed(resolving: $0.name) })
                 }
             }
             guard found != known else { continue }

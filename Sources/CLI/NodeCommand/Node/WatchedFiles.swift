@@ -13,7 +13,7 @@ struct WatchedFiles: Sendable {
         let description: String
     }
 
-    static let mostBytes = SettingFile.mostBytes
+    static let maxFileBytes = SettingFile.maxBytes
 
     /// Done once: Dispatch sets a handler for the first source of a signal, and a later call would take that away from all.
     static let ignoreHangUp: Void = { signal(SIGHUP, SIG_IGN) }()
@@ -25,10 +25,10 @@ struct WatchedFiles: Sendable {
     func read() throws(Unreadable) -> Contents {
         var contents = Contents()
         for path in paths {
-            guard Self.kind(of: path) != S_IFDIR else { throw Unreadable(description: "`\(path)` is a directory") }
+            guard Self.fileType(of: path) != S_IFDIR else { throw Unreadable(description: "`\(path)` is a directory") }
             let bytes: [UInt8]?
             do {
-                bytes = try DurableFile.read(path, upTo: Self.mostBytes)
+                bytes = try DurableFile.read(path, upTo: Self.maxFileBytes)
             } catch {
                 throw Unreadable(description: "\(error)")
             }
@@ -44,25 +44,25 @@ struct WatchedFiles: Sendable {
     /// - Parameters:
     ///   - known: what has been taken at the start.
     ///   - take: says whether it has taken them. If not, the next look is offered in any case: a certificate gets valid by waiting.
-    func watch(after known: Contents, _ take: (Result<Contents, Unreadable>) async -> Bool) async {
+    func watch(startingWith initialContents: Contents, _ apply: (Result<Contents, Unreadable>) async -> Bool) async {
         _ = Self.ignoreHangUp
-        guard !paths.contains(where: { Self.kind(of: $0) == S_IFIFO }) else { return }
-        var taken: Contents? = known
-        for await look in looks() {
-            if let taken, look == .success(taken) { continue }
-            let isTaken = await take(look)
-            taken = if isTaken, case .success(let contents) = look { contents } else { nil }
+        guard !paths.contains(where: { Self.fileType(of: $0) == S_IFIFO }) else { return }
+        var applied: Contents? = initialContents
+        for await readResult in periodicReads() {
+            if let applied, readResult == .success(applied) { continue }
+            let isApplied = await apply(readResult)
+            applied = if isApplied, case .success(let contents) = readResult { contents } else { nil }
         }
     }
 
     /// A disk that hangs holds up a thread of its own, and neither the loop nor the pool.
-    private func looks() -> AsyncStream<Result<Contents, Unreadable>> {
+    private func periodicReads() -> AsyncStream<Result<Contents, Unreadable>> {
         AsyncStream(bufferingPolicy: .bufferingNewest(1)) { continuation in
             let queue = DispatchQueue(label: "apus.files")
-            let step = DispatchTimeInterval.milliseconds(Int(interval / .milliseconds(1)))
+            let period = DispatchTimeInterval.milliseconds(Int(interval / .milliseconds(1)))
             let timer = DispatchSource.makeTimerSource(queue: queue)
             // The first look is now: a SIGHUP may have come since the start.
-            timer.schedule(deadline: .now(), repeating: step)
+            timer.schedule(deadline: .now(), repeating: period)
             // `nonisolated(unsafe)`: sources may be cancelled from any thread.
             nonisolated(unsafe) let sources: [any DispatchSourceProtocol] = [
                 timer, DispatchSource.makeSignalSource(signal: SIGHUP, queue: queue),
@@ -77,7 +77,7 @@ struct WatchedFiles: Sendable {
         }
     }
 
-    private static func kind(of path: String) -> mode_t? {
+    private static func fileType(of path: String) -> mode_t? {
         var status = stat()
         return stat(path, &status) == 0 ? status.st_mode & S_IFMT : nil
     }

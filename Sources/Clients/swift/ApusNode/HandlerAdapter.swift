@@ -11,24 +11,24 @@ import Logging
 struct HandlerAdapter: TaskHandler {
     let taskType: String
     let handlers: Handlers
-    let cluster: DirectCluster
+    let cluster: InProcessTransport
     let logger: Logger
 
-    private struct End: Decodable {
+    private struct EncodedOutcome: Decodable {
         struct Failure: Decodable {
             var type: String
             var message: String
             var retryable: Bool
-            var rest: Double?
+            var retryAfter: Double?
 
             enum CodingKeys: String, CodingKey {
                 case type, message, retryable
-                case rest = "retry_after"
+                case retryAfter = "retry_after"
             }
         }
         var error: Failure?
         var release: Bool?
-        var wait: WaitWish?
+        var wait: SuspensionBody?
     }
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
@@ -39,19 +39,20 @@ struct HandlerAdapter: TaskHandler {
         let task = LeasedTask(
             lease: lease, spec: attempt.spec, parents: attempt.parents.map(\.outcome), checkpoint: attempt.checkpoint,
             awaited: attempt.awaited)
-        let answer = JSONWriter.bytes(of: LeasesDocument([task], stopped: []))
-        let ends = try await handlers.run(Data(answer), at: AttemptCluster(attempt: attempt, cluster: cluster), logger)
-        guard let text = ends.first else {
+        let response = JSONWriter.bytes(of: LeasesDocument([task], stopped: []))
+        let outcomes = try await handlers.runLeasedTasks(
+            Data(response), at: AttemptTransport(attempt: attempt, cluster: cluster), logger)
+        guard let text = outcomes.first else {
             throw HandlerError.invalidPayload("the handler returned neither a result nor an error")
         }
-        let end = try JSONDecoder().decode(End.self, from: text)
+        let end = try JSONDecoder().decode(EncodedOutcome.self, from: text)
         if let error = end.error {
             throw HandlerError(
                 type: error.type, message: error.message, isRetryable: error.retryable,
-                retryAfter: error.rest.map { .seconds($0) })
+                retryAfter: error.retryAfter.map { .seconds($0) })
         }
         if end.release == true { throw CancellationError() }
-        if let wait = end.wait { throw AttemptWaits(try Suspension(wait)) }
+        if let wait = end.wait { throw AttemptSuspended(try Suspension(wait)) }
         // Byte for byte as the handler has written it.
         let start = #"{"lease":"\#(lease)","result":"#.utf8.count
         return Array(text.dropFirst(start).dropLast())
@@ -59,55 +60,55 @@ struct HandlerAdapter: TaskHandler {
 }
 
 /// What a handler says of its attempt goes to this node, and all else to the cluster.
-private struct AttemptCluster: Cluster {
+private struct AttemptTransport: ClusterTransport {
     let attempt: TaskAttempt
-    let cluster: DirectCluster
+    let cluster: InProcessTransport
 
-    private struct News: Decodable {
+    private struct ProgressUpdate: Decodable {
         var progress: Double?
         var note: String?
     }
 
-    func once(
-        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration
+    func sendOnce(
+        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration
     ) async throws -> Data {
         guard path.hasPrefix("/api/leases/"), let body else {
-            return try await cluster.once(method, path, body, headers: headers, within: limit)
+            return try await cluster.sendOnce(method, path, body, headers: headers, within: timeout)
         }
-        if let fraction = try JSONDecoder().decode(News.self, from: body).progress {
-            attempt.progress(fraction, try JSONDecoder().decode(News.self, from: body).note)
+        if let fraction = try JSONDecoder().decode(ProgressUpdate.self, from: body).progress {
+            attempt.reportProgress(fraction, try JSONDecoder().decode(ProgressUpdate.self, from: body).note)
             return Data()
         }
         // The only other word is a checkpoint.
         let start = #"{"checkpoint":"#.utf8.count
         let checkpoint = body.dropFirst(start).dropLast()
-        try await attempt.save(checkpoint.elementsEqual("null".utf8) ? [] : Array(checkpoint))
+        try await attempt.saveCheckpoint(checkpoint.elementsEqual("null".utf8) ? [] : Array(checkpoint))
         return Data()
     }
 
-    func ask(
-        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration,
+    func sendWithRetry(
+        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
         wait: Duration
     ) async throws -> Data {
         guard path.hasPrefix("/api/leases/") else {
-            return try await cluster.ask(method, path, body, headers: headers, within: limit, wait: wait)
+            return try await cluster.sendWithRetry(method, path, body, headers: headers, within: timeout, wait: wait)
         }
-        return try await once(method, path, body, headers: headers, within: limit)
+        return try await sendOnce(method, path, body, headers: headers, within: timeout)
     }
 }
 
 extension Suspension {
-    fileprivate init(_ wish: WaitWish) throws {
-        func refusal(_ message: String) -> HandlerError {
+    fileprivate init(_ body: SuspensionBody) throws {
+        func cannotWaitError(_ message: String) -> HandlerError {
             HandlerError(type: "cannot_wait", message: message, isRetryable: false)
         }
-        let tasks = try wish.tasks.map { text in
-            guard let id = TaskID(text) else { throw refusal("\"\(text)\" is not a valid task ID") }
+        let tasks = try body.tasks.map { text in
+            guard let id = TaskID(text) else { throw cannotWaitError("\"\(text)\" is not a valid task ID") }
             return id
         }
-        let delay = wish.seconds.map { UInt64(exactly: ($0 * 1000).rounded(.up)) ?? .max }
-        self.init(delay: delay, tasks: tasks, signals: wish.signals, isAny: wish.any)
-        if let excess { throw refusal(excess) }
+        let delay = body.seconds.map { UInt64(exactly: ($0 * 1000).rounded(.up)) ?? .max }
+        self.init(delay: delay, tasks: tasks, signals: body.signals, isAny: body.any)
+        if let limitViolation { throw cannotWaitError(limitViolation) }
     }
 }
 

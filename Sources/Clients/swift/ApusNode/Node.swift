@@ -23,7 +23,7 @@ public import Logging
 public final class Node: Sendable {
     private let core: ApusNodeCore.Node
     private let server: APIServer
-    private let gate: TokenGate
+    private let gate: TokenAuthenticator
     private let logger: Logger
     /// Nil: there is no key, or no file to read it from again.
     private let keyFile: String?
@@ -31,7 +31,7 @@ public final class Node: Sendable {
     public let client: Client
 
     /// How long a node that leaves waits for what runs, and for its tasks to be taken over.
-    private static let leavePatience = Duration.seconds(25)
+    private static let shutdownTimeout = Duration.seconds(25)
 
     /// Creates a node and locks its data directory. The node does not listen until you call `run()`.
     ///
@@ -49,30 +49,30 @@ public final class Node: Sendable {
             }
         }
         let sites = try options.publicURLs.map { text in
-            guard let site = WebSite(text) else {
+            guard let site = WebOrigin(text) else {
                 throw InvalidOption(description: "publicURLs: expected http://HOST or https://HOST, got \"\(text)\"")
             }
             return site
         }
-        let (direct, nested) = (DirectCluster(), NestedWorkflowHandler())
+        let (direct, nested) = (InProcessTransport(), NestedWorkflowHandler())
         core = try ApusNodeCore.Node(
             configuration, registry: registry,
             handlers: handlers.taskTypes.map { type -> any TaskHandler in
                 HandlerAdapter(taskType: type, handlers: handlers, cluster: direct, logger: logger)
             } + [nested],
             logger: logger)
-        direct.open(DirectAPI(service: core.service, logger: logger))
-        nested.open(DirectAPI(service: core.service, logger: logger))
+        direct.connect(to: DirectAPI(service: core.service, logger: logger))
+        nested.attach(to: DirectAPI(service: core.service, logger: logger))
         client = Client(cluster: direct)
-        gate = TokenGate(
+        gate = TokenAuthenticator(
             core.service, addresses: [configuration.http, configuration.peer, configuration.gossip],
             isAlwaysRequired: options.requiresTokens)
         gate.setRootTokens(configuration.keys?.rootTokens ?? [])
         server = APIServer(
-            service: core.service, address: configuration.http, on: core.clients, scheduler: core.scheduler,
-            sites: sites, gate: gate, logger: logger)
+            service: core.service, address: configuration.http, on: core.clientNetwork, scheduler: core.scheduler,
+            publicOrigins: sites, authenticator: gate, logger: logger)
         self.logger = logger
-        keyFile = options.clusterKey.flatMap { KeyRing.isKey($0) ? nil : $0 }
+        keyFile = options.clusterKey.flatMap { KeyRing.containsKey($0) ? nil : $0 }
     }
 
     /// Runs the node until the calling Swift task is cancelled. The node then stops accepting tasks, hands its tasks
@@ -93,11 +93,11 @@ public final class Node: Sendable {
         keys.resume()
         defer { keys.cancel() }
         let reason = await withTaskCancellationHandler {
-            await core.failure()
+            await core.waitForStopReason()
         } onCancel: {
-            core.stopWaiting()
+            core.cancelStopWait()
         }
-        guard core.breakdown == nil else {
+        guard core.fatalFailure == nil else {
             // Its journal is not to be trusted any more: nothing is handed over. A disk that hangs must not hold up the program.
             Task { [server, core] in
                 await server.shutdown()
@@ -105,7 +105,7 @@ public final class Node: Sendable {
             }
             throw InvalidOption(description: "node \(core.name) stopped after a fatal error: \(reason)")
         }
-        let leaving = Task { [core] in await core.leave(within: Self.leavePatience) }
+        let leaving = Task { [core] in await core.leave(within: Self.shutdownTimeout) }
         await leaving.value
         await Task { [server, core] in
             await server.shutdown()
@@ -130,7 +130,7 @@ public final class Node: Sendable {
 
 extension NodeConfiguration {
     fileprivate init(_ options: NodeOptions) throws {
-        func address(_ text: String, _ name: String) throws -> Address {
+        func parseAddress(_ text: String, _ name: String) throws -> Address {
             guard let address = Address(text), address.port > 0 else {
                 throw InvalidOption(description: "\(name): expected HOST:PORT, got \"\(text)\"")
             }
@@ -150,13 +150,14 @@ extension NodeConfiguration {
                 description:
                     "slots: must be between \(Limits.slots.lowerBound) and \(Limits.slots.upperBound), got \(slots)")
         }
-        let peer = try address(options.peer, "peer")
+        let peer = try parseAddress(options.peer, "peer")
         let data = options.data ?? "apus-data/\(name)"
         self.init(
-            name: name, cluster: options.cluster, http: try address(options.http, "http"), peer: peer, gossip: peer,
+            name: name, cluster: options.cluster, http: try parseAddress(options.http, "http"), peer: peer,
+            gossip: peer,
             advertise: options.advertise ?? peer.host, dataDirectory: data, workDirectory: data + "/work",
-            seeds: try options.seeds.map { Seed(try address($0, "seeds")) }, slots: slots, maxQueued: 1_000_000)
-        isOpen = options.isTrustedNetwork
+            seeds: try options.seeds.map { Seed(try parseAddress($0, "seeds")) }, slots: slots, maxQueued: 1_000_000)
+        isTrustedNetwork = options.isTrustedNetwork
         alwaysRequiresTokens = options.requiresTokens
         guard let setting = options.clusterKey else { return }
         do throws(KeyRing.Invalid) { keys = try KeyRing.read(setting: setting) } catch {

@@ -40,26 +40,26 @@ public struct NodeOptions: Sendable {
     public static func fromEnvironment() -> NodeOptions { from(environment: ProcessInfo.processInfo.environment) }
 
     package static func from(environment: [String: String]) -> NodeOptions {
-        func said(_ name: String) -> String? {
+        func variable(_ name: String) -> String? {
             environment["APUS_\(name)"].flatMap { $0.isEmpty ? nil : $0 }
         }
         func list(_ name: String) -> [String] {
-            (said(name) ?? "").split(separator: ",").map { $0.trimmingCharacters(in: .whitespaces) }
+            (variable(name) ?? "").split(separator: ",").map { $0.trimmingCharacters(in: .whitespaces) }
         }
         var options = NodeOptions()
-        options.name = said("NAME") ?? options.name
-        options.http = said("HTTP") ?? options.http
+        options.name = variable("NAME") ?? options.name
+        options.http = variable("HTTP") ?? options.http
         options.publicURLs = list("PUBLIC_URL")
-        options.peer = said("PEER") ?? options.peer
-        options.advertise = said("ADVERTISE")
-        options.data = said("DATA")
-        options.redis = said("REDIS") ?? said("REGISTRY")
+        options.peer = variable("PEER") ?? options.peer
+        options.advertise = variable("ADVERTISE")
+        options.data = variable("DATA")
+        options.redis = variable("REDIS") ?? variable("REGISTRY")
         options.seeds = list("SEEDS")
-        options.cluster = said("CLUSTER") ?? options.cluster
-        options.clusterKey = said("CLUSTER_KEY")
-        options.isTrustedNetwork = ["yes", "true"].contains(said("TRUSTED_NETWORK") ?? said("OPEN"))
-        options.requiresTokens = said("TOKENS") == "required"
-        options.slots = said("SLOTS").flatMap(Int.init)
+        options.cluster = variable("CLUSTER") ?? options.cluster
+        options.clusterKey = variable("CLUSTER_KEY")
+        options.isTrustedNetwork = ["yes", "true"].contains(variable("TRUSTED_NETWORK") ?? variable("OPEN"))
+        options.requiresTokens = variable("TOKENS") == "required"
+        options.slots = variable("SLOTS").flatMap(Int.init)
         return options
     }
 }

@@ -17,7 +17,7 @@ struct TestUnique: Decodable {
     }
 
     /// Its key, with the values of the payload that it names.
-    func key(of payload: AnyJSON) throws -> String {
+    func resolvedKey(for payload: AnyJSON) throws -> String {
         try key.replacing(/\{\{\s*([^{}\s]+)\s*\}\}/) { match in
             var value: AnyJSON? = .object(["payload": payload])
             for step in match.1.split(separator: ".") {
@@ -43,46 +43,48 @@ struct TestUnique: Decodable {
 /// One task per key: a task that has not begun takes in later requests with its unique key.
 extension TestCluster {
     /// - Returns: the task that has taken it in; nil: it is one of its own.
-    func takeIn(_ task: inout TestTask) throws -> String? {
+    func coalesce(_ task: inout TestTask) throws -> String? {
         guard let unique = task.submission.unique else { return nil }
         let payload = task.submission.payload
-        let lane = [task.submission.queue, task.submission.taskType, try unique.key(of: payload)]
-        task.lane = lane
+        let uniqueKey = [task.submission.queue, task.submission.taskType, try unique.resolvedKey(for: payload)]
+        task.uniqueKey = uniqueKey
         if let limit = unique.atMost { task.due = min(task.due, time + .seconds(limit)) }
         // Windows begin with the time of this cluster, so that each run of a test is the same.
         if let align = unique.align { task.due = .seconds(((time.seconds / align).rounded(.down) + 1) * align) }
         if unique.onRepeat == "append" { task.submission.payload = .array([payload]) }
-        guard let index = tasks.lastIndex(where: { $0.lane == lane }) else { return nil }
+        guard let index = tasks.lastIndex(where: { $0.uniqueKey == uniqueKey }) else { return nil }
         let last = tasks[index]
-        let isFresh = last.isOpen && last.attempt == 0
+        let isUnstarted = last.isUnfinished && last.attempt == 0
         if unique.onRepeat == "keep" {
             if last.status == .cancelled || last.status == .expired { return nil }
             switch unique.until {
-            case .text("end"): return last.isOpen ? last.id : nil
+            case .text("end"): return last.isUnfinished ? last.id : nil
             case .integer(let seconds): return time < last.submittedAt + .seconds(seconds) ? last.id : nil
             case .number(let seconds): return time < last.submittedAt + .seconds(seconds) ? last.id : nil
-            default: return isFresh ? last.id : nil
+            default: return isUnstarted ? last.id : nil
             }
         }
-        guard isFresh, let own = last.submission.unique, own.onRepeat == unique.onRepeat else { return nil }
+        guard isUnstarted, let existing = last.submission.unique, existing.onRepeat == unique.onRepeat else {
+            return nil
+        }
         if unique.onRepeat == "replace" {
             tasks[index].submission.payload = payload
-            tasks[index].due = min(task.due, own.atMost.map { last.submittedAt + .seconds($0) } ?? task.due)
+            tasks[index].due = min(task.due, existing.atMost.map { last.submittedAt + .seconds($0) } ?? task.due)
             tasks[index].expiry = task.expiry
             return last.id
         }
-        guard case .array(let elements) = last.submission.payload, elements.count < own.size ?? .max,
+        guard case .array(let elements) = last.submission.payload, elements.count < existing.size ?? .max,
             unique.align == nil || task.due <= last.due
         else { return nil }
         tasks[index].submission.payload = .array(elements + [payload])
         tasks[index].expiry = task.expiry.flatMap { new in last.expiry.map { max($0, new) } }
-        if elements.count + 1 == own.size { tasks[index].due = time }
+        if elements.count + 1 == existing.size { tasks[index].due = time }
         return last.id
     }
 
     /// Tasks of one key run one after the other.
-    func isBehindAnother(_ task: TestTask) -> Bool {
-        guard let lane = task.lane, task.isOpen else { return false }
-        return tasks.first { $0.lane == lane && $0.isOpen }?.id != task.id
+    func isBlockedByUniqueKey(_ task: TestTask) -> Bool {
+        guard let uniqueKey = task.uniqueKey, task.isUnfinished else { return false }
+        return tasks.first { $0.uniqueKey == uniqueKey && $0.isUnfinished }?.id != task.id
     }
 }

@@ -3,20 +3,20 @@ import Foundation
 
 /// Tasks that clients complete, signals, files, and attempts that end by waiting.
 extension TestCluster {
-    private static let signalMemory = Duration.seconds(7 * 86_400)
-    private static let fileBytes = 12_000_000
+    private static let defaultSignalTTL = Duration.seconds(7 * 86_400)
+    private static let maxFileBytes = 12_000_000
 
     /// The id of the task that an entry of `depends_on` names.
-    func parent(_ entry: AnyJSON) throws -> String {
+    func resolveDependency(_ entry: AnyJSON) throws -> String {
         if case .text(let id) = entry { return tasks[try index(of: id)].id }
         guard case .object(let members) = entry, case .text(let name)? = members["signal"] else {
             throw Refused(status: 422, detail: "/depends_on: must contain only task IDs and signals")
         }
-        return try task(ofSignal: name)
+        return try findOrCreateTask(forSignal: name)
     }
 
     /// Who waits for a signal, or who sends it, makes its task.
-    private func task(ofSignal name: String) throws -> String {
+    private func findOrCreateTask(forSignal name: String) throws -> String {
         guard (1...200).contains(name.utf8.count) else {
             throw Refused(status: 422, detail: "a signal name must be 1 to 200 bytes long")
         }
@@ -29,34 +29,36 @@ extension TestCluster {
     }
 
     /// `?ttl`; nil if the path has none.
-    private static func lifetime(in path: String) -> Duration? {
+    private static func ttlParameter(in path: String) -> Duration? {
         URLComponents(string: path)?.queryItems?.first { $0.name == "ttl" }?.value.flatMap { Int($0) }.map {
             .seconds($0)
         }
     }
 
-    func signal(_ name: String, _ value: Data, _ path: String) throws -> Data {
-        let index = try index(of: try task(ofSignal: name))
-        if tasks[index].isOpen { signals[name]?.until = time + (Self.lifetime(in: path) ?? Self.signalMemory) }
-        return try answer(index, isFailure: false, Data(#"{"result":"#.utf8) + value + Data("}".utf8))
+    func sendSignal(_ name: String, _ value: Data, _ path: String) throws -> Data {
+        let index = try index(of: try findOrCreateTask(forSignal: name))
+        if tasks[index].isUnfinished {
+            signals[name]?.until = time + (Self.ttlParameter(in: path) ?? Self.defaultSignalTTL)
+        }
+        return try completeExternally(index, isFailure: false, Data(#"{"result":"#.utf8) + value + Data("}".utf8))
     }
 
-    func answer(_ index: Int, isFailure: Bool, _ body: Data) throws -> Data {
+    func completeExternally(_ index: Int, isFailure: Bool, _ body: Data) throws -> Data {
         let task = tasks[index]
-        guard task.submission.isWait else {
+        guard task.submission.awaitsExternalCompletion else {
             throw Refused(
                 status: 409,
                 detail: "task \(task.id) is run by a handler; only apus.wait tasks can be completed or failed manually")
         }
-        guard task.isOpen else { return try JSONEncoder().encode(["recorded": false]) }
-        let takesAny = task.submission.onDependencyFailure == "run"
-        guard parents(of: task).allSatisfy({ takesAny ? !$0.isOpen : $0.status == .completed }) else {
+        guard task.isUnfinished else { return try JSONEncoder().encode(["recorded": false]) }
+        let toleratesFailures = task.submission.onDependencyFailure == "run"
+        guard parents(of: task).allSatisfy({ toleratesFailures ? !$0.isUnfinished : $0.status == .completed }) else {
             throw Refused(status: 409, detail: "task \(task.id) is still waiting for its dependencies")
         }
         if isFailure {
-            let words = try JSONDecoder().decode([String: String].self, from: body)
-            tasks[index].error = End.Failure(
-                type: words["type"] ?? "rejected", message: words["message"] ?? "", retryable: false)
+            let fields = try JSONDecoder().decode([String: String].self, from: body)
+            tasks[index].error = TestOutcome.Failure(
+                type: fields["type"] ?? "rejected", message: fields["message"] ?? "", retryable: false)
         } else {
             tasks[index].result = try JSONDecoder().decode([String: AnyJSON].self, from: body)["result"] ?? .null
         }
@@ -66,16 +68,16 @@ extension TestCluster {
 
     // MARK: Files
 
-    func store(_ content: Data, _ path: String) throws -> Data {
-        guard content.count <= Self.fileBytes else {
-            throw Refused(status: 413, detail: "a file must be at most \(Self.fileBytes) bytes")
+    func storeFile(_ content: Data, _ path: String) throws -> Data {
+        guard content.count <= Self.maxFileBytes else {
+            throw Refused(status: 413, detail: "a file must be at most \(Self.maxFileBytes) bytes")
         }
         let id = UUID().uuidString.lowercased()
-        files[id] = (content, time + (Self.lifetime(in: path) ?? .seconds(86_400)))
+        files[id] = (content, time + (Self.ttlParameter(in: path) ?? .seconds(86_400)))
         return try JSONEncoder().encode(["id": id])
     }
 
-    func file(_ id: String) throws -> Data {
+    func readFile(_ id: String) throws -> Data {
         guard let file = files[id] else { throw Refused(status: 404, detail: "file \(id) not found") }
         guard time < file.until else { throw Refused(status: 410, detail: "file \(id) has expired") }
         return file.content
@@ -84,43 +86,47 @@ extension TestCluster {
     // MARK: Attempts that wait
 
     /// - Returns: why it cannot wait; nil: it does.
-    func suspend(_ index: Int, _ wish: WaitWish) -> End.Failure? {
+    func suspend(_ index: Int, _ request: SuspensionBody) -> TestOutcome.Failure? {
         var awaited: [TestTask.Document] = []
         do {
-            for id in wish.tasks { awaited.append(TestTask.Document(id: try parent(.text(id)))) }
-            for name in wish.signals { awaited.append(TestTask.Document(id: try task(ofSignal: name), signal: name)) }
+            for id in request.tasks { awaited.append(TestTask.Document(id: try resolveDependency(.text(id)))) }
+            for name in request.signals {
+                awaited.append(TestTask.Document(id: try findOrCreateTask(forSignal: name), signal: name))
+            }
         } catch {
-            return End.Failure(type: "cannot_wait", message: "\(error)", retryable: false)
+            return TestOutcome.Failure(type: "cannot_wait", message: "\(error)", retryable: false)
         }
-        let until = wish.seconds.map { time + .seconds($0) }
+        let until = request.seconds.map { time + .seconds($0) }
         if !awaited.isEmpty {
-            tasks[index].suspension = (awaited, wish.any, until)
+            tasks[index].suspension = (awaited, request.any, until)
         } else if let until {
             tasks[index].due = until
         } else {
-            return End.Failure(
+            return TestOutcome.Failure(
                 type: "cannot_wait", message: "a wait needs a delay, a task or a signal", retryable: false)
         }
-        tasks[index].pauses += 1
+        tasks[index].suspensionCount += 1
         tasks[index].status = .pending
         return nil
     }
 
     func isSuspended(_ task: TestTask) -> Bool {
         guard let suspension = task.suspension else { return false }
-        let ended = suspension.awaited.count { end(of: $0).status != nil }
-        return ended < (suspension.isAny ? 1 : suspension.awaited.count)
+        let finishedCount = suspension.awaited.count { currentOutcome(of: $0).status != nil }
+        return finishedCount < (suspension.isAny ? 1 : suspension.awaited.count)
     }
 
     /// Its wait is over: what has ended by now is told to each later attempt.
     func resume(_ index: Int) {
-        let ends = (tasks[index].suspension?.awaited ?? []).map { end(of: $0) }
-        tasks[index].awaited += ends
+        let outcomes = (tasks[index].suspension?.awaited ?? []).map { currentOutcome(of: $0) }
+        tasks[index].awaited += outcomes
         tasks[index].suspension = nil
     }
 
-    private func end(of awaited: TestTask.Document) -> TestTask.Document {
-        guard var document = tasks.first(where: { $0.id == awaited.id && !$0.isOpen })?.document else { return awaited }
+    private func currentOutcome(of awaited: TestTask.Document) -> TestTask.Document {
+        guard var document = tasks.first(where: { $0.id == awaited.id && !$0.isUnfinished })?.document else {
+            return awaited
+        }
         document.signal = awaited.signal
         return document
     }

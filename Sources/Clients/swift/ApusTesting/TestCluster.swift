@@ -61,14 +61,16 @@ public actor TestCluster {
         let end = time + duration
         while !Task.isCancelled {
             let task = nextTask()
-            let firing = schedules.indices.filter { schedules[$0].next != nil }.min { moment(of: $0) < moment(of: $1) }
-            if let firing, moment(of: firing) <= end, moment(of: firing) <= task?.moment ?? end {
-                time = max(time, moment(of: firing))
-                submit(by: schedules[firing])
-                schedules[firing].fire()
+            let firing = schedules.indices.filter { schedules[$0].next != nil }.min {
+                nextFiringTime(of: $0) < nextFiringTime(of: $1)
+            }
+            if let firing, nextFiringTime(of: firing) <= end, nextFiringTime(of: firing) <= task?.moment ?? end {
+                time = max(time, nextFiringTime(of: firing))
+                submitRun(of: schedules[firing])
+                schedules[firing].advanceNextFiring()
             } else if let task, task.moment <= end {
                 time = max(time, task.moment)
-                await run(task.index)
+                await runTask(at: task.index)
             } else {
                 break
             }
@@ -80,7 +82,7 @@ public actor TestCluster {
     ///
     /// - Throws: `Refused` if the schedule does not exist.
     public func fire(_ schedule: String) async throws {
-        submit(by: schedules[try index(ofSchedule: schedule)])
+        submitRun(of: schedules[try index(ofSchedule: schedule)])
         await run()
     }
 
@@ -91,13 +93,13 @@ public actor TestCluster {
         }
     }
 
-    private func moment(of schedule: Int) -> Duration { schedules[schedule].next ?? .zero }
+    private func nextFiringTime(of schedule: Int) -> Duration { schedules[schedule].next ?? .zero }
 
     private func nextTask() -> (index: Int, moment: Duration)? {
-        let moments = tasks.indices.compactMap { index in
-            tasks[index].moment(isWaiting: waits(tasks[index])).map { (index: index, moment: max($0, time)) }
+        let candidates = tasks.indices.compactMap { index in
+            tasks[index].nextEventTime(isBlocked: isBlocked(tasks[index])).map { (index: index, moment: max($0, time)) }
         }
-        return moments.min { a, b in
+        return candidates.min { a, b in
             (a.moment, -tasks[a.index].submission.priority, a.index)
                 < (b.moment, -tasks[b.index].submission.priority, b.index)
         }
@@ -107,26 +109,29 @@ public actor TestCluster {
         task.parents.compactMap { id in tasks.first { $0.id == id } }
     }
 
-    private func waits(_ task: TestTask) -> Bool {
-        task.isAtItsTurn || parents(of: task).contains(where: \.isOpen) || isSuspended(task) || isBehindAnother(task)
+    private func isBlocked(_ task: TestTask) -> Bool {
+        task.isAwaitingCompletion || parents(of: task).contains(where: \.isUnfinished) || isSuspended(task)
+            || isBlockedByUniqueKey(task)
     }
 
     /// Runs a task, and those that its handler gets together with it.
-    private func run(_ index: Int) async {
+    private func runTask(at index: Int) async {
         let type = tasks[index].submission.taskType
-        let company = tasks.indices.lazy.filter { [self] other in
-            other != index && tasks[other].submission.taskType == type && !waits(tasks[other])
-                && tasks[other].moment(isWaiting: false).map { $0 <= time } == true
+        let chunkCandidates = tasks.indices.lazy.filter { [self] other in
+            other != index && tasks[other].submission.taskType == type && !isBlocked(tasks[other])
+                && tasks[other].nextEventTime(isBlocked: false).map { $0 <= time } == true
         }
-        let leased = ([index] + company.prefix(handlers.chunk(of: type) - 1)).filter { begin($0) }.map { index in
-            Data(#"{"lease":"\#(index)","task":"#.utf8) + tasks[index].leased(after: parents(of: tasks[index]))
-                + Data("}".utf8)
-        }
-        let answer =
+        let leased = ([index] + chunkCandidates.prefix(handlers.chunkSize(of: type) - 1)).filter { startAttempt($0) }
+            .map { index in
+                Data(#"{"lease":"\#(index)","task":"#.utf8)
+                    + tasks[index].encodedLease(parents: parents(of: tasks[index]))
+                    + Data("}".utf8)
+            }
+        let response =
             Data(#"{"leases":["#.utf8) + Data(leased.joined(separator: Data(",".utf8))) + Data(#"],"stop":[]}"#.utf8)
         do {
-            for end in try await handlers.run(answer, at: self, logger, isAll: true) {
-                take(try JSONDecoder().decode(End.self, from: end))
+            for end in try await handlers.runLeasedTasks(response, at: self, logger, isLastBatch: true) {
+                applyOutcome(try JSONDecoder().decode(TestOutcome.self, from: end))
             }
         } catch {
             preconditionFailure("cannot decode a task that was already accepted: \(error)")
@@ -134,16 +139,16 @@ public actor TestCluster {
     }
 
     /// False: it ends without an attempt.
-    private func begin(_ index: Int) -> Bool {
-        tasks[index].expire(at: time)
-        guard tasks[index].isOpen else { return false }
+    private func startAttempt(_ index: Int) -> Bool {
+        tasks[index].expireIfDue(at: time)
+        guard tasks[index].isUnfinished else { return false }
         let failed = parents(of: tasks[index]).first { $0.status != .completed }
         if let failed, tasks[index].submission.onDependencyFailure != "run" {
-            tasks[index].giveUp(since: failed)
+            tasks[index].abort(failedDependency: failed)
             return false
         }
-        guard !tasks[index].submission.isWait else {
-            tasks[index].isAtItsTurn = true
+        guard !tasks[index].submission.awaitsExternalCompletion else {
+            tasks[index].isAwaitingCompletion = true
             tasks[index].expiry = tasks[index].expiry ?? tasks[index].submission.expiresIn.map { time + .seconds($0) }
             return false
         }
@@ -153,7 +158,7 @@ public actor TestCluster {
         return true
     }
 
-    private func take(_ end: End) {
+    private func applyOutcome(_ end: TestOutcome) {
         guard let index = Int(end.lease), tasks[index].status == .processing else { return }
         var error = end.error
         if let wait = end.wait {
@@ -166,7 +171,7 @@ public actor TestCluster {
                 Failure(
                     task: task.id, taskType: task.submission.taskType, attempt: task.attempt, type: error.type,
                     message: error.message))
-            tasks[index].fail(error, at: time)
+            tasks[index].recordFailure(error, at: time)
         } else if end.release == true {
             tasks[index].status = .pending
         } else {

@@ -4,7 +4,7 @@ import Foundation
 /// A schedule of a test cluster. Those with an interval fire as time moves, and any of them when the test says so.
 struct TestSchedule {
     /// As it is set.
-    struct Draft: Codable {
+    struct Definition: Codable {
         struct Task: Codable {
             var type: String
             private enum CodingKeys: String, CodingKey { case type = "task_type" }
@@ -27,12 +27,12 @@ struct TestSchedule {
     struct Document: Encodable {
         fileprivate var name: String
         fileprivate var next: [String]
-        fileprivate var draft: Draft
+        fileprivate var definition: Definition
 
         private enum CodingKeys: String, CodingKey { case name, next }
 
         func encode(to encoder: any Encoder) throws {
-            try draft.encode(to: encoder)
+            try definition.encode(to: encoder)
             var container = encoder.container(keyedBy: CodingKeys.self)
             try container.encode(name, forKey: .name)
             try container.encode(next, forKey: .next)
@@ -42,7 +42,7 @@ struct TestSchedule {
     private struct Body: Decodable { var task: TestSubmission }
 
     let name: String
-    let draft: Draft
+    let definition: Definition
     let task: TestSubmission
     private let body: Data
     /// Nil: only the test has it fire.
@@ -51,17 +51,19 @@ struct TestSchedule {
     init(_ name: String, _ body: Data, at time: Duration) throws {
         self.name = name
         self.body = body
-        draft = try JSON.decoder().decode(Draft.self, from: body)
+        definition = try JSON.decoder().decode(Definition.self, from: body)
         task = try JSON.decoder().decode(Body.self, from: body).task
-        next = draft.paused ? nil : draft.interval.map { time + .seconds($0) }
+        next = definition.paused ? nil : definition.interval.map { time + .seconds($0) }
     }
 
     /// Whether it is set as it was: then it goes on as it did.
-    func isSame(as other: TestSchedule) -> Bool { body == other.body }
+    func hasSameDefinition(as other: TestSchedule) -> Bool { body == other.body }
 
-    mutating func fire() { next = next.flatMap { next in draft.interval.map { next + .seconds($0) } } }
+    mutating func advanceNextFiring() {
+        next = next.flatMap { next in definition.interval.map { next + .seconds($0) } }
+    }
 
     func document(since start: Date) -> Document {
-        Document(name: name, next: next.map { [(start + $0.seconds).rfc3339] } ?? [], draft: draft)
+        Document(name: name, next: next.map { [(start + $0.seconds).rfc3339] } ?? [], definition: definition)
     }
 }

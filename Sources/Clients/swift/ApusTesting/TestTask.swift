@@ -23,7 +23,7 @@ struct TestSubmission: Decodable {
     let onDependencyFailure: String
 
     /// Whether a client completes it, and no handler.
-    var isWait: Bool { taskType == Approval<NoOutput>.taskType }
+    var awaitsExternalCompletion: Bool { taskType == Approval<NoOutput>.taskType }
 
     private enum CodingKeys: String, CodingKey {
         case payload, queue, priority, delay, timeout, retry, metadata, unique
@@ -59,16 +59,16 @@ struct TestSubmission: Decodable {
 }
 
 /// What a worker says of the end of an attempt.
-struct End: Decodable {
+struct TestOutcome: Decodable {
     struct Failure: Codable, Hashable {
         var type: String
         var message: String
         var retryable: Bool
-        var rest: Double?
+        var retryAfter: Double?
 
         enum CodingKeys: String, CodingKey {
             case type, message, retryable
-            case rest = "retry_after"
+            case retryAfter = "retry_after"
         }
     }
 
@@ -76,7 +76,7 @@ struct End: Decodable {
     var result: AnyJSON?
     var error: Failure?
     var release: Bool?
-    var wait: WaitWish?
+    var wait: SuspensionBody?
 }
 
 struct TestTask {
@@ -88,12 +88,12 @@ struct TestTask {
         /// Nil: it had not ended when a wait for it was over.
         var status: Status?
         var result = AnyJSON.null
-        var error: End.Failure?
+        var error: TestOutcome.Failure?
         var signal: String?
     }
 
     /// As a lease has it.
-    private struct Leased: Encodable {
+    private struct LeasePayload: Encodable {
         let id, taskType, queue, token: String
         let payload: AnyJSON
         let attempt: Int
@@ -118,52 +118,52 @@ struct TestTask {
     /// The ids of those that it depends on.
     var parents: [String] = []
     /// Its queue, type and unique key.
-    var lane: [String]?
+    var uniqueKey: [String]?
     /// Of one that a client completes: the tasks before it have ended.
-    var isAtItsTurn = false
+    var isAwaitingCompletion = false
     /// What its last attempt waits for, and until when.
     var suspension: (awaited: [Document], isAny: Bool, until: Duration?)?
     /// What earlier attempts have waited for.
     var awaited: [Document] = []
     /// Attempts that ended by waiting, which uses no retry.
-    var pauses = 0
+    var suspensionCount = 0
     var status = Status.pending
     var attempt = 0
     var checkpoint: AnyJSON?
     var result = AnyJSON.null
-    var error: End.Failure?
+    var error: TestOutcome.Failure?
 
     /// - Parameter start: the date at the beginning of the test cluster's time.
     init(_ submission: TestSubmission, at time: Duration, since start: Date, by schedule: String? = nil) {
         self.submission = submission
         self.schedule = schedule
         submittedAt = time
-        func moment(_ date: Date?, _ seconds: Double?) -> Duration? {
+        func virtualTime(_ date: Date?, _ seconds: Double?) -> Duration? {
             date.map { .seconds($0.timeIntervalSince(start)) } ?? seconds.map { time + .seconds($0) }
         }
-        due = max(time, moment(submission.runAt, submission.delay) ?? time)
+        due = max(time, virtualTime(submission.runAt, submission.delay) ?? time)
         // The time in which a client may answer begins when the tasks before it have ended.
-        if !submission.isWait || submission.dependsOn.isEmpty {
-            expiry = moment(submission.expiresAt, submission.expiresIn)
+        if !submission.awaitsExternalCompletion || submission.dependsOn.isEmpty {
+            expiry = virtualTime(submission.expiresAt, submission.expiresIn)
         }
     }
 
     /// When something happens to it by itself: it is due, its wait is over, or it expires.
-    func moment(isWaiting: Bool) -> Duration? {
+    func nextEventTime(isBlocked: Bool) -> Duration? {
         guard status == .pending else { return nil }
-        return isWaiting ? [expiry, suspension?.until].compactMap { $0 }.min() : min(due, expiry ?? due)
+        return isBlocked ? [expiry, suspension?.until].compactMap { $0 }.min() : min(due, expiry ?? due)
     }
 
     /// Ends it if it was not started in time.
-    mutating func expire(at time: Duration) {
+    mutating func expireIfDue(at time: Duration) {
         if let expiry, expiry <= time { status = .expired }
     }
 
-    var isOpen: Bool { status == .pending || status == .processing }
+    var isUnfinished: Bool { status == .pending || status == .processing }
     var document: Document { Document(id: id, status: status, result: result, error: error) }
 
-    func leased(after parents: [TestTask]) -> Data {
-        let leased = Leased(
+    func encodedLease(parents: [TestTask]) -> Data {
+        let leased = LeasePayload(
             id: id, taskType: submission.taskType, queue: submission.queue, token: "1.1.\(attempt)",
             payload: submission.payload, attempt: attempt, timeout: submission.timeout, metadata: submission.metadata,
             parents: parents.map(\.document), awaited: awaited, checkpoint: checkpoint)
@@ -171,21 +171,21 @@ struct TestTask {
     }
 
     /// One that it depends on has not completed.
-    mutating func giveUp(since parent: TestTask) {
+    mutating func abort(failedDependency parent: TestTask) {
         status = submission.onDependencyFailure == "cancel" ? .cancelled : .failed
-        error = End.Failure(
+        error = TestOutcome.Failure(
             type: "dependency_failed",
             message: "task \(parent.id), which it depends on, is \(parent.status.rawValue)", retryable: false)
     }
 
     /// It rests as its policy says, without the part that is random: each run of a test is the same.
-    mutating func fail(_ failure: End.Failure, at time: Duration) {
+    mutating func recordFailure(_ failure: TestOutcome.Failure, at time: Duration) {
         error = failure
-        guard failure.retryable, attempt - pauses <= submission.maxRetries else {
+        guard failure.retryable, attempt - suspensionCount <= submission.maxRetries else {
             status = .failed
             return
         }
         status = .pending
-        due = time + .seconds(failure.rest ?? submission.retry.rest(after: attempt))
+        due = time + .seconds(failure.retryAfter ?? submission.retry.delaySeconds(after: attempt))
     }
 }

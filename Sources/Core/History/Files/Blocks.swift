@@ -5,32 +5,32 @@
 /// Numbers are little-endian. No text in UTF-8 has the first two bytes, so a reader finds the next block by them.
 enum Blocks {
     static let headerBytes = 12
-    private static let mark: UInt32 = 0x0150_C0FF
+    private static let magic: UInt32 = 0x0150_C0FF
 
-    static func block(of body: [UInt8]) -> [UInt8] {
+    static func makeBlock(containing body: [UInt8]) -> [UInt8] {
         let sum = body.withUnsafeBytes(checksum)
-        let header = (mark.littleEndian, UInt32(clamping: body.count).littleEndian, sum.littleEndian)
+        let header = (magic.littleEndian, UInt32(clamping: body.count).littleEndian, sum.littleEndian)
         return withUnsafeBytes(of: header) { Array($0) } + body
     }
 
     /// Where the bodies of the whole blocks lie, in their order.
-    static func bodies(in file: [UInt8]) -> [Range<Int>] {
+    static func validBodyRanges(in file: [UInt8]) -> [Range<Int>] {
         file.withUnsafeBytes { bytes in
-            func word(_ place: Int) -> UInt32 {
-                UInt32(littleEndian: bytes.loadUnaligned(fromByteOffset: place, as: UInt32.self))
+            func loadUInt32(at offset: Int) -> UInt32 {
+                UInt32(littleEndian: bytes.loadUnaligned(fromByteOffset: offset, as: UInt32.self))
             }
             var found: [Range<Int>] = []
-            var place = 0
-            while place + headerBytes <= bytes.count {
-                let body = place + headerBytes..<place + headerBytes + Int(word(place + 4))
-                guard word(place) == mark, body.upperBound <= bytes.count,
-                    checksum(UnsafeRawBufferPointer(rebasing: bytes[body])) == word(place + 8)
+            var offset = 0
+            while offset + headerBytes <= bytes.count {
+                let body = offset + headerBytes..<offset + headerBytes + Int(loadUInt32(at: offset + 4))
+                guard loadUInt32(at: offset) == magic, body.upperBound <= bytes.count,
+                    checksum(UnsafeRawBufferPointer(rebasing: bytes[body])) == loadUInt32(at: offset + 8)
                 else {
-                    place += 1
+                    offset += 1
                     continue
                 }
                 found.append(body)
-                place = body.upperBound
+                offset = body.upperBound
             }
             return found
         }
@@ -39,16 +39,16 @@ enum Blocks {
     /// Multiplies eight bytes at a time into a sum, since a search checks all that it reads.
     private static func checksum(_ bytes: UnsafeRawBufferPointer) -> UInt32 {
         var sum = UInt64(bytes.count) &+ 1
-        var place = 0
-        while place < bytes.count {
-            let isWhole = place + 8 <= bytes.count
+        var offset = 0
+        while offset < bytes.count {
+            let isWhole = offset + 8 <= bytes.count
             let word =
                 isWhole
-                ? UInt64(littleEndian: bytes.loadUnaligned(fromByteOffset: place, as: UInt64.self))
-                : UInt64(bytes[place])
+                ? UInt64(littleEndian: bytes.loadUnaligned(fromByteOffset: offset, as: UInt64.self))
+                : UInt64(bytes[offset])
             sum = (sum ^ word) &* 0x9E37_79B9_7F4A_7C15
             sum ^= sum >> 32
-            place += isWhole ? 8 : 1
+            offset += isWhole ? 8 : 1
         }
         return UInt32(truncatingIfNeeded: sum)
     }

@@ -1,12 +1,12 @@
 public import ApusPrimitives
 
 /// Bytes from a disk or a peer are not what a `Packer` writes.
-public struct Garbled: Error, Equatable, Sendable {}
+public struct UnpackError: Error, Equatable, Sendable {}
 
 /// What lies in files of the past, or goes between nodes about them.
 public protocol Packable: Sendable {
     func pack(into packer: inout Packer)
-    init(from unpacker: inout Unpacker) throws(Garbled)
+    init(from unpacker: inout Unpacker) throws(UnpackError)
 }
 
 extension Packable {
@@ -17,7 +17,7 @@ extension Packable {
     }
 
     /// Bytes after the value are skipped: a later version may add fields there.
-    public init(packed bytes: [UInt8]) throws(Garbled) {
+    public init(packed bytes: [UInt8]) throws(UnpackError) {
         var unpacker = Unpacker(bytes)
         try self.init(from: &unpacker)
     }
@@ -29,7 +29,7 @@ public struct Packer: Sendable {
 
     public init() {}
 
-    mutating func number(_ value: UInt64) {
+    mutating func writeVarint(_ value: UInt64) {
         var rest = value
         while rest >= 0x80 {
             bytes.append(UInt8(truncatingIfNeeded: rest) | 0x80)
@@ -38,43 +38,43 @@ public struct Packer: Sendable {
         bytes.append(UInt8(rest))
     }
 
-    mutating func size(_ value: Int) { number(UInt64(clamping: value)) }
-    mutating func flag(_ value: Bool) { bytes.append(value ? 1 : 0) }
-    mutating func time(_ value: Timestamp) { number(UInt64(clamping: min(value, .last).milliseconds)) }
+    mutating func writeSize(_ value: Int) { writeVarint(UInt64(clamping: value)) }
+    mutating func writeBool(_ value: Bool) { bytes.append(value ? 1 : 0) }
+    mutating func writeTimestamp(_ value: Timestamp) { writeVarint(UInt64(clamping: min(value, .last).milliseconds)) }
 
-    mutating func id(_ value: TaskID) {
+    mutating func writeTaskID(_ value: TaskID) {
         withUnsafeBytes(of: (value.high.bigEndian, value.low.bigEndian)) { bytes.append(contentsOf: $0) }
     }
 
-    mutating func text(_ value: String) {
-        var kept = value.start(upTo: Limits.pastTextBytes)
-        size(kept.utf8.count)
+    mutating func writeString(_ value: String) {
+        var kept = value.truncatedPrefix(maxBytes: Limits.packedTextBytes)
+        writeSize(kept.utf8.count)
         kept.withUTF8 { bytes.append(contentsOf: $0) }
     }
 
-    mutating func data(_ value: [UInt8]) {
-        size(value.count)
+    mutating func writeBytes(_ value: [UInt8]) {
+        writeSize(value.count)
         bytes += value
     }
 
-    mutating func optional<Value>(_ value: Value?, _ write: (inout Packer, Value) -> Void) {
-        flag(value != nil)
+    mutating func writeOptional<Value>(_ value: Value?, _ write: (inout Packer, Value) -> Void) {
+        writeBool(value != nil)
         if let value { write(&self, value) }
     }
 
-    mutating func list<Element>(_ values: some Collection<Element>, _ write: (inout Packer, Element) -> Void) {
-        size(values.count)
+    mutating func writeArray<Element>(_ values: some Collection<Element>, _ write: (inout Packer, Element) -> Void) {
+        writeSize(values.count)
         for value in values { write(&self, value) }
     }
 
     /// A part can be skipped, and may grow at its end. Its length takes two bytes, so it has less than 64 KiB.
-    mutating func part(_ write: (inout Packer) -> Void) {
-        let place = bytes.count
+    mutating func writeSection(_ write: (inout Packer) -> Void) {
+        let offset = bytes.count
         bytes.append(0)
         bytes.append(0)
         write(&self)
-        let length = UInt16(clamping: bytes.count - place - 2)
-        (bytes[place], bytes[place + 1]) = (UInt8(length & 0xFF), UInt8(length >> 8))
+        let length = UInt16(clamping: bytes.count - offset - 2)
+        (bytes[offset], bytes[offset + 1]) = (UInt8(length & 0xFF), UInt8(length >> 8))
     }
 }
 
@@ -92,43 +92,43 @@ public struct Unpacker: Sendable {
 
     var isAtEnd: Bool { position >= end }
 
-    mutating func byte() throws(Garbled) -> UInt8 {
-        guard position < end else { throw Garbled() }
+    mutating func readByte() throws(UnpackError) -> UInt8 {
+        guard position < end else { throw UnpackError() }
         defer { position += 1 }
         return bytes[position]
     }
 
-    mutating func number() throws(Garbled) -> UInt64 {
+    mutating func readVarint() throws(UnpackError) -> UInt64 {
         var value: UInt64 = 0
         var shift: UInt64 = 0
         while shift < 64 {
-            let next = try byte()
+            let next = try readByte()
             value |= UInt64(next & 0x7F) << shift
             if next < 0x80 { return value }
             shift += 7
         }
-        throw Garbled()
+        throw UnpackError()
     }
 
-    mutating func size(upTo limit: Int = 1 << 40) throws(Garbled) -> Int {
-        let value = try number()
-        guard value <= limit else { throw Garbled() }
+    mutating func readSize(upTo limit: Int = 1 << 40) throws(UnpackError) -> Int {
+        let value = try readVarint()
+        guard value <= limit else { throw UnpackError() }
         return Int(value)
     }
 
-    mutating func flag() throws(Garbled) -> Bool { try byte() != 0 }
+    mutating func readBool() throws(UnpackError) -> Bool { try readByte() != 0 }
 
-    mutating func time() throws(Garbled) -> Timestamp {
-        Timestamp(milliseconds: Int64(try size(upTo: Int(Limits.lastMillisecond))))
+    mutating func readTimestamp() throws(UnpackError) -> Timestamp {
+        Timestamp(milliseconds: Int64(try readSize(upTo: Int(Limits.lastMillisecond))))
     }
 
-    mutating func skip(_ count: Int) throws(Garbled) -> Range<Int> {
-        guard count <= end - position else { throw Garbled() }
+    mutating func skip(_ count: Int) throws(UnpackError) -> Range<Int> {
+        guard count <= end - position else { throw UnpackError() }
         defer { position += count }
         return position..<position + count
     }
 
-    mutating func id() throws(Garbled) -> TaskID {
+    mutating func readTaskID() throws(UnpackError) -> TaskID {
         let start = try skip(16).lowerBound
         return bytes.withUnsafeBytes {
             TaskID(
@@ -138,42 +138,44 @@ public struct Unpacker: Sendable {
     }
 
     /// Where the next text lies in `bytes`.
-    mutating func textRange() throws(Garbled) -> Range<Int> { try skip(try size(upTo: Limits.pastTextBytes)) }
+    mutating func readStringRange() throws(UnpackError) -> Range<Int> {
+        try skip(try readSize(upTo: Limits.packedTextBytes))
+    }
 
-    mutating func text() throws(Garbled) -> String {
-        let range = try textRange()
-        guard let text = String(validating: bytes[range], as: UTF8.self) else { throw Garbled() }
+    mutating func readString() throws(UnpackError) -> String {
+        let range = try readStringRange()
+        guard let text = String(validating: bytes[range], as: UTF8.self) else { throw UnpackError() }
         return text
     }
 
-    mutating func data() throws(Garbled) -> [UInt8] {
-        let range = try skip(try size())
+    mutating func readBytes() throws(UnpackError) -> [UInt8] {
+        let range = try skip(try readSize())
         return Array(bytes[range])
     }
 
-    mutating func optional<Value>(_ read: (inout Unpacker) throws -> Value) throws(Garbled) -> Value? {
-        guard try flag() else { return nil }
-        do { return try read(&self) } catch { throw Garbled() }
+    mutating func readOptional<Value>(_ read: (inout Unpacker) throws -> Value) throws(UnpackError) -> Value? {
+        guard try readBool() else { return nil }
+        do { return try read(&self) } catch { throw UnpackError() }
     }
 
     /// Each element takes a byte at least.
-    mutating func list<Element>(_ read: (inout Unpacker) throws -> Element) throws(Garbled) -> [Element] {
-        let count = try size(upTo: end - position)
-        do { return try (0..<count).map { _ in try read(&self) } } catch { throw Garbled() }
+    mutating func readArray<Element>(_ read: (inout Unpacker) throws -> Element) throws(UnpackError) -> [Element] {
+        let count = try readSize(upTo: end - position)
+        do { return try (0..<count).map { _ in try read(&self) } } catch { throw UnpackError() }
     }
 
     /// What `read` leaves of the part is skipped.
-    mutating func part<Value>(_ read: (inout Unpacker) throws -> Value) throws(Garbled) -> Value {
-        let (low, high) = (try byte(), try byte())
+    mutating func readSection<Value>(_ read: (inout Unpacker) throws -> Value) throws(UnpackError) -> Value {
+        let (low, high) = (try readByte(), try readByte())
         let range = try skip(Int(low) | Int(high) << 8)
         let outer = end
         (position, end) = (range.lowerBound, range.upperBound)
         defer { (position, end) = (range.upperBound, outer) }
-        do { return try read(&self) } catch { throw Garbled() }
+        do { return try read(&self) } catch { throw UnpackError() }
     }
 }
 
 extension Limits {
     /// One text in the past: no name, key or value of a task is longer.
-    public static let pastTextBytes = 1024
+    public static let packedTextBytes = 1024
 }

@@ -54,7 +54,7 @@ public struct JSONPullParser: Sendable {
     /// What comes next, without consuming it.
     public mutating func peek() throws(JSONError) -> Kind {
         skipWhitespace()
-        guard position < end else { throw failure("unexpected end of input; expected a value") }
+        guard position < end else { throw syntaxError("unexpected end of input; expected a value") }
         switch bytes[position] {
         case UInt8(ascii: "{"): return .object
         case UInt8(ascii: "["): return .array
@@ -62,7 +62,7 @@ public struct JSONPullParser: Sendable {
         case UInt8(ascii: "-"), UInt8(ascii: "0")...UInt8(ascii: "9"): return .number
         case UInt8(ascii: "t"), UInt8(ascii: "f"): return .boolean
         case UInt8(ascii: "n"): return .null
-        default: throw failure("expected a JSON value")
+        default: throw syntaxError("expected a JSON value")
         }
     }
 
@@ -74,8 +74,8 @@ public struct JSONPullParser: Sendable {
         switch kind {
         case .string: _ = try scanString()
         case .number: try scanNumber()
-        case .null: try literal("null")
-        case .boolean: try literal(bytes[position] == UInt8(ascii: "t") ? "true" : "false")
+        case .null: try expectLiteral("null")
+        case .boolean: try expectLiteral(bytes[position] == UInt8(ascii: "t") ? "true" : "false")
         case .object:
             try beginObject()
             var isFirst = true
@@ -89,13 +89,13 @@ public struct JSONPullParser: Sendable {
     }
 
     /// The next value, which `peek` has told is a string.
-    public mutating func string() throws(JSONError) -> String {
+    public mutating func readString() throws(JSONError) -> String {
         let string = try scanString()
-        return text(of: string)
+        return decodedText(of: string)
     }
 
     /// The next value, which `peek` has told is a number; infinite if it is too large for a double.
-    public mutating func number() throws(JSONError) -> Double {
+    public mutating func readNumber() throws(JSONError) -> Double {
         let start = position
         try scanNumber()
         return Double(String(decoding: bytes[start..<position], as: UTF8.self)) ?? .infinity
@@ -104,31 +104,31 @@ public struct JSONPullParser: Sendable {
     /// Nothing but white space may be left.
     public mutating func finish() throws(JSONError) {
         skipWhitespace()
-        guard position == end else { throw failure("unexpected data after the JSON value") }
+        guard position == end else { throw syntaxError("unexpected data after the JSON value") }
     }
 
     // MARK: Objects and arrays
 
-    public mutating func beginObject() throws(JSONError) { try begin(UInt8(ascii: "{")) }
-    public mutating func beginArray() throws(JSONError) { try begin(UInt8(ascii: "[")) }
+    public mutating func beginObject() throws(JSONError) { try beginContainer(UInt8(ascii: "{")) }
+    public mutating func beginArray() throws(JSONError) { try beginContainer(UInt8(ascii: "[")) }
 
-    private mutating func begin(_ byte: UInt8) throws(JSONError) {
+    private mutating func beginContainer(_ byte: UInt8) throws(JSONError) {
         skipWhitespace()
         try expect(byte)
         depth += 1
-        guard depth <= maximumDepth else { throw failure("nested deeper than \(maximumDepth) levels") }
+        guard depth <= maximumDepth else { throw syntaxError("nested deeper than \(maximumDepth) levels") }
     }
 
     /// The next key, and past its colon; nil, and past the brace, if there is none. `isFirst` starts as true.
     public mutating func nextKey(isFirst: inout Bool) throws(JSONError) -> String? {
         guard let key = try scanKey(isFirst: &isFirst) else { return nil }
-        return text(of: key)
+        return decodedText(of: key)
     }
 
     private mutating func scanKey(isFirst: inout Bool) throws(JSONError) -> ScannedString? {
         guard try nextMember(isFirst: &isFirst, closing: UInt8(ascii: "}")) else { return nil }
         guard position < end, bytes[position] == UInt8(ascii: "\"") else {
-            throw failure("expected a field name in double quotes")
+            throw syntaxError("expected a field name in double quotes")
         }
         let key = try scanString()
         skipWhitespace()
@@ -144,7 +144,7 @@ public struct JSONPullParser: Sendable {
     private mutating func nextMember(isFirst: inout Bool, closing: UInt8) throws(JSONError) -> Bool {
         skipWhitespace()
         guard position < end else {
-            throw failure("unterminated \(closing == UInt8(ascii: "}") ? "object" : "array")")
+            throw syntaxError("unterminated \(closing == UInt8(ascii: "}") ? "object" : "array")")
         }
         if bytes[position] == closing {
             position += 1
@@ -153,11 +153,11 @@ public struct JSONPullParser: Sendable {
         }
         if !isFirst {
             guard bytes[position] == UInt8(ascii: ",") else {
-                throw failure("expected \",\" or \"\(Character(Unicode.Scalar(closing)))\"")
+                throw syntaxError("expected \",\" or \"\(Character(Unicode.Scalar(closing)))\"")
             }
             position += 1
             skipWhitespace()
-            if position < end, bytes[position] == closing { throw failure("trailing comma") }
+            if position < end, bytes[position] == closing { throw syntaxError("trailing comma") }
         }
         isFirst = false
         return true
@@ -171,11 +171,11 @@ public struct JSONPullParser: Sendable {
     public static func value(at path: ArraySlice<Substring>, in json: [UInt8]) -> ArraySlice<UInt8>? {
         var parser = JSONPullParser(json, maximumDepth: Limits.resultDepth)
         // Dropped: what is not JSON has no values.
-        return try? path.allSatisfy { try parser.enter($0) } ? json[parser.skipValue()] : nil
+        return try? path.allSatisfy { try parser.descend(into: $0) } ? json[parser.skipValue()] : nil
     }
 
     /// Whether the next value has a member or element `step`, which then comes next.
-    private mutating func enter(_ step: Substring) throws(JSONError) -> Bool {
+    private mutating func descend(into step: Substring) throws(JSONError) -> Bool {
         var isFirst = true
         switch try peek() {
         case .object:
@@ -185,12 +185,12 @@ public struct JSONPullParser: Sendable {
                 try skipValue()
             }
         case .array:
-            guard var ahead = Int(step), ahead >= 0 else { return false }
+            guard var remaining = Int(step), remaining >= 0 else { return false }
             try beginArray()
             while try nextElement(isFirst: &isFirst) {
-                if ahead == 0 { return true }
+                if remaining == 0 { return true }
                 try skipValue()
-                ahead -= 1
+                remaining -= 1
             }
         case .string, .number, .boolean, .null: break
         }
@@ -199,7 +199,7 @@ public struct JSONPullParser: Sendable {
 
     // MARK: Bytes
 
-    public func failure(_ reason: String) -> JSONError { JSONError(offset: position, reason: reason) }
+    public func syntaxError(_ reason: String) -> JSONError { JSONError(offset: position, reason: reason) }
 
     public mutating func skipWhitespace() {
         while position < end {
@@ -212,16 +212,16 @@ public struct JSONPullParser: Sendable {
 
     private mutating func expect(_ byte: UInt8) throws(JSONError) {
         guard position < end, bytes[position] == byte else {
-            throw failure("expected \"\(Character(Unicode.Scalar(byte)))\"")
+            throw syntaxError("expected \"\(Character(Unicode.Scalar(byte)))\"")
         }
         position += 1
     }
 
-    private mutating func literal(_ text: StaticString) throws(JSONError) {
+    private mutating func expectLiteral(_ text: StaticString) throws(JSONError) {
         let length = text.utf8CodeUnitCount
-        guard end - position >= length else { throw failure("expected a JSON value") }
+        guard end - position >= length else { throw syntaxError("expected a JSON value") }
         for index in 0..<length where bytes[position + index] != text.utf8Start[index] {
-            throw failure("expected a JSON value")
+            throw syntaxError("expected a JSON value")
         }
         position += length
     }
@@ -231,7 +231,7 @@ public struct JSONPullParser: Sendable {
         if bytes[position] == UInt8(ascii: "-") { position += 1 }
         if position < end, bytes[position] == UInt8(ascii: "0") {
             position += 1
-            if position < end, isDigit(bytes[position]) { throw failure("leading zero in a number") }
+            if position < end, isDigit(bytes[position]) { throw syntaxError("leading zero in a number") }
         } else {
             try scanDigits()
         }
@@ -251,7 +251,7 @@ public struct JSONPullParser: Sendable {
     private mutating func scanDigits() throws(JSONError) {
         let start = position
         while position < end, isDigit(bytes[position]) { position += 1 }
-        guard position > start else { throw failure("expected a digit") }
+        guard position > start else { throw syntaxError("expected a digit") }
     }
 
     private func isDigit(_ byte: UInt8) -> Bool { byte &- 0x30 < 10 }
@@ -259,7 +259,7 @@ public struct JSONPullParser: Sendable {
     /// A string in `bytes`. The range is between its quotes.
     private typealias ScannedString = (range: Range<Int>, hasEscapes: Bool)
 
-    private func text(of string: ScannedString) -> String {
+    private func decodedText(of string: ScannedString) -> String {
         string.hasEscapes ? unescaped(string.range) : String(decoding: bytes[string.range], as: UTF8.self)
     }
 
@@ -281,28 +281,30 @@ public struct JSONPullParser: Sendable {
             } else if byte >= 0x20 {
                 position += 1
             } else {
-                throw failure("unescaped control character in a string")
+                throw syntaxError("unescaped control character in a string")
             }
         }
-        throw failure("unterminated string")
+        throw syntaxError("unterminated string")
     }
 
     private mutating func scanEscape() throws(JSONError) {
-        guard position + 1 < end else { throw failure("unterminated string") }
+        guard position + 1 < end else { throw syntaxError("unterminated string") }
         switch bytes[position + 1] {
         case UInt8(ascii: "\""), UInt8(ascii: "\\"), UInt8(ascii: "/"), UInt8(ascii: "b"), UInt8(ascii: "f"),
             UInt8(ascii: "n"), UInt8(ascii: "r"), UInt8(ascii: "t"):
             position += 2
         case UInt8(ascii: "u"):
-            guard let unit = codeUnit(at: position) else { throw failure("expected four hexadecimal digits after \\u") }
+            guard let unit = codeUnit(at: position) else {
+                throw syntaxError("expected four hexadecimal digits after \\u")
+            }
             if unit & 0xF800 == 0xD800 {
                 guard unit < 0xDC00, let low = codeUnit(at: position + 6), low & 0xFC00 == 0xDC00 else {
-                    throw failure("unpaired UTF-16 surrogate")
+                    throw syntaxError("unpaired UTF-16 surrogate")
                 }
                 position += 6
             }
             position += 6
-        default: throw failure("invalid escape sequence")
+        default: throw syntaxError("invalid escape sequence")
         }
     }
 
@@ -335,10 +337,12 @@ public struct JSONPullParser: Sendable {
         case 0xF0: (second, length) = (0x90...0xBF, 4)
         case 0xF1...0xF3: (second, length) = (0x80...0xBF, 4)
         case 0xF4: (second, length) = (0x80...0x8F, 4)
-        default: throw failure("invalid UTF-8")
+        default: throw syntaxError("invalid UTF-8")
         }
-        guard position + length <= end, second.contains(bytes[position + 1]) else { throw failure("invalid UTF-8") }
-        for index in 2..<max(length, 2) where bytes[position + index] & 0xC0 != 0x80 { throw failure("invalid UTF-8") }
+        guard position + length <= end, second.contains(bytes[position + 1]) else { throw syntaxError("invalid UTF-8") }
+        for index in 2..<max(length, 2) where bytes[position + index] & 0xC0 != 0x80 {
+            throw syntaxError("invalid UTF-8")
+        }
         position += length
     }
 

@@ -1,13 +1,13 @@
 extension String: JSONWritable {
-    @inlinable public func write(to json: inout JSONWriter) { json.string(self) }
+    @inlinable public func write(to json: inout JSONWriter) { json.writeString(self) }
 }
 
 extension Bool: JSONWritable {
-    @inlinable public func write(to json: inout JSONWriter) { json.raw((self ? "true" : "false").utf8) }
+    @inlinable public func write(to json: inout JSONWriter) { json.writeRaw((self ? "true" : "false").utf8) }
 }
 
 extension JSONWritable where Self: BinaryInteger {
-    @inlinable public func write(to json: inout JSONWriter) { json.raw(String(self).utf8) }
+    @inlinable public func write(to json: inout JSONWriter) { json.writeRaw(String(self).utf8) }
 }
 
 extension Int: JSONWritable {}
@@ -18,25 +18,25 @@ extension UInt64: JSONWritable {}
 extension Double: JSONWritable {
     /// Whole numbers without a fraction; what JSON cannot say (infinity, NaN) as null.
     public func write(to json: inout JSONWriter) {
-        guard isFinite else { return json.null() }
+        guard isFinite else { return json.writeNull() }
         if let whole = Int64(exactly: self) { return whole.write(to: &json) }
-        json.raw(description.utf8)
+        json.writeRaw(description.utf8)
     }
 }
 
 extension Optional: JSONWritable where Wrapped: JSONWritable {
     @inlinable public func write(to json: inout JSONWriter) {
-        if let self { self.write(to: &json) } else { json.null() }
+        if let self { self.write(to: &json) } else { json.writeNull() }
     }
 }
 
 extension Array: JSONWritable where Element: JSONWritable {
-    @inlinable public func write(to json: inout JSONWriter) { json.array(self) }
+    @inlinable public func write(to json: inout JSONWriter) { json.writeArray(self) }
 }
 
 /// Ascending by key.
 extension Dictionary: JSONWritable where Key == String, Value: JSONWritable {
-    @inlinable public func write(to json: inout JSONWriter) { json.object(sorted { $0.key < $1.key }) }
+    @inlinable public func write(to json: inout JSONWriter) { json.writeObject(sorted { $0.key < $1.key }) }
 }
 
 extension TaskID: JSONWritable {
@@ -53,11 +53,11 @@ extension TaskID: JSONWritable {
                 text[position] = hexadecimalDigit(UInt8(truncatingIfNeeded: half >> (60 - 4 * (digit & 15)) & 0xF))
                 position += 1
             }
-            json.plain(UnsafeBufferPointer(text))
+            json.writeUnescapedString(UnsafeBufferPointer(text))
         }
     }
 }
 
 extension Timestamp: JSONWritable {
-    public func write(to json: inout JSONWriter) { json.plain(rfc3339.utf8) }
+    public func write(to json: inout JSONWriter) { json.writeUnescapedString(rfc3339.utf8) }
 }

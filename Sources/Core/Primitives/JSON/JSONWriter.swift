@@ -25,7 +25,7 @@ public struct JSONWriter: Sendable {
     }
 
     /// An object whose members `body` puts, in the order in which it puts them.
-    @inlinable public mutating func object<Key: CodingKey>(
+    @inlinable public mutating func writeObject<Key: CodingKey>(
         _ keys: Key.Type, _ body: (inout JSONObjectWriter<Key>) -> Void
     ) {
         buffer.append(UInt8(ascii: "{"))
@@ -38,20 +38,20 @@ public struct JSONWriter: Sendable {
     }
 
     /// An object with keys that are data, in the order of `members`.
-    @inlinable public mutating func object(_ members: some Sequence<(key: String, value: some JSONWritable)>) {
+    @inlinable public mutating func writeObject(_ members: some Sequence<(key: String, value: some JSONWritable)>) {
         buffer.append(UInt8(ascii: "{"))
         var isFirst = true
         for member in members {
             if !isFirst { buffer.append(UInt8(ascii: ",")) }
             isFirst = false
-            string(member.key)
+            writeString(member.key)
             buffer.append(UInt8(ascii: ":"))
             member.value.write(to: &self)
         }
         buffer.append(UInt8(ascii: "}"))
     }
 
-    @inlinable public mutating func array(_ elements: some Sequence<some JSONWritable>) {
+    @inlinable public mutating func writeArray(_ elements: some Sequence<some JSONWritable>) {
         buffer.append(UInt8(ascii: "["))
         var isFirst = true
         for element in elements {
@@ -62,19 +62,19 @@ public struct JSONWriter: Sendable {
         buffer.append(UInt8(ascii: "]"))
     }
 
-    @inlinable public mutating func null() { buffer.append(contentsOf: "null".utf8) }
+    @inlinable public mutating func writeNull() { buffer.append(contentsOf: "null".utf8) }
 
     /// JSON that was validated before.
-    @inlinable public mutating func raw(_ json: some Collection<UInt8>) { buffer.append(contentsOf: json) }
+    @inlinable public mutating func writeRaw(_ json: some Collection<UInt8>) { buffer.append(contentsOf: json) }
 
     /// ASCII that needs no escape, in quotes.
-    mutating func plain(_ text: some Collection<UInt8>) {
+    mutating func writeUnescapedString(_ text: some Collection<UInt8>) {
         buffer.append(UInt8(ascii: "\""))
         buffer.append(contentsOf: text)
         buffer.append(UInt8(ascii: "\""))
     }
 
-    public mutating func string(_ text: String) {
+    public mutating func writeString(_ text: String) {
         buffer.append(UInt8(ascii: "\""))
         var text = text
         text.withUTF8 { utf8 in
@@ -83,14 +83,14 @@ public struct JSONWriter: Sendable {
                 guard byte < 0x20 || byte == UInt8(ascii: "\"") || byte == UInt8(ascii: "\\") else { continue }
                 buffer.append(contentsOf: utf8[start..<index])
                 start = index + 1
-                escape(byte)
+                writeEscaped(byte)
             }
             buffer.append(contentsOf: UnsafeBufferPointer(rebasing: utf8[start...]))
         }
         buffer.append(UInt8(ascii: "\""))
     }
 
-    private mutating func escape(_ byte: UInt8) {
+    private mutating func writeEscaped(_ byte: UInt8) {
         buffer.append(UInt8(ascii: "\\"))
         switch byte {
         case UInt8(ascii: "\""), UInt8(ascii: "\\"): buffer.append(byte)
@@ -115,19 +115,19 @@ public struct JSONObjectWriter<Key: CodingKey> {
     @inlinable init(json: JSONWriter) { self.json = json }
 
     @inlinable public mutating func put(_ key: Key, _ value: some JSONWritable) {
-        begin(key)
+        writeKey(key)
         value.write(to: &json)
     }
 
     @inlinable public mutating func put(_ key: Key, _ write: (inout JSONWriter) -> Void) {
-        begin(key)
+        writeKey(key)
         write(&json)
     }
 
-    @inlinable mutating func begin(_ key: Key) {
+    @inlinable mutating func writeKey(_ key: Key) {
         if !isFirst { json.buffer.append(UInt8(ascii: ",")) }
         isFirst = false
-        json.string(key.stringValue)
+        json.writeString(key.stringValue)
         json.buffer.append(UInt8(ascii: ":"))
     }
 }

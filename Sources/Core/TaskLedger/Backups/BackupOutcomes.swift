@@ -10,7 +10,7 @@ public struct BackupOutcomes: Hashable, Sendable {
     public var lastTask: TaskID
 
     /// - Returns: the outcomes with this task counted; nil if it changes nothing, because ends are repeated after a failover.
-    static func counting(_ id: TaskID, isSuccess: Bool, at end: Timestamp, after known: Self?) -> Self? {
+    static func addingOutcome(_ id: TaskID, isSuccess: Bool, at end: Timestamp, after known: Self?) -> Self? {
         if let success = known?.lastSuccess, end <= success { return nil }
         if isSuccess { return Self(lastSuccess: end, failures: 0, lastTask: max(id, known?.lastTask ?? id)) }
         if let known, id <= known.lastTask { return nil }
@@ -23,7 +23,8 @@ public struct BackupOutcomes: Hashable, Sendable {
 extension TaskOwner {
     /// - Parameter created: when the schedule was created. Older outcomes belong to a deleted schedule of the same name.
     public func backupOutcomes(of schedule: String, created: Timestamp, in ledger: LedgerID) -> BackupOutcomes? {
-        guard let index = index(of: ledger), let binding = ledgers[index].primary.state.keys[Self.key(of: schedule)],
+        guard let index = index(of: ledger),
+            let binding = ledgers[index].primary.state.keys[Self.outcomesKey(of: schedule)],
             binding.task.createdAt >= created
         else { return nil }
         let success = Int64(bitPattern: binding.body.high)
@@ -35,27 +36,29 @@ extension TaskOwner {
     /// Counts the end of a schedule's backup task.
     ///
     /// - Returns: whether the end was new.
-    public mutating func countBackup(
+    public mutating func recordBackupOutcome(
         _ task: TaskRecord, of schedule: String, created: Timestamp, in ledger: LedgerID, at now: Instant
     ) -> Bool {
-        let name = Self.key(of: schedule)
+        let name = Self.outcomesKey(of: schedule)
         guard let index = index(of: ledger), ledgers[index].shards.contains(name.shard),
             ledgers[index].handover?.isFrozen(name.shard) != true, let end = task.finishedAt,
             task.id.createdAt >= created,
-            let outcomes = BackupOutcomes.counting(
+            let outcomes = BackupOutcomes.addingOutcome(
                 task.id, isSuccess: task.status == .completed, at: end,
                 after: backupOutcomes(of: schedule, created: created, in: ledger))
         else { return false }
         // A binding replaces another one only if it expires later.
-        let previous = ledgers[index].primary.state.keys[name]?.until ?? now
+        let previous = ledgers[index].primary.state.keys[name]?.expiresAt ?? now
         let until = max(now + Limits.backupOutcomeRetention, previous + .milliseconds(10))
         let body = BodyDigest(high: UInt64(bitPattern: outcomes.lastSuccess?.milliseconds ?? 0), low: outcomes.failures)
-        record(.bound([KeyBinding(name: name, body: body, task: outcomes.lastTask, until: until)]), in: index)
+        record(.keysBound([KeyBinding(name: name, body: body, task: outcomes.lastTask, expiresAt: until)]), in: index)
         return true
     }
 
-    private static func key(of schedule: String) -> KeyName {
-        KeyName(key: TaskSpec.reserved + "backup/outcomes", orderingKey: TaskSpec.lane(of: schedule))
+    private static func outcomesKey(of schedule: String) -> KeyName {
+        KeyName(
+            key: TaskSpec.reservedKeyPrefix + "backup/outcomes",
+            orderingKey: TaskSpec.scheduleOrderingKey(for: schedule))
     }
 }
 

@@ -29,9 +29,9 @@ public struct KeyName: Hashable, Comparable, Sendable {
     private var parts: (ExactText, ExactText?) { (ExactText(key), orderingKey.map(ExactText.init)) }
 
     public static func == (a: KeyName, b: KeyName) -> Bool {
-        guard ExactText.areSame(a.key, b.key) else { return false }
+        guard ExactText.haveSameBytes(a.key, b.key) else { return false }
         guard let first = a.orderingKey, let second = b.orderingKey else { return a.orderingKey == b.orderingKey }
-        return ExactText.areSame(first, second)
+        return ExactText.haveSameBytes(first, second)
     }
 
     public static func < (a: KeyName, b: KeyName) -> Bool {
@@ -46,20 +46,20 @@ public struct KeyBinding: Hashable, Sendable {
     public var body: BodyDigest
     public var task: TaskID
     /// From then on the key is free.
-    public var until: Instant
+    public var expiresAt: Instant
 
-    public init(name: KeyName, body: BodyDigest, task: TaskID, until: Instant) {
+    public init(name: KeyName, body: BodyDigest, task: TaskID, expiresAt: Instant) {
         self.name = name
         self.body = body
         self.task = task
-        self.until = until
+        self.expiresAt = expiresAt
     }
 
     /// Whether it counts rather than what was bound before.
     fileprivate func replaces(_ old: KeyBinding) -> Bool {
         // Of two marks that of the later time counts, whatever clocks say.
-        if let time = markedTime, let before = old.markedTime, time != before { return time > before }
-        return until > old.until
+        if let time = lastFiringTime, let before = old.lastFiringTime, time != before { return time > before }
+        return expiresAt > old.expiresAt
     }
 
     /// About how many bytes it takes in a message.
@@ -75,7 +75,7 @@ public struct KeyBindings: Sendable {
     /// When a binding is void, and where it stands. It may have been bound anew since, for another time.
     private struct Expiry: Ordered {
         var key: Instant
-        var place: UInt32
+        var cellIndex: UInt32
     }
 
     private var table = KeyTable()
@@ -86,37 +86,37 @@ public struct KeyBindings: Sendable {
     public var count: Int { table.count }
 
     /// When room is given back next; nil: there is nothing to be given back.
-    var nextRoom: Instant? { expiries.first.map { $0.key + Limits.voidKeyRest } }
+    var nextPruneTime: Instant? { expiries.first.map { $0.key + Limits.expiredKeyRetention } }
 
     public subscript(name: KeyName) -> KeyBinding? {
-        table.place(of: PackedName(name), in: name.shard).map { table[$0].binding }
+        table.cellIndex(of: PackedKeyName(name), in: name.shard).map { table[$0].binding }
     }
 
-    func isEmpty(_ shard: KeyShard) -> Bool { places(in: shard, after: nil, upTo: 1).isEmpty }
+    func isEmpty(_ shard: KeyShard) -> Bool { cellIndices(in: shard, after: nil, upTo: 1).isEmpty }
 
     /// The bindings of a shard that follow `name` in a stable order, as many as there is room for.
     ///
     /// - Returns: also whether these are the last ones.
-    func part(
-        of shard: KeyShard, after name: KeyName?, room: inout Bound.Room
+    func nextBindings(
+        of shard: KeyShard, after name: KeyName?, budget: inout Bound.Budget
     ) -> (bindings: [KeyBinding], isLast: Bool) {
         var bindings: [KeyBinding] = []
-        for place in places(in: shard, after: name.map(PackedName.init), upTo: room.left + 1) {
-            let binding = table[place].binding
-            guard room.take(binding.cost) else { return (bindings, false) }
+        for cellIndex in cellIndices(in: shard, after: name.map(PackedKeyName.init), upTo: budget.remainingCount + 1) {
+            let binding = table[cellIndex].binding
+            guard budget.reserve(binding.cost) else { return (bindings, false) }
             bindings.append(binding)
         }
         return (bindings, true)
     }
 
     /// The first ones after `name`: at least so many, if there are.
-    private func places(in shard: KeyShard, after name: PackedName?, upTo limit: Int) -> [UInt32] {
-        var found: [(name: PackedName, place: UInt32)] = []
-        var last: PackedName?
-        table.forEach(in: shard) { place, cell in
+    private func cellIndices(in shard: KeyShard, after name: PackedKeyName?, upTo limit: Int) -> [UInt32] {
+        var found: [(name: PackedKeyName, place: UInt32)] = []
+        var last: PackedKeyName?
+        table.forEach(in: shard) { cellIndex, cell in
             if let name, !(name < cell.name) { return }
             if let last, last < cell.name { return }
-            found.append((cell.name, place))
+            found.append((cell.name, cellIndex))
             // Sorting all of them for each part would take longer than a step may.
             guard found.count >= 2 * limit + 64 else { return }
             found.sort { $0.name < $1.name }
@@ -130,39 +130,39 @@ public struct KeyBindings: Sendable {
     ///
     /// - Parameter now: of the entry; bindings that were void long before it are given up. Nil: none are.
     mutating func bind(_ binding: KeyBinding, at now: Instant?) {
-        if let mark = TaskSpec.mark(with: binding) { bind(mark, at: nil) }
+        if let mark = TaskSpec.firingMarker(for: binding) { bind(mark, at: nil) }
         let cell = KeyTable.Cell(binding)
-        let place: UInt32
-        if let known = table.place(of: cell.name, in: cell.shard) {
+        let cellIndex: UInt32
+        if let known = table.cellIndex(of: cell.name, in: cell.shard) {
             guard binding.replaces(table[known].binding) else { return }
-            place = known
-            table[place].rebind(cell)
+            cellIndex = known
+            table[cellIndex].rebind(cell)
         } else {
-            place = table.insert(cell)
-            count(cell.name, 1)
+            cellIndex = table.insert(cell)
+            adjustCost(for: cell.name, by: 1)
         }
-        expiries.insert(Expiry(key: binding.until, place: place))
+        expiries.insert(Expiry(key: binding.expiresAt, cellIndex: cellIndex))
         if let now { prune(at: now, upTo: 4) }
     }
 
-    private mutating func count(_ name: PackedName, _ change: Int) {
-        if case .key(let key) = name, OrphanedCopy.isMark(KeyName(key: key)) { return }
-        if case .ordered(let name) = name, OrphanedCopy.isMark(name) { return }
+    private mutating func adjustCost(for name: PackedKeyName, by change: Int) {
+        if case .key(let key) = name, OrphanedCopy.isMarker(KeyName(key: key)) { return }
+        if case .ordered(let name) = name, OrphanedCopy.isMarker(name) { return }
         cost += change * Self.cost(of: name)
     }
 
     /// About how many bytes a binding takes: its cell, the head of a chain, the time of its end, and a long name.
-    static func cost(of name: PackedName) -> Int { 88 + name.cost }
+    static func cost(of name: PackedKeyName) -> Int { 88 + name.cost }
 
     /// Gives up so many bindings that were void long before.
     mutating func prune(at now: Instant, upTo limit: Int) {
-        var rest = limit
-        while rest > 0, let first = expiries.first, first.key + Limits.voidKeyRest < now {
+        var remaining = limit
+        while remaining > 0, let first = expiries.first, first.key + Limits.expiredKeyRetention < now {
             _ = expiries.popFirst()
-            rest -= 1
-            guard table.ends(first.place, at: first.key) else { continue }
-            count(table[first.place].name, -1)
-            table.remove(first.place)
+            remaining -= 1
+            guard table.bindingExpires(first.cellIndex, at: first.key) else { continue }
+            adjustCost(for: table[first.cellIndex].name, by: -1)
+            table.remove(first.cellIndex)
         }
     }
 }
@@ -176,5 +176,5 @@ extension Limits {
     /// How long a key is bound unless its task says otherwise: a day, in milliseconds.
     public static let keyWindow: UInt64 = 86_400_000
     /// How much longer a void binding is kept at least: replicas tell the time a little differently.
-    static let voidKeyRest = Duration.seconds(60)
+    static let expiredKeyRetention = Duration.seconds(60)
 }

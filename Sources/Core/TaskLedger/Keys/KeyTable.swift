@@ -2,10 +2,10 @@ import ApusPrimitives
 
 /// The name of a binding as it is kept. A ledger may know millions, and most are UUIDs that client libraries made: such a text
 /// takes 16 bytes instead of 96.
-enum PackedName: Hashable, Comparable, Sendable {
+enum PackedKeyName: Hashable, Comparable, Sendable {
     /// A UUID without an ordering key, in lower case or with capitals. A text that mixes both is kept as it is.
     case uuid(high: UInt64, low: UInt64)
-    case capitalUUID(high: UInt64, low: UInt64)
+    case uppercaseUUID(high: UInt64, low: UInt64)
     case key(String)
     indirect case ordered(KeyName)
 
@@ -14,21 +14,21 @@ enum PackedName: Hashable, Comparable, Sendable {
             self = .ordered(name)
             return
         }
-        self = Self.uuid(name.key) ?? .key(name.key)
+        self = Self.packedUUID(name.key) ?? .key(name.key)
     }
 
-    private static func uuid(_ text: String) -> PackedName? {
+    private static func packedUUID(_ text: String) -> PackedKeyName? {
         guard text.utf8.count == 36, let id = TaskID(text) else { return nil }
-        let isCapital = text.utf8.contains { $0 >= UInt8(ascii: "A") && $0 <= UInt8(ascii: "F") }
-        guard isCapital else { return .uuid(high: id.high, low: id.low) }
+        let isUppercase = text.utf8.contains { $0 >= UInt8(ascii: "A") && $0 <= UInt8(ascii: "F") }
+        guard isUppercase else { return .uuid(high: id.high, low: id.low) }
         guard !text.utf8.contains(where: { $0 >= UInt8(ascii: "a") }) else { return nil }
-        return .capitalUUID(high: id.high, low: id.low)
+        return .uppercaseUUID(high: id.high, low: id.low)
     }
 
     var name: KeyName {
         switch self {
         case .uuid(let high, let low): KeyName(key: TaskID(high: high, low: low).description)
-        case .capitalUUID(let high, let low): KeyName(key: TaskID(high: high, low: low).description.uppercased())
+        case .uppercaseUUID(let high, let low): KeyName(key: TaskID(high: high, low: low).description.uppercased())
         case .key(let key): KeyName(key: key)
         case .ordered(let name): name
         }
@@ -37,7 +37,7 @@ enum PackedName: Hashable, Comparable, Sendable {
     /// About how many bytes it takes beside itself.
     var cost: Int {
         switch self {
-        case .uuid, .capitalUUID: 0
+        case .uuid, .uppercaseUUID: 0
         case .key(let key): Self.cost(key)
         case .ordered(let name): 48 + Self.cost(name.key) + Self.cost(name.orderingKey ?? "")
         }
@@ -46,20 +46,20 @@ enum PackedName: Hashable, Comparable, Sendable {
     /// A short text lies in its place.
     private static func cost(_ text: String) -> Int { text.utf8.count < 16 ? 0 : 48 + text.utf8.count }
 
-    static func == (a: PackedName, b: PackedName) -> Bool {
+    static func == (a: PackedKeyName, b: PackedKeyName) -> Bool {
         switch (a, b) {
         case (.uuid(let high, let low), .uuid(let otherHigh, let otherLow)),
-            (.capitalUUID(let high, let low), .capitalUUID(let otherHigh, let otherLow)):
+            (.uppercaseUUID(let high, let low), .uppercaseUUID(let otherHigh, let otherLow)):
             low == otherLow && high == otherHigh
         case (.key(let key), .key(let other)): KeyName(key: key) == KeyName(key: other)
         case (.ordered(let name), .ordered(let other)): name == other
-        case (.uuid, _), (.capitalUUID, _), (.key, _), (.ordered, _): false
+        case (.uuid, _), (.uppercaseUUID, _), (.key, _), (.ordered, _): false
         }
     }
 
     func hash(into hasher: inout Hasher) {
         switch self {
-        case .uuid(let high, let low), .capitalUUID(let high, let low):
+        case .uuid(let high, let low), .uppercaseUUID(let high, let low):
             hasher.combine(high)
             hasher.combine(low)
         case .key(let key): hasher.combine(key)
@@ -70,22 +70,22 @@ enum PackedName: Hashable, Comparable, Sendable {
     private var rank: Int {
         switch self {
         case .uuid: 0
-        case .capitalUUID: 1
+        case .uppercaseUUID: 1
         case .key: 2
         case .ordered: 3
         }
     }
 
-    static func < (a: PackedName, b: PackedName) -> Bool {
+    static func < (a: PackedKeyName, b: PackedKeyName) -> Bool {
         switch (a, b) {
         case (.uuid(let high, let low), .uuid(let otherHigh, let otherLow)),
-            (.capitalUUID(let high, let low), .capitalUUID(let otherHigh, let otherLow)):
+            (.uppercaseUUID(let high, let low), .uppercaseUUID(let otherHigh, let otherLow)):
             (high, low) < (otherHigh, otherLow)
         // Texts that do not look alike are compared fast.
         case (.key(let key), .key(let other)):
             key == other ? key.utf8.lexicographicallyPrecedes(other.utf8) : key < other
         case (.ordered(let name), .ordered(let other)): name < other
-        case (.uuid, _), (.capitalUUID, _), (.key, _), (.ordered, _): a.rank < b.rank
+        case (.uuid, _), (.uppercaseUUID, _), (.key, _), (.ordered, _): a.rank < b.rank
         }
     }
 }
@@ -98,20 +98,20 @@ enum PackedName: Hashable, Comparable, Sendable {
 struct KeyTable: Sendable {
     /// 64 bytes.
     struct Cell: Sendable {
-        let name: PackedName
+        let name: PackedKeyName
         let shard: KeyShard
         /// Of its chain, or of the free ones of its block.
-        fileprivate var next = KeyTable.end
+        fileprivate var next = KeyTable.endOfChain
         private(set) var body: BodyDigest
         private(set) var task: TaskID
-        private(set) var until: Instant
+        private(set) var expiresAt: Instant
 
         init(_ binding: KeyBinding) {
-            name = PackedName(binding.name)
+            name = PackedKeyName(binding.name)
             shard = binding.name.shard
             body = binding.body
             task = binding.task
-            until = binding.until
+            expiresAt = binding.expiresAt
         }
 
         /// Of one that is free.
@@ -121,25 +121,25 @@ struct KeyTable: Sendable {
             self.next = next
             body = BodyDigest(high: 0, low: 0)
             task = TaskID(high: 0, low: 0)
-            until = .distantFuture
+            expiresAt = .distantFuture
         }
 
-        var binding: KeyBinding { KeyBinding(name: name.name, body: body, task: task, until: until) }
+        var binding: KeyBinding { KeyBinding(name: name.name, body: body, task: task, expiresAt: expiresAt) }
 
         /// The name stands for another task, or for another time.
         mutating func rebind(_ other: Cell) {
             body = other.body
             task = other.task
-            until = other.until
+            expiresAt = other.expiresAt
         }
     }
 
     private struct Block {
         var cells: ContiguousArray<Cell> = []
-        var free = KeyTable.end
+        var firstFreeCell = KeyTable.endOfChain
         var used = 0
 
-        var isFull: Bool { free == KeyTable.end && cells.count == KeyTable.blockCells }
+        var isFull: Bool { firstFreeCell == KeyTable.endOfChain && cells.count == KeyTable.blockCells }
     }
 
     private struct Shard {
@@ -147,39 +147,39 @@ struct KeyTable: Sendable {
         var count = 0
 
         func chain(of hash: Int) -> Int {
-            let whole = 1 << (Int.bitWidth - 1 - chains.count.leadingZeroBitCount)
-            let chain = hash & (2 * whole - 1)
-            return chain < chains.count ? chain : hash & (whole - 1)
+            let baseSize = 1 << (Int.bitWidth - 1 - chains.count.leadingZeroBitCount)
+            let chain = hash & (2 * baseSize - 1)
+            return chain < chains.count ? chain : hash & (baseSize - 1)
         }
     }
 
-    private static let end = UInt32.max
+    private static let endOfChain = UInt32.max
     private static let blockCells = 512
 
     private var blocks: [Block] = []
     /// Those that have room.
-    private var open: [Int] = []
+    private var blocksWithSpace: [Int] = []
     private var shards = Array(repeating: Shard(), count: Limits.keyShards)
     private(set) var count = 0
 
     /// Whether the binding that stands here ends at `time`: there may be another one by now, or none.
-    func ends(_ place: UInt32, at time: Instant) -> Bool {
-        let (block, offset) = (Int(place) / Self.blockCells, Int(place) % Self.blockCells)
-        return offset < blocks[block].cells.count && blocks[block].cells[offset].until == time
+    func bindingExpires(_ cellIndex: UInt32, at time: Instant) -> Bool {
+        let (block, offset) = (Int(cellIndex) / Self.blockCells, Int(cellIndex) % Self.blockCells)
+        return offset < blocks[block].cells.count && blocks[block].cells[offset].expiresAt == time
     }
 
-    subscript(place: UInt32) -> Cell {
-        _read { yield blocks[Int(place) / Self.blockCells].cells[Int(place) % Self.blockCells] }
-        _modify { yield &blocks[Int(place) / Self.blockCells].cells[Int(place) % Self.blockCells] }
+    subscript(cellIndex: UInt32) -> Cell {
+        _read { yield blocks[Int(cellIndex) / Self.blockCells].cells[Int(cellIndex) % Self.blockCells] }
+        _modify { yield &blocks[Int(cellIndex) / Self.blockCells].cells[Int(cellIndex) % Self.blockCells] }
     }
 
-    func place(of name: PackedName, in shard: KeyShard) -> UInt32? {
+    func cellIndex(of name: PackedKeyName, in shard: KeyShard) -> UInt32? {
         let shard = Int(shard.rawValue)
         guard shards[shard].count > 0 else { return nil }
-        var place = shards[shard].chains[shards[shard].chain(of: name.hashValue)]
-        while place != Self.end {
-            if self[place].name == name { return place }
-            place = self[place].next
+        var cellIndex = shards[shard].chains[shards[shard].chain(of: name.hashValue)]
+        while cellIndex != Self.endOfChain {
+            if self[cellIndex].name == name { return cellIndex }
+            cellIndex = self[cellIndex].next
         }
         return nil
     }
@@ -187,10 +187,10 @@ struct KeyTable: Sendable {
     /// All bindings of a shard, in no order.
     func forEach(in shard: KeyShard, _ body: (UInt32, borrowing Cell) -> Void) {
         for first in shards[Int(shard.rawValue)].chains {
-            var place = first
-            while place != Self.end {
-                body(place, self[place])
-                place = self[place].next
+            var cellIndex = first
+            while cellIndex != Self.endOfChain {
+                body(cellIndex, self[cellIndex])
+                cellIndex = self[cellIndex].next
             }
         }
     }
@@ -199,64 +199,64 @@ struct KeyTable: Sendable {
     /// - Returns: where it stays until it is removed.
     mutating func insert(_ cell: Cell) -> UInt32 {
         let shard = Int(cell.shard.rawValue)
-        let place = take(cell)
+        let cellIndex = allocateCell(cell)
         count += 1
         shards[shard].count += 1
-        if shards[shard].count > shards[shard].chains.count { split(shard) }
-        link(place, in: shard)
-        return place
+        if shards[shard].count > shards[shard].chains.count { splitChain(shard) }
+        linkCell(cellIndex, in: shard)
+        return cellIndex
     }
 
-    private mutating func link(_ place: UInt32, in shard: Int) {
-        let chain = shards[shard].chain(of: self[place].name.hashValue)
-        self[place].next = shards[shard].chains[chain]
-        shards[shard].chains[chain] = place
+    private mutating func linkCell(_ cellIndex: UInt32, in shard: Int) {
+        let chain = shards[shard].chain(of: self[cellIndex].name.hashValue)
+        self[cellIndex].next = shards[shard].chains[chain]
+        shards[shard].chains[chain] = cellIndex
     }
 
     /// Another chain gets its cells from the one that had them until now.
-    private mutating func split(_ shard: Int) {
+    private mutating func splitChain(_ shard: Int) {
         let added = shards[shard].chains.count
-        shards[shard].chains.append(Self.end)
+        shards[shard].chains.append(Self.endOfChain)
         guard added > 0 else { return }
         let source = added - 1 << (Int.bitWidth - 1 - added.leadingZeroBitCount)
-        var place = shards[shard].chains[source]
-        shards[shard].chains[source] = Self.end
-        while place != Self.end {
-            let next = self[place].next
-            link(place, in: shard)
-            place = next
+        var cellIndex = shards[shard].chains[source]
+        shards[shard].chains[source] = Self.endOfChain
+        while cellIndex != Self.endOfChain {
+            let next = self[cellIndex].next
+            linkCell(cellIndex, in: shard)
+            cellIndex = next
         }
     }
 
-    mutating func remove(_ place: UInt32) {
-        let shard = Int(self[place].shard.rawValue)
-        let chain = shards[shard].chain(of: self[place].name.hashValue)
-        let next = self[place].next
-        if shards[shard].chains[chain] == place {
+    mutating func remove(_ cellIndex: UInt32) {
+        let shard = Int(self[cellIndex].shard.rawValue)
+        let chain = shards[shard].chain(of: self[cellIndex].name.hashValue)
+        let next = self[cellIndex].next
+        if shards[shard].chains[chain] == cellIndex {
             shards[shard].chains[chain] = next
         } else {
             var before = shards[shard].chains[chain]
-            while self[before].next != place { before = self[before].next }
+            while self[before].next != cellIndex { before = self[before].next }
             self[before].next = next
         }
         count -= 1
         shards[shard].count -= 1
         if shards[shard].count == 0 { shards[shard].chains = [] }
-        free(place)
+        freeCell(cellIndex)
     }
 
     // MARK: Cells
 
-    private mutating func take(_ cell: Cell) -> UInt32 {
-        if open.isEmpty {
-            open.append(blocks.count)
+    private mutating func allocateCell(_ cell: Cell) -> UInt32 {
+        if blocksWithSpace.isEmpty {
+            blocksWithSpace.append(blocks.count)
             blocks.append(Block())
         }
-        let index = open[open.count - 1]
+        let index = blocksWithSpace[blocksWithSpace.count - 1]
         let offset: Int
-        if blocks[index].free != Self.end {
-            offset = Int(blocks[index].free)
-            blocks[index].free = blocks[index].cells[offset].next
+        if blocks[index].firstFreeCell != Self.endOfChain {
+            offset = Int(blocks[index].firstFreeCell)
+            blocks[index].firstFreeCell = blocks[index].cells[offset].next
             blocks[index].cells[offset] = cell
         } else {
             offset = blocks[index].cells.count
@@ -264,20 +264,20 @@ struct KeyTable: Sendable {
             blocks[index].cells.append(cell)
         }
         blocks[index].used += 1
-        if blocks[index].isFull { open.removeLast() }
+        if blocks[index].isFull { blocksWithSpace.removeLast() }
         return UInt32(index * Self.blockCells + offset)
     }
 
-    private mutating func free(_ place: UInt32) {
-        let index = Int(place) / Self.blockCells
-        if blocks[index].isFull { open.append(index) }
+    private mutating func freeCell(_ cellIndex: UInt32) {
+        let index = Int(cellIndex) / Self.blockCells
+        if blocks[index].isFull { blocksWithSpace.append(index) }
         blocks[index].used -= 1
         // What many keys took goes when they do.
         if blocks[index].used == 0 {
             blocks[index] = Block()
         } else {
-            self[place] = Cell(next: blocks[index].free)
-            blocks[index].free = UInt32(Int(place) % Self.blockCells)
+            self[cellIndex] = Cell(next: blocks[index].firstFreeCell)
+            blocks[index].firstFreeCell = UInt32(Int(cellIndex) % Self.blockCells)
         }
     }
 }

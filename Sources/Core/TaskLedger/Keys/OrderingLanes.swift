@@ -14,23 +14,23 @@ import DequeModule
 /// Such a copy may lack a task, and then takes the next one for the first; so nobody decides by a copy before it is whole,
 /// and a new primary settles who is first (`LedgerState.settleLane`).
 struct OrderingLanes: Sendable {
-    private struct Place: Sendable {
+    private struct Entry: Sendable {
         var ordinal: UInt64
         var id: TaskID
     }
 
     /// By shard: there may be as many keys as tasks, and a table that grows is moved.
-    private var shards: [[ExactText: Deque<Place>]] = Array(repeating: [:], count: Limits.keyShards)  // Bound: tasks.
-    private var next: UInt64 = 1
+    private var shards: [[ExactText: Deque<Entry>]] = Array(repeating: [:], count: Limits.keyShards)  // Bound: tasks.
+    private var nextOrdinal: UInt64 = 1
 
     /// Before an entry is applied.
     ///
     /// Ordinals that were counted, as earlier versions did, are lower than those of any later entry.
-    mutating func reach(_ sequence: UInt64) {
-        next = max(next, min(sequence, Limits.orderedEntries) * Limits.joinsPerEntry)
+    mutating func advanceOrdinals(to sequence: UInt64) {
+        nextOrdinal = max(nextOrdinal, min(sequence, Limits.maxOrdinalSequence) * Limits.ordinalsPerEntry)
     }
 
-    private func lane(of key: String) -> Deque<Place>? {
+    private func lane(of key: String) -> Deque<Entry>? {
         shards[Int(KeyShard(of: key, in: .ordering).rawValue)][ExactText(key)]
     }
 
@@ -43,7 +43,7 @@ struct OrderingLanes: Sendable {
     /// - Returns: the number of keys in the shard.
     func forEachContended(inShard shard: Int, _ visit: (String, [TaskID], Int) -> Void) -> Int {
         for (key, lane) in shards[shard] where lane.count > 1 {
-            visit(key.text, lane.prefix(Limits.examinedOfLane).map(\.id), lane.count)
+            visit(key.text, lane.prefix(Limits.examinedTasksPerLane).map(\.id), lane.count)
         }
         return shards[shard].count
     }
@@ -57,26 +57,26 @@ struct OrderingLanes: Sendable {
     func tasks(of key: String) -> [TaskID] { lane(of: key)?.map(\.id) ?? [] }
 
     /// At the end. Returns its ordinal.
-    mutating func join(_ id: TaskID, _ key: String) -> UInt64 {
-        insert(id, key, ordinal: next)
-        return next - 1
+    mutating func append(_ id: TaskID, to key: String) -> UInt64 {
+        insert(id, key, ordinal: nextOrdinal)
+        return nextOrdinal - 1
     }
 
     /// Where its ordinal says.
     mutating func insert(_ id: TaskID, _ key: String, ordinal: UInt64) {
-        next = max(next, ordinal + 1)
+        nextOrdinal = max(nextOrdinal, ordinal + 1)
         let shard = Int(KeyShard(of: key, in: .ordering).rawValue)
-        let place = Place(ordinal: ordinal, id: id)
-        Self.insert(place, into: &shards[shard][ExactText(key), default: []])
+        let entry = Entry(ordinal: ordinal, id: id)
+        Self.insert(entry, into: &shards[shard][ExactText(key), default: []])
     }
 
-    private static func insert(_ place: Place, into lane: inout Deque<Place>) {
-        let position = lane.lastIndex { $0.ordinal < place.ordinal }.map { $0 + 1 } ?? 0
-        lane.insert(place, at: position)
+    private static func insert(_ entry: Entry, into lane: inout Deque<Entry>) {
+        let position = lane.lastIndex { $0.ordinal < entry.ordinal }.map { $0 + 1 } ?? 0
+        lane.insert(entry, at: position)
     }
 
     /// Returns who is the first one now, if that has changed.
-    mutating func leave(_ id: TaskID, _ key: String) -> TaskID? {
+    mutating func remove(_ id: TaskID, from key: String) -> TaskID? {
         let shard = Int(KeyShard(of: key, in: .ordering).rawValue)
         guard var lane = shards[shard].removeValue(forKey: ExactText(key)) else { return nil }
         let position = lane.firstIndex { $0.id == id }
@@ -88,7 +88,7 @@ struct OrderingLanes: Sendable {
 
 extension Limits {
     /// More than one entry can add to the lanes: a batch is one entry.
-    fileprivate static let joinsPerEntry: UInt64 = 1 << 20
+    fileprivate static let ordinalsPerEntry: UInt64 = 1 << 20
     /// Ordinals stay below 2^62, which is what nodes take from each other.
-    fileprivate static let orderedEntries: UInt64 = 1 << 41
+    fileprivate static let maxOrdinalSequence: UInt64 = 1 << 41
 }

@@ -37,7 +37,7 @@ struct ShardHandover: Sendable {
         /// What was accepted before is not committed yet.
         case freezing
         /// Keys are to be sent, or on their way.
-        case shipping(isUnderWay: Bool)
+        case shipping(isInFlight: Bool)
         /// All keys are bound in their new ledgers.
         case shipped
     }
@@ -46,17 +46,17 @@ struct ShardHandover: Sendable {
     let moves: [ShardMove]
     var stage = Stage.freezing
     /// Shards that are still to be shipped, one ledger after the other; of the first one what follows `key`.
-    var rest: ArraySlice<ShardMove> = []
-    var key: KeyName?
+    var remainingMoves: ArraySlice<ShardMove> = []
+    var lastShippedKey: KeyName?
     /// Where to go on when what is on its way has arrived.
-    var next: (rest: ArraySlice<ShardMove>, key: KeyName?) = ([], nil)
+    var nextCursor: (rest: ArraySlice<ShardMove>, key: KeyName?) = ([], nil)
 
     func isFrozen(_ shard: KeyShard) -> Bool { moves.contains { $0.shard == shard } }
 }
 
 extension TaskOwner {
     /// What a view says about the ledger's key shards.
-    mutating func install(_ role: LedgerRole, in index: Int) {
+    mutating func installShards(from role: LedgerRole, in index: Int) {
         ledgers[index].shards = role.shards
         ledgers[index].moves = role.moves
         ledgers[index].handover = nil
@@ -67,57 +67,58 @@ extension TaskOwner {
         guard !ledgers[index].moves.isEmpty else { return }
         let primary = ledgers[index].primary
         guard let handover = ledgers[index].handover else {
-            let moves = ledgers[index].moves.filter { primary.state.isFreeOfOrders(in: $0.shard) }
+            let moves = ledgers[index].moves.filter { primary.state.hasNoOrderedTasks(in: $0.shard) }
             guard !moves.isEmpty else { return }
             ledgers[index].handover = ShardHandover(view: primary.viewNumber, moves: moves)
             ledgers[index].primary.whenCommitted(.shardsFrozen(view: primary.viewNumber))
             return
         }
         switch handover.stage {
-        case .freezing, .shipping(isUnderWay: true): break
-        case .shipping(isUnderWay: false): ship(in: index, into: &effects)
+        case .freezing, .shipping(isInFlight: true): break
+        case .shipping(isInFlight: false): shipKeys(in: index, into: &effects)
         case .shipped:
             effects.append(.shardsShipped(primary.id, primary.term, handover.moves, view: handover.view))
         }
     }
 
     /// Everything that was accepted before the freeze is committed.
-    mutating func shardsFrozen(in index: Int, _ view: UInt64) {
+    mutating func handleShardsFrozen(in index: Int, _ view: UInt64) {
         guard var handover = ledgers[index].handover, handover.view == view, case .freezing = handover.stage else {
             return
         }
-        handover.rest = handover.moves.sorted { ($0.to, $0.shard) < ($1.to, $1.shard) }[...]
-        skipEmpty(&handover, in: index)
-        handover.stage = handover.rest.isEmpty ? .shipped : .shipping(isUnderWay: false)
+        handover.remainingMoves = handover.moves.sorted { ($0.to, $0.shard) < ($1.to, $1.shard) }[...]
+        skipEmptyShards(&handover, in: index)
+        handover.stage = handover.remainingMoves.isEmpty ? .shipped : .shipping(isInFlight: false)
         ledgers[index].handover = handover
     }
 
     /// Shards without keys have nothing to be shipped.
-    private func skipEmpty(_ handover: inout ShardHandover, in index: Int) {
-        while let move = handover.rest.first, handover.key == nil,
+    private func skipEmptyShards(_ handover: inout ShardHandover, in index: Int) {
+        while let move = handover.remainingMoves.first, handover.lastShippedKey == nil,
             ledgers[index].primary.state.keys.isEmpty(move.shard)
         {
-            handover.rest.removeFirst()
+            handover.remainingMoves.removeFirst()
         }
     }
 
     /// As many keys as fit a message, for one ledger.
-    private mutating func ship(in index: Int, into effects: inout [OwnerEffect]) {
-        guard var handover = ledgers[index].handover, let to = handover.rest.first?.to else { return }
+    private mutating func shipKeys(in index: Int, into effects: inout [OwnerEffect]) {
+        guard var handover = ledgers[index].handover, let to = handover.remainingMoves.first?.to else { return }
         var bindings: [KeyBinding] = []
-        var room = Bound.shipment.room
-        handover.next = (handover.rest, handover.key)
-        while let move = handover.next.rest.first, move.to == to, !room.isFull {
-            let part = ledgers[index].primary.state.keys.part(of: move.shard, after: handover.next.key, room: &room)
+        var budget = Bound.shipment.budget
+        handover.nextCursor = (handover.remainingMoves, handover.lastShippedKey)
+        while let move = handover.nextCursor.rest.first, move.to == to, !budget.isFull {
+            let part = ledgers[index].primary.state.keys.nextBindings(
+                of: move.shard, after: handover.nextCursor.key, budget: &budget)
             bindings += part.bindings
             guard part.isLast else {
-                handover.next.key = part.bindings.last?.name ?? handover.next.key
+                handover.nextCursor.key = part.bindings.last?.name ?? handover.nextCursor.key
                 break
             }
-            handover.next.key = nil
-            handover.next.rest.removeFirst()
+            handover.nextCursor.key = nil
+            handover.nextCursor.rest.removeFirst()
         }
-        handover.stage = .shipping(isUnderWay: true)
+        handover.stage = .shipping(isInFlight: true)
         ledgers[index].handover = handover
         effects.append(
             .ship(
@@ -125,20 +126,21 @@ extension TaskOwner {
     }
 
     /// The other ledger has bound the keys, or it is not known whether it has: then they are sent again.
-    public mutating func shipped(_ shipment: KeyShipment, isBound: Bool, into effects: inout [OwnerEffect]) {
+    public mutating func handleShipmentResult(_ shipment: KeyShipment, isBound: Bool, into effects: inout [OwnerEffect])
+    {
         guard let index = index(of: shipment.from), var handover = ledgers[index].handover,
-            handover.view == shipment.view, case .shipping(isUnderWay: true) = handover.stage
+            handover.view == shipment.view, case .shipping(isInFlight: true) = handover.stage
         else { return }
-        handover.stage = .shipping(isUnderWay: false)
+        handover.stage = .shipping(isInFlight: false)
         if isBound {
-            (handover.rest, handover.key) = handover.next
-            skipEmpty(&handover, in: index)
+            (handover.remainingMoves, handover.lastShippedKey) = handover.nextCursor
+            skipEmptyShards(&handover, in: index)
         }
-        if handover.rest.isEmpty { handover.stage = .shipped }
+        if handover.remainingMoves.isEmpty { handover.stage = .shipped }
         ledgers[index].handover = handover
         // What failed is tried again with the next upkeep.
-        if isBound, !handover.rest.isEmpty { ship(in: index, into: &effects) }
-        if isBound, handover.rest.isEmpty {
+        if isBound, !handover.remainingMoves.isEmpty { shipKeys(in: index, into: &effects) }
+        if isBound, handover.remainingMoves.isEmpty {
             let primary = ledgers[index].primary
             effects.append(.shardsShipped(primary.id, primary.term, handover.moves, view: handover.view))
         }
@@ -150,7 +152,7 @@ extension TaskOwner {
     /// - Returns: false if this node is not the primary of that ledger.
     public mutating func receive(_ shipment: KeyShipment, request: UInt64) -> Bool {
         guard let index = index(of: shipment.to), !ledgers[index].primary.isCongested else { return false }
-        record(.bound(shipment.bindings), in: index)
+        record(.keysBound(shipment.bindings), in: index)
         ledgers[index].primary.whenCommitted(.accepted(request: request))
         return true
     }

@@ -25,7 +25,7 @@ public enum JournalRecord: Hashable, Sendable {
     /// A term above any before it was seen: lower ones are refused.
     case seen(LedgerID, Term)
     /// Records of the tasks follow, with entries in between.
-    case copyBegins(LedgerID, Purpose, place: Place, seen: Term)
+    case copyBegins(LedgerID, Purpose, position: LogPosition, seen: Term)
     /// Right after `copyBegins`: entries up to its place that may not be committed; their effects are in the records.
     case copyTail(LedgerID, Purpose, [LedgerEntry])
     /// Tasks as they were when this was written, all entries written before included.
@@ -33,7 +33,7 @@ public enum JournalRecord: Hashable, Sendable {
     /// Idempotency keys as they were when this was written.
     case copyKeys(LedgerID, Purpose, [KeyBinding])
     /// Tasks up to `forgottenUpTo` may have been in the ledger, and been forgotten; `counts` says how those had ended.
-    case copyEnds(LedgerID, Purpose, committed: UInt64, forgottenUpTo: TaskID?, counts: TaskCounts = TaskCounts())
+    case copyEnds(LedgerID, Purpose, committed: UInt64, evictedUpTo: TaskID?, counts: TaskCounts = TaskCounts())
     /// The node keeps nothing of the ledger any more.
     case dropped(LedgerID)
     /// The store begins: written before anybody hears of it, so that an empty journal is known to be a lost one.
@@ -59,14 +59,14 @@ public enum JournalRecord: Hashable, Sendable {
 ///   whole later opens it again.
 public struct StoredLedgers: Sendable {
     /// The journal holds what its writer cannot have written.
-    public enum Damage: Error, Hashable, Sendable, CustomStringConvertible {
-        case gap(LedgerID, after: Place, found: Place)
-        case noCopyBegun(LedgerID)
+    public enum Corruption: Error, Hashable, Sendable, CustomStringConvertible {
+        case gap(LedgerID, after: LogPosition, found: LogPosition)
+        case missingCopyStart(LedgerID)
 
         public var description: String {
             switch self {
             case .gap(let id, let last, let found): "ledger \(id) has a gap between entries \(last) and \(found)"
-            case .noCopyBegun(let id): "a snapshot of ledger \(id) is missing its first part"
+            case .missingCopyStart(let id): "a snapshot of ledger \(id) is missing its first part"
             }
         }
     }
@@ -98,31 +98,31 @@ public struct StoredLedgers: Sendable {
     /// The first record of each ledger that cannot be read.
     private var unreadable: [LedgerID: Unreadable] = [:]  // Bound: ledgers of the journal.
     /// Ledgers that go on without a record.
-    private var withGap: Set<LedgerID> = []  // Bound: ledgers of the journal.
+    private var ledgersWithGap: Set<LedgerID> = []  // Bound: ledgers of the journal.
 
     public init() {}
 
     /// Ascending by ledger.
-    public var closed: [Unreadable] { unreadable.values.sorted { $0.ledger < $1.ledger } }
+    public var unreadableLedgers: [Unreadable] { unreadable.values.sorted { $0.ledger < $1.ledger } }
 
     /// The ledger cannot be told any more by what follows.
-    public mutating func close(_ record: Unreadable) {
+    public mutating func markUnreadable(_ record: Unreadable) {
         ledgers[record.ledger] = nil
         if unreadable[record.ledger] == nil { unreadable[record.ledger] = record }
     }
 
     /// The ledger goes on without a record: what that told is missing.
-    public mutating func leaveOut(of id: LedgerID) { withGap.insert(id) }
+    public mutating func allowGap(in id: LedgerID) { ledgersWithGap.insert(id) }
 
     /// What the node holds, ascending by ledger.
     public var copies: [LedgerCopy] { ledgers.keys.sorted().compactMap { ledgers[$0]?.held } }
 
-    public mutating func snapshotBegan() {
+    public mutating func handleSnapshotStart() {
         isInSnapshot = true
         for id in ledgers.keys { ledgers[id]?.snapshot = nil }
     }
 
-    public mutating func snapshotEnded() {
+    public mutating func handleSnapshotEnd() {
         isInSnapshot = false
         for id in ledgers.keys {
             if let snapshot = ledgers[id]?.snapshot {
@@ -133,7 +133,7 @@ public struct StoredLedgers: Sendable {
         }
     }
 
-    public mutating func apply(_ record: JournalRecord) throws(Damage) {
+    public mutating func apply(_ record: JournalRecord) throws(Corruption) {
         guard let id = record.ledger else { return }
         // Taken out, so that a copy has one reference and is changed in place.
         var stored = ledgers.removeValue(forKey: id) ?? Stored()
@@ -143,53 +143,53 @@ public struct StoredLedgers: Sendable {
         }
         switch record {
         case .entries(_, .held, let entries, let committed):
-            if stored.held == nil, entries.first?.place.sequence == 1 { stored.held = LedgerCopy(id: id) }
+            if stored.held == nil, entries.first?.position.sequence == 1 { stored.held = LedgerCopy(id: id) }
             if stored.held == nil, !isInSnapshot, unreadable[id] == nil, let first = entries.first {
-                throw .gap(id, after: .start, found: first.place)
+                throw .gap(id, after: .start, found: first.position)
             }
-            let mayJump = withGap.contains(id)
-            try Self.add(entries, committed, to: &stored.held, mayJump: mayJump)
-            try Self.add(entries, committed, to: &stored.snapshot, mayJump: mayJump)
+            let allowsGap = ledgersWithGap.contains(id)
+            try Self.add(entries, committed, to: &stored.held, allowsGap: allowsGap)
+            try Self.add(entries, committed, to: &stored.snapshot, allowsGap: allowsGap)
         case .entries(_, .incoming, let entries, let committed):
-            guard stored.incoming != nil else { throw .noCopyBegun(id) }
+            guard stored.incoming != nil else { throw .missingCopyStart(id) }
             try Self.add(entries, committed, to: &stored.incoming)
         case .seen(_, let term):
             if stored.held == nil, !isInSnapshot, unreadable[id] == nil { stored.held = LedgerCopy(id: id) }
-            stored.held?.see(term)
-            stored.snapshot?.see(term)
-        case .copyBegins(_, .incoming, let place, let seen):
-            stored.incoming = LedgerCopy(id: id, last: place, seen: seen)
-        case .copyBegins(_, .snapshot, let place, let seen):
-            stored.snapshot = LedgerCopy(id: id, last: place, seen: seen)
+            stored.held?.observeTerm(term)
+            stored.snapshot?.observeTerm(term)
+        case .copyBegins(_, .incoming, let position, let seen):
+            stored.incoming = LedgerCopy(id: id, last: position, highestTerm: seen)
+        case .copyBegins(_, .snapshot, let position, let seen):
+            stored.snapshot = LedgerCopy(id: id, last: position, highestTerm: seen)
         case .copyTail(_, .incoming, let tail):
-            guard stored.incoming != nil else { throw .noCopyBegun(id) }
-            stored.incoming?.recall(tail)
+            guard stored.incoming != nil else { throw .missingCopyStart(id) }
+            stored.incoming?.restoreRecentEntries(tail)
         case .copyTail(_, .snapshot, let tail):
-            guard stored.snapshot != nil else { throw .noCopyBegun(id) }
-            stored.snapshot?.recall(tail)
+            guard stored.snapshot != nil else { throw .missingCopyStart(id) }
+            stored.snapshot?.restoreRecentEntries(tail)
         case .copyRecords(_, .incoming, let records):
-            guard stored.incoming != nil else { throw .noCopyBegun(id) }
+            guard stored.incoming != nil else { throw .missingCopyStart(id) }
             for record in records { stored.incoming?.insert(record) }
         case .copyRecords(_, .snapshot, let records):
-            guard stored.snapshot != nil else { throw .noCopyBegun(id) }
+            guard stored.snapshot != nil else { throw .missingCopyStart(id) }
             for record in records { stored.snapshot?.insert(record) }
         case .copyKeys(_, .incoming, let keys):
-            guard stored.incoming != nil else { throw .noCopyBegun(id) }
+            guard stored.incoming != nil else { throw .missingCopyStart(id) }
             stored.incoming?.bind(keys)
         case .copyKeys(_, .snapshot, let keys):
-            guard stored.snapshot != nil else { throw .noCopyBegun(id) }
+            guard stored.snapshot != nil else { throw .missingCopyStart(id) }
             stored.snapshot?.bind(keys)
-        case .copyEnds(_, .incoming, let committed, let forgotten, let counts):
-            guard var copy = stored.incoming else { throw .noCopyBegun(id) }
-            copy.forgot(upTo: forgotten, counts: counts)
+        case .copyEnds(_, .incoming, let committed, let evictedUpTo, let counts):
+            guard var copy = stored.incoming else { throw .missingCopyStart(id) }
+            copy.recordEvictions(upTo: evictedUpTo, counts: counts)
             copy.commit(upTo: committed)
             stored.held = copy
             // It was written whole since the mark, or the snapshot would not have begun.
             if isInSnapshot { stored.snapshot = copy }
             stored.incoming = nil
-        case .copyEnds(_, .snapshot, let committed, let forgotten, let counts):
-            guard stored.snapshot != nil else { throw .noCopyBegun(id) }
-            stored.snapshot?.forgot(upTo: forgotten, counts: counts)
+        case .copyEnds(_, .snapshot, let committed, let evictedUpTo, let counts):
+            guard stored.snapshot != nil else { throw .missingCopyStart(id) }
+            stored.snapshot?.recordEvictions(upTo: evictedUpTo, counts: counts)
             stored.snapshot?.commit(upTo: committed)
         case .dropped:
             stored = Stored()
@@ -200,19 +200,19 @@ public struct StoredLedgers: Sendable {
     }
 
     private static func add(
-        _ entries: [LedgerEntry], _ committed: UInt64, to copy: inout LedgerCopy?, mayJump: Bool = false
-    ) throws(Damage) {
+        _ entries: [LedgerEntry], _ committed: UInt64, to copy: inout LedgerCopy?, allowsGap: Bool = false
+    ) throws(Corruption) {
         guard var held = copy else { return }
         copy = nil
         defer { copy = held }
         for entry in entries {
-            if mayJump, entry.place.sequence > held.last.sequence + 1 {
-                held.jump(to: Place(term: held.last.term, sequence: entry.place.sequence - 1))
+            if allowsGap, entry.position.sequence > held.last.sequence + 1 {
+                held.skipAhead(to: LogPosition(term: held.last.term, sequence: entry.position.sequence - 1))
             }
-            guard entry.place.sequence == held.last.sequence + 1, entry.place.term >= held.last.term else {
-                throw .gap(held.id, after: held.last, found: entry.place)
+            guard entry.position.sequence == held.last.sequence + 1, entry.position.term >= held.last.term else {
+                throw .gap(held.id, after: held.last, found: entry.position)
             }
-            held.take(entry)
+            held.apply(entry)
         }
         held.commit(upTo: committed)
     }

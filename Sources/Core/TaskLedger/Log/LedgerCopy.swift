@@ -10,42 +10,42 @@ public import DequeModule
 /// replica that becomes primary can re-send its tail, and one that diverged can offer it.
 public struct LedgerCopy: Sendable {
     public let id: LedgerID
-    public private(set) var last: Place
+    public private(set) var last: LogPosition
     /// The highest term seen: what comes from a lower one is refused.
-    public private(set) var seen: Term
+    public private(set) var highestTerm: Term
     public private(set) var state = LedgerState()
     /// Contiguous, ending with `last`.
-    public private(set) var recent: Deque<LedgerEntry> = []
+    public private(set) var recentEntries: Deque<LedgerEntry> = []
     private var recentCost = 0
     /// Up to here entries are known to be committed.
     public private(set) var committed: UInt64 = 0
     /// The last term in which this process was the ledger's primary, once that is over; nil: never, or not since it has started.
-    private var served: Term?
+    private var lastPrimaryTerm: Term?
 
-    public init(id: LedgerID, last: Place = .start, seen: Term = Term(0)) {
+    public init(id: LedgerID, last: LogPosition = .start, highestTerm: Term = Term(0)) {
         self.id = id
         self.last = last
-        self.seen = max(seen, last.term)
+        self.highestTerm = max(highestTerm, last.term)
     }
 
     // MARK: Writing
 
     /// As primary: the next entry of `term`.
-    public mutating func append(_ event: LedgerEvent, in term: Term) -> Place {
+    public mutating func append(_ event: LedgerEvent, in term: Term) -> LogPosition {
         precondition(term >= last.term, "a primary never writes in an earlier term")
-        let place = Place(term: term, sequence: last.sequence + 1)
-        take(LedgerEntry(place: place, event: event))
-        return place
+        let position = LogPosition(term: term, sequence: last.sequence + 1)
+        apply(LedgerEntry(position: position, event: event))
+        return position
     }
 
     /// As backup: the primary's next entry. The caller has checked that it follows `last`.
-    mutating func take(_ entry: LedgerEntry) {
-        last = entry.place
-        seen = max(seen, entry.place.term)
+    mutating func apply(_ entry: LedgerEntry) {
+        last = entry.position
+        highestTerm = max(highestTerm, entry.position.term)
         state.apply(entry)
-        recent.append(entry)
+        recentEntries.append(entry)
         recentCost += entry.event.cost
-        trim()
+        trimRecentEntries()
     }
 
     /// The primary's record of a task, while the whole ledger is being copied.
@@ -60,45 +60,47 @@ public struct LedgerCopy: Sendable {
     mutating func pruneKeys(at now: Instant, upTo limit: Int) { state.pruneKeys(at: now, upTo: limit) }
 
     /// See `LedgerState`.
-    mutating func settleLane(of id: TaskID) { state.settleLane(of: id) }
+    mutating func repairLaneOrder(of id: TaskID) { state.repairLaneOrder(of: id) }
 
-    mutating func forgot(upTo id: TaskID?, counts: TaskCounts? = nil) { state.forgot(upTo: id, counts: counts) }
+    mutating func recordEvictions(upTo id: TaskID?, counts: TaskCounts? = nil) {
+        state.recordEvictions(upTo: id, counts: counts)
+    }
 
     /// Entries up to `last`, whose effects are in the records of the tasks.
-    mutating func recall(_ entries: [LedgerEntry]) {
-        recent.append(contentsOf: entries)
+    mutating func restoreRecentEntries(_ entries: [LedgerEntry]) {
+        recentEntries.append(contentsOf: entries)
         recentCost += entries.reduce(0) { $0 + $1.event.cost }
     }
 
     /// Places that a copy in progress has caught up to without entries of its own.
-    mutating func jump(to place: Place) {
-        recent.removeAll()
+    mutating func skipAhead(to position: LogPosition) {
+        recentEntries.removeAll()
         recentCost = 0
-        last = place
-        seen = max(seen, place.term)
+        last = position
+        highestTerm = max(highestTerm, position.term)
     }
 
-    mutating func becomeDue(_ id: TaskID) { state.becomeDue(id) }
+    mutating func markDue(_ id: TaskID) { state.markDue(id) }
 
     /// What it is committed up to, as far as this replica knows.
     mutating func commit(upTo sequence: UInt64) {
         committed = max(committed, min(sequence, last.sequence))
-        trim()
+        trimRecentEntries()
     }
 
     /// Its primary steps down.
-    mutating func wasServed(in term: Term) { served = term }
+    mutating func recordPrimaryTerm(in term: Term) { lastPrimaryTerm = term }
 
     /// Refuses lower terms from now on.
-    mutating func see(_ term: Term) { seen = max(seen, term) }
+    mutating func observeTerm(_ term: Term) { highestTerm = max(highestTerm, term) }
 
     /// Committed entries are kept only as far as they help others to catch up without a whole copy.
-    private mutating func trim() {
-        while let first = recent.first, first.place.sequence <= committed,
-            recent.count > Limits.recentEntries || recentCost > Limits.recentBytes
+    private mutating func trimRecentEntries() {
+        while let first = recentEntries.first, first.position.sequence <= committed,
+            recentEntries.count > Limits.recentEntries || recentCost > Limits.recentBytes
         {
             recentCost -= first.event.cost
-            recent.removeFirst()
+            recentEntries.removeFirst()
         }
     }
 
@@ -106,8 +108,9 @@ public struct LedgerCopy: Sendable {
 
     /// The entries that may not be committed.
     public var uncommitted: [LedgerEntry] {
-        guard let first = recent.first, committed < last.sequence else { return [] }
-        return Array(recent.dropFirst(Int(max(committed + 1, first.place.sequence) - first.place.sequence)))
+        guard let first = recentEntries.first, committed < last.sequence else { return [] }
+        return Array(
+            recentEntries.dropFirst(Int(max(committed + 1, first.position.sequence) - first.position.sequence)))
     }
 
     /// The next entries of which nobody was ever told: this process wrote them as primary, and could not commit them. There are none
@@ -115,45 +118,47 @@ public struct LedgerCopy: Sendable {
     ///
     /// - Parameter sequence: of the last one that was looked at; it is moved on, by `limit` entries at most.
     /// - Returns: nil: there are no more.
-    func unconfirmed(after sequence: inout UInt64, limit: Int) -> [LedgerEntry]? {
-        guard let served, served == last.term, let first = recent.first else { return nil }
-        let start = max(sequence, committed, first.place.sequence - 1)
+    func unconfirmedEntries(after sequence: inout UInt64, limit: Int) -> [LedgerEntry]? {
+        guard let lastPrimaryTerm, lastPrimaryTerm == last.term, let first = recentEntries.first else { return nil }
+        let start = max(sequence, committed, first.position.sequence - 1)
         guard start < last.sequence else { return nil }
         sequence = min(start + UInt64(limit), last.sequence)
-        let offset = Int(start + 1 - first.place.sequence)
-        return recent[offset..<offset + Int(sequence - start)].filter { $0.place.term == served }
+        let offset = Int(start + 1 - first.position.sequence)
+        return recentEntries[offset..<offset + Int(sequence - start)].filter { $0.position.term == lastPrimaryTerm }
     }
 
     /// Whether `place` is in this history; nil if it is too old to tell.
-    func contains(_ place: Place) -> Bool? {
-        if place == last || place == .start { return true }
-        if place.sequence > last.sequence { return false }
-        guard let first = recent.first else { return place.sequence == last.sequence ? false : nil }
-        if place.sequence + 1 < first.place.sequence { return nil }
+    func contains(_ position: LogPosition) -> Bool? {
+        if position == last || position == .start { return true }
+        if position.sequence > last.sequence { return false }
+        guard let first = recentEntries.first else { return position.sequence == last.sequence ? false : nil }
+        if position.sequence + 1 < first.position.sequence { return nil }
         // The place before the first recent entry: its term is not known any more.
-        if place.sequence + 1 == first.place.sequence { return nil }
-        return recent[Int(place.sequence - first.place.sequence)].place == place
+        if position.sequence + 1 == first.position.sequence { return nil }
+        return recentEntries[Int(position.sequence - first.position.sequence)].position == position
     }
 
     /// Whether all entries after `sequence` are held.
-    func holds(after sequence: UInt64) -> Bool {
-        sequence >= last.sequence || recent.first.map { sequence + 1 >= $0.place.sequence } ?? false
+    func hasEntries(after sequence: UInt64) -> Bool {
+        sequence >= last.sequence || recentEntries.first.map { sequence + 1 >= $0.position.sequence } ?? false
     }
 
     /// Entries after `sequence`, as many as fit a part, or all; nil if they are not held any more.
     public func entries(after sequence: UInt64, within bound: Bound? = nil) -> [LedgerEntry]? {
         guard sequence < last.sequence else { return [] }
-        guard holds(after: sequence), let first = recent.first else { return nil }
-        let rest = recent[Int(sequence + 1 - first.place.sequence)...]
-        return Array(bound.map { rest.part(within: $0, cost: \.event.cost) } ?? rest)
+        guard hasEntries(after: sequence), let first = recentEntries.first else { return nil }
+        let remaining = recentEntries[Int(sequence + 1 - first.position.sequence)...]
+        return Array(bound.map { remaining.firstPart(within: $0, cost: \.event.cost) } ?? remaining)
     }
 
     /// The place of an entry that is held; nil if it is not.
-    func place(at sequence: UInt64) -> Place? {
+    func position(at sequence: UInt64) -> LogPosition? {
         if sequence == last.sequence { return last }
         if sequence == 0 { return .start }
-        guard let first = recent.first, sequence >= first.place.sequence, sequence < last.sequence else { return nil }
-        return recent[Int(sequence - first.place.sequence)].place
+        guard let first = recentEntries.first, sequence >= first.position.sequence, sequence < last.sequence else {
+            return nil
+        }
+        return recentEntries[Int(sequence - first.position.sequence)].position
     }
 }
 

@@ -2,7 +2,7 @@ public import ApusPrimitives
 
 /// A place in a ledger's log. Since a term has one primary, and a primary never writes a place twice, the same place means
 /// the same entry, and the same history before it.
-public struct Place: Hashable, Comparable, Sendable, CustomStringConvertible {
+public struct LogPosition: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var term: Term
     /// 1 is the first entry.
     public var sequence: UInt64
@@ -13,19 +13,19 @@ public struct Place: Hashable, Comparable, Sendable, CustomStringConvertible {
     }
 
     /// Before the first entry.
-    public static let start = Place(term: Term(0), sequence: 0)
+    public static let start = LogPosition(term: Term(0), sequence: 0)
 
-    public static func < (a: Place, b: Place) -> Bool { (a.term, a.sequence) < (b.term, b.sequence) }
+    public static func < (a: LogPosition, b: LogPosition) -> Bool { (a.term, a.sequence) < (b.term, b.sequence) }
     public var description: String { "\(term):\(sequence)" }
 }
 
 /// One entry of a ledger's log.
 public struct LedgerEntry: Hashable, Sendable {
-    public var place: Place
+    public var position: LogPosition
     public var event: LedgerEvent
 
-    public init(place: Place, event: LedgerEvent) {
-        self.place = place
+    public init(position: LogPosition, event: LedgerEvent) {
+        self.position = position
         self.event = event
     }
 }
@@ -41,17 +41,17 @@ public enum LedgerEvent: Hashable, Sendable {
     case leased(TaskID, Lease)
     /// The executor began the attempt. With `silence`, a worker changed the duration of its lease to that many milliseconds;
     /// earlier versions read this as a repeated start.
-    case started(TaskID, Token, at: Timestamp, silence: UInt32? = nil)
+    case started(TaskID, FencingToken, at: Timestamp, workerLeaseMilliseconds: UInt32? = nil)
     /// The attempt leaves something for the next one, as JSON; empty: nothing any more.
-    case saved(TaskID, Token, [UInt8])
-    case completed(TaskID, Token, result: TaskResult, by: NodeName, at: Timestamp)
+    case checkpointSaved(TaskID, FencingToken, [UInt8])
+    case completed(TaskID, FencingToken, result: TaskResult, by: NodeName, at: Timestamp)
     /// For good.
-    case failed(TaskID, Token, TaskFailure, by: NodeName?, at: Timestamp)
+    case failed(TaskID, FencingToken, TaskFailure, by: NodeName?, at: Timestamp)
     /// An attempt failed, and another one is due later.
-    case rescheduled(TaskID, Token, TaskFailure, due: Instant, at: Timestamp)
+    case rescheduled(TaskID, FencingToken, TaskFailure, due: Instant, at: Timestamp)
     /// The lease was revoked: its executor is gone, or never got it. `isBlamed` if the attempt had begun there, or may have
     /// and that not for the first time.
-    case interrupted(TaskID, Token, isBlamed: Bool, at: Timestamp)
+    case interrupted(TaskID, FencingToken, isBlamed: Bool, at: Timestamp)
     /// A client wants it cancelled; its executor has it.
     case cancelRequested(TaskID, at: Timestamp)
     case cancelled(TaskID, at: Timestamp)
@@ -59,11 +59,11 @@ public enum LedgerEvent: Hashable, Sendable {
     /// An outcome came after the first one.
     case duplicateDiscarded(TaskID)
     /// The ledger need not keep it any more: the registry has its outcome, its time is up, or a client wants that.
-    case forgotten(TaskID)
+    case evicted(TaskID)
     /// A client wants another priority, or another time, of a task that waits; `due` nil: it may start.
     case changed(TaskID, Priority, due: Instant?, at: Timestamp)
     /// Idempotency keys whose shards this ledger is to have, from the one that has them now.
-    case bound([KeyBinding])
+    case keysBound([KeyBinding])
     /// A client wants a task that has ended run again. From then on it is enqueued at `enqueuedAt`.
     indirect case retried(TaskID, run: UInt32, enqueuedAt: Instant, at: Timestamp, timing: RunTiming = RunTiming())
     /// The second task has ended, which the first waits for. May release the first, or end it: see `Dependencies`.
@@ -75,13 +75,13 @@ public enum LedgerEvent: Hashable, Sendable {
     /// All that belongs to the workflow has ended. One that has failed tells how many steps it has: see `Mending`.
     case workflowEnded(TaskID, TaskStatus, TaskFailure?, at: Timestamp, steps: UInt32 = 0)
     /// Other nodes keep the detached result of that attempt from now on.
-    case resultMoved(TaskID, Token, to: [StoreHolder])
+    case resultMoved(TaskID, FencingToken, to: [StoreHolder])
     /// Somebody is to be told that the task has ended: there is a task for that from now on. See `Callbacks`.
-    indirect case calledBack(TaskID, Acceptance)
+    indirect case callbackCreated(TaskID, Acceptance)
     /// A task that no executor has gets another payload or time.
     indirect case amended(TaskID, Amendment)
     /// The attempt has ended by waiting, until `due` at the latest. See `Suspending`.
-    indirect case suspended(TaskID, Token, Suspension, due: Instant, at: Timestamp)
+    indirect case suspended(TaskID, FencingToken, Suspension, due: Instant, at: Timestamp)
     /// The owner holds a task back no longer: its time to wait is over, its group has ended, or a workflow is mended.
     case released(TaskID, at: Timestamp)
 
@@ -92,20 +92,22 @@ public enum LedgerEvent: Hashable, Sendable {
         case .restored(let record): record.id
         case .acceptedTogether(let acceptances): acceptances.first?.id ?? TaskID(high: 0, low: 0)
         case .workflowFailing(let id, _, _), .workflowEnded(let id, _, _, _, _): id
-        case .leased(let id, _), .started(let id, _, _, _), .saved(let id, _, _), .completed(let id, _, _, _, _),
+        case .leased(let id, _), .started(let id, _, _, _), .checkpointSaved(let id, _, _),
+            .completed(let id, _, _, _, _),
             .failed(let id, _, _, _, _),
             .rescheduled(let id, _, _, _, _), .interrupted(let id, _, _, _), .cancelRequested(let id, _),
-            .cancelled(let id, _), .expired(let id, _), .duplicateDiscarded(let id), .forgotten(let id),
+            .cancelled(let id, _), .expired(let id, _), .duplicateDiscarded(let id), .evicted(let id),
             .changed(let id, _, _, _), .retried(let id, _, _, _, _), .dependencyEnded(let id, _, _, _),
-            .resultMoved(let id, _, _), .calledBack(let id, _), .amended(let id, _), .suspended(let id, _, _, _, _),
+            .resultMoved(let id, _, _), .callbackCreated(let id, _), .amended(let id, _),
+            .suspended(let id, _, _, _, _),
             .released(let id, _):
             id
-        case .bound: nil
+        case .keysBound: nil
         }
     }
 
     /// The task has ended by it, and has not completed.
-    var isEndWithoutSuccess: Bool {
+    var isUnsuccessfulOutcome: Bool {
         switch self {
         case .failed, .cancelled, .expired: true
         default: false
@@ -117,20 +119,20 @@ public enum LedgerEvent: Hashable, Sendable {
         switch self {
         case .accepted(let acceptance): 160 + acceptance.spec.cost
         case .restored(let record): record.cost
-        case .calledBack(_, let acceptance): 176 + acceptance.spec.cost
+        case .callbackCreated(_, let acceptance): 176 + acceptance.spec.cost
         case .acceptedTogether(let acceptances): acceptances.reduce(0) { $0 + 160 + $1.spec.cost }
         case .workflowEnded(_, _, let failure, _, _): 64 + (failure?.message.utf8.count ?? 0)
-        case .saved(_, _, let checkpoint): 64 + checkpoint.count
+        case .checkpointSaved(_, _, let checkpoint): 64 + checkpoint.count
         case .completed(_, _, let result, _, _): 64 + result.cost
         case .resultMoved(_, _, let holders): 64 + 64 * holders.count
         case .failed(_, _, let failure, _, _), .rescheduled(_, _, let failure, _, _): 64 + failure.message.utf8.count
         case .dependencyEnded(_, _, let outcome, _): 64 + outcome.cost
         case .amended(_, let change): change.cost
         case .suspended(_, _, let suspension, _, _): suspension.cost
-        case .leased, .started, .interrupted, .cancelRequested, .cancelled, .expired, .duplicateDiscarded, .forgotten,
+        case .leased, .started, .interrupted, .cancelRequested, .cancelled, .expired, .duplicateDiscarded, .evicted,
             .changed, .retried, .workflowFailing, .released:
             64
-        case .bound(let bindings): bindings.reduce(64) { $0 + $1.cost }
+        case .keysBound(let bindings): bindings.reduce(64) { $0 + $1.cost }
         }
     }
 }
@@ -159,26 +161,28 @@ public struct Acceptance: Hashable, Sendable {
         guard let idempotency = spec.idempotency, let name = spec.keyName else { return nil }
         return KeyBinding(
             name: name, body: idempotency.body, task: id,
-            until: (due ?? enqueuedAt) + .milliseconds(Int64(clamping: idempotency.window)))
+            expiresAt: (due ?? enqueuedAt) + .milliseconds(Int64(clamping: idempotency.window)))
     }
 }
 
 /// Who may run a task, and under which token.
 public struct Lease: Hashable, Sendable {
-    public var token: Token
+    public var token: FencingToken
     /// A generation of a node: the lease of an older one is void. Or a worker, under a random number: see `WorkerLease`.
     public var holder: NodeID
     public var at: Timestamp
     /// The attempt has begun: at the owner's own slots with the lease itself.
     public var isStarted: Bool
     /// For how many milliseconds nobody may hear of the worker that has it; nil: a node has it.
-    public var silence: UInt32?
+    public var workerLeaseMilliseconds: UInt32?
 
-    public init(token: Token, holder: NodeID, at: Timestamp, isStarted: Bool, silence: UInt32? = nil) {
+    public init(
+        token: FencingToken, holder: NodeID, at: Timestamp, isStarted: Bool, workerLeaseMilliseconds: UInt32? = nil
+    ) {
         self.token = token
         self.holder = holder
         self.at = at
         self.isStarted = isStarted
-        self.silence = silence
+        self.workerLeaseMilliseconds = workerLeaseMilliseconds
     }
 }

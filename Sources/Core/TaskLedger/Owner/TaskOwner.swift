@@ -5,10 +5,10 @@ import DequeModule
 public struct Assignment: Hashable, Sendable {
     public var ledger: LedgerID
     public var id: TaskID
-    public var token: Token
+    public var token: FencingToken
     public var spec: TaskSpec
     /// It runs alone on its node: it may be what killed others.
-    public var isSolitary: Bool
+    public var isIsolated: Bool
     /// How the tasks ended that it depends on, in the order in which `spec` names them.
     public var parents: [ParentOutcome?]
     /// What an earlier attempt has left for this one: JSON; empty: nothing.
@@ -21,7 +21,8 @@ public struct Assignment: Hashable, Sendable {
     public var isLastAttempt = false
 
     public init(
-        ledger: LedgerID, id: TaskID, token: Token, spec: TaskSpec, isSolitary: Bool, parents: [ParentOutcome?] = [],
+        ledger: LedgerID, id: TaskID, token: FencingToken, spec: TaskSpec, isIsolated: Bool,
+        parents: [ParentOutcome?] = [],
         checkpoint: [UInt8] = [], isSuspect: Bool = false
     ) {
         self.isSuspect = isSuspect
@@ -29,7 +30,7 @@ public struct Assignment: Hashable, Sendable {
         self.id = id
         self.token = token
         self.spec = spec
-        self.isSolitary = isSolitary
+        self.isIsolated = isIsolated
         self.parents = parents
         self.checkpoint = checkpoint
     }
@@ -41,9 +42,9 @@ public struct Assignment: Hashable, Sendable {
 public struct AttemptID: Hashable, Sendable {
     public var ledger: LedgerID
     public var id: TaskID
-    public var token: Token
+    public var token: FencingToken
 
-    public init(ledger: LedgerID, id: TaskID, token: Token) {
+    public init(ledger: LedgerID, id: TaskID, token: FencingToken) {
         self.ledger = ledger
         self.id = id
         self.token = token
@@ -127,57 +128,57 @@ public struct TaskOwner: ~Copyable, Sendable {
         /// All that was there when this node became the ledger's primary.
         case inherited
         /// A workflow has more to do than one step takes.
-        case stir(TaskID)
+        case markDirty(TaskID)
     }
 
     /// A ledger that this node is primary of.
-    struct Owned: Sendable {
+    struct OwnedLedger: Sendable {
         var primary: LedgerPrimary<Action>
         /// It was made for this node, so new tasks go there; else it only drains.
         var isHome: Bool
-        var isRemembered = false
+        var retainsOutcomes = false
         /// The newest task that was there already when this node became its primary.
         var inheritedUpTo: TaskID?
         /// Nil: all of those are gone through.
-        var inheritance: Inheritance?
+        var recoveryScan: RecoveryScan?
         /// Offered by replicas, to be adopted after that.
-        var postponed: [[LedgerEntry]] = []
+        var postponedTails: [[LedgerEntry]] = []
         /// What was there then is committed.
-        var isInheritanceCommitted = false
+        var areInheritedEntriesCommitted = false
         /// Until then nothing of it starts (rule R3); nil: it does not rest. See `Resting`.
-        var restsUntil: Instant?
+        var fencedUntil: Instant?
         /// When its tasks are to be looked at. See `Alarms`.
-        var alarms = SortedChunks<Alarm>()  // Bound: open tasks.
+        var timers = SortedChunks<TaskTimer>()  // Bound: open tasks.
         /// Its tasks in the ready queue, whether or not it rests.
-        var readyOf: [String: Int] = [:]  // Bound: queues with open tasks.
+        var readyCountByQueue: [String: Int] = [:]  // Bound: queues with open tasks.
         /// What is to be told then.
-        var withheld: [Action] = []
+        var withheldActions: [Action] = []
         /// Ended tasks that may be forgotten, oldest first, but for dead letters. See `Forgetting`.
-        var archived: Deque<TaskID> = []
+        var evictable: Deque<TaskID> = []
         /// Those of them whose results are kept as files.
-        var archivedFiles = SortedChunks<TaskID>()  // Bound: tasks of the ledger.
+        var evictableFiles = SortedChunks<TaskID>()  // Bound: tasks of the ledger.
         /// Ended tasks that a workflow still needs, by workflow.
-        var apart: [TaskID: SortedChunks<TaskID>] = [:]  // Bound: tasks of the ledger.
+        var retainedSteps: [TaskID: SortedChunks<TaskID>] = [:]  // Bound: tasks of the ledger.
         /// Those that it needs no more, and that were too many for one step.
-        var leaving: [SortedChunks<TaskID>] = []  // Bound: tasks of the ledger.
+        var releasedSteps: [SortedChunks<TaskID>] = []  // Bound: tasks of the ledger.
         /// Workflows that have failed, and whose tasks stay apart so that they can be mended. See `Mending`.
-        var mendable = MendableWorkflows()
+        var retryableWorkflows = RetryableWorkflows()
         /// When the `resultTTL` of each ended task is over.
         var expirations = Expirations()
         /// See `DeadLetters`.
-        var letters = SortedChunks<DeadLetter>()  // Bound: tasks of the ledger.
+        var deadLetters = SortedChunks<DeadLetter>()  // Bound: tasks of the ledger.
         /// Those of them that may be forgotten.
-        var archivedLetters = SortedChunks<DeadLetter>()  // Bound: tasks of the ledger.
+        var evictableDeadLetters = SortedChunks<DeadLetter>()  // Bound: tasks of the ledger.
         /// Those of them whose outcome the registry lacks.
-        var unwrittenLetters: Set<TaskID> = []  // Bound: tasks of the ledger.
+        var unwrittenDeadLetters: Set<TaskID> = []  // Bound: tasks of the ledger.
         /// Ended tasks whose outcome the registry still lacks, but for dead letters.
         var unwritten = SortedChunks<TaskID>()  // Bound: tasks of the ledger.
         /// Up to which of these was seen that it has to stay, by what goes through them for the bounds.
-        var lastUnwrittenKept: TaskID?
+        var unwrittenCursor: TaskID?
         /// Attempts whose outcome came second, and was counted.
-        var discarded: Set<AttemptID> = []  // Bound: `Limits.forgottenTasks`.
+        var countedDuplicates: Set<AttemptID> = []  // Bound: `Limits.forgottenTasks`.
         /// The tasks of each workflow. See `Workflows`.
-        var workflows: [TaskID: Roster] = [:]  // Bound: tasks of the ledger.
+        var workflows: [TaskID: WorkflowIndex] = [:]  // Bound: tasks of the ledger.
         /// Those whose end the registry has.
         var storedWorkflows: Set<TaskID> = []  // Bound: tasks of the ledger.
         /// The key shards whose home it is, and those that another ledger is to have. See `ShardHandover`.
@@ -186,11 +187,11 @@ public struct TaskOwner: ~Copyable, Sendable {
         var handover: ShardHandover?
         /// The view in which the voters were told that it has drained: they may delete it by the next one, so it takes nothing
         /// more in this one.
-        var drainedIn: UInt64?
+        var drainedInView: UInt64?
 
-        var mayBeDeleted: Bool { drainedIn == primary.viewNumber }
+        var mayBeDeleted: Bool { drainedInView == primary.viewNumber }
         /// Outcomes that the registry still lacks.
-        var unwrittenCount: Int { unwritten.count + unwrittenLetters.count }
+        var unwrittenCount: Int { unwritten.count + unwrittenDeadLetters.count }
     }
 
     public struct Settings: Sendable {
@@ -226,78 +227,78 @@ public struct TaskOwner: ~Copyable, Sendable {
         public var failed: UInt64 = 0
         public var duplicatesDiscarded: UInt64 = 0
         public var granted: UInt64 = 0
-        public var lettersDropped: UInt64 = 0
+        public var deadLettersEvicted: UInt64 = 0
         /// Outcomes of any kind.
         public var ended: UInt64 = 0
         /// Outcomes given up for the bounds before their time, though nobody else keeps them.
-        public var outcomesCut: UInt64 = 0
+        public var outcomesEvictedEarly: UInt64 = 0
     }
 
     /// A takeover that this node has made.
-    public struct TakeoverRecord: Sendable, Hashable {
+    public struct FailoverRecord: Sendable, Hashable {
         public var ledger: LedgerID
         public var term: Term
         /// Tasks without an outcome.
         public var recovered: Int
         /// Attempts that had begun at nodes that are gone.
-        public var cutOff = 0
+        public var interruptedAttempts = 0
     }
 
     public internal(set) var me: NodeID
     let settings: Settings
     /// Ascending by id.
-    var ledgers: [Owned] = []
-    var ready: ReadyQueues
+    var ledgers: [OwnedLedger] = []
+    var ready: FilteredReadyQueue
     /// Tasks that could start, here or elsewhere: those of queues that are blocked do not count.
     public internal(set) var readyCount = 0
     /// Of these, about how many could start here.
     public var ownReadyCount: Int {
-        guard !settings.queues.isEmpty else { return max(0, readyCount - ready.othersCount) }
-        return ready.head == nil ? 0 : min(readyCount, settings.queues.reduce(0) { $0 + (readyOf[$1] ?? 0) })
+        guard !settings.queues.isEmpty else { return max(0, readyCount - ready.nonLocalCount) }
+        return ready.head == nil ? 0 : min(readyCount, settings.queues.reduce(0) { $0 + (readyCountByQueue[$1] ?? 0) })
     }
     /// Ready tasks of each queue, blocked or not.
-    var readyOf: [String: Int] = [:]  // Bound: queues with open tasks.
+    var readyCountByQueue: [String: Int] = [:]  // Bound: queues with open tasks.
     var limits = QueueLimits()
-    var meters = Meters()
-    var parents = ParentWaits()
+    var meters = OwnerMeters()
+    var parents = ParentTracker()
     var signals = SignalTracker()
     /// Every member can read the entries that the retry of a workflow writes.
     public var mayRetryWorkflows = true
     /// Workflows to be looked at, since something has happened to them.
-    var stirred: Set<TaskID> = []  // Bound: workflows.
+    var dirtyWorkflows: Set<TaskID> = []  // Bound: workflows.
     /// Tasks that have ended, and of whose end somebody is to be told. See `Callbacks`.
-    var untold: Set<TaskID> = []  // Bound: ended tasks with callbacks.
-    var slots: Slots
+    var pendingCallbacks: Set<TaskID> = []  // Bound: ended tasks with callbacks.
+    var slots: SlotCounter
     /// Nothing starts or is granted: the node is draining, or fenced.
     public var isPaused = false
     var gates = TypeGates()
-    var leases = Leases()
+    var leases = LeaseTracker()
     var generator: SeededGenerator
     var ids: TaskIDGenerator
     /// Of tasks that have room, and are not submitted yet.
-    var admitted = (count: 0, cost: 0)
+    var reservedCapacity = (count: 0, cost: 0)
     /// Tasks whose outcome nobody may see yet.
-    var uncommittedEnds: Set<TaskID> = []  // Bound: entries that are not committed.
+    var uncommittedOutcomes: Set<TaskID> = []  // Bound: entries that are not committed.
     /// Tasks with detached results, and how many entries that say who has to keep those are not committed. See `TaskResult`.
     var unsettledResults: [TaskID: Int] = [:]  // Bound: entries that are not committed.
     /// Of the nodes that keep the results of this node's tasks, its share. See `Forgetting`.
-    public var fileRoom = FileRoom()
+    public var fileQuota = FileQuota()
     /// How often it changed which results of this node's tasks are detached, or who keeps one.
     public internal(set) var detachedChanges = 0
     /// Entries of ledgers that this node serves no more, which the journal does not hold yet.
-    var released: [JournalRecord] = []
+    var recordsOfLostLedgers: [JournalRecord] = []
 
     public init(me: NodeID, settings: Settings, seed: UInt64) {
         self.me = me
         self.settings = settings
-        slots = Slots(count: settings.slots)
-        ready = ReadyQueues(serving: settings.taskTypes, in: settings.queues)
+        slots = SlotCounter(count: settings.slots)
+        ready = FilteredReadyQueue(serving: settings.taskTypes, in: settings.queues)
         generator = SeededGenerator(seed: seed)
         ids = TaskIDGenerator(seed: generator.next())
     }
 
     /// A random number, which the simulator repeats.
-    public mutating func draw() -> UInt64 { generator.next() }
+    public mutating func nextRandomNumber() -> UInt64 { generator.next() }
 
     func index(of ledger: LedgerID) -> Int? { ledgers.firstIndex { $0.primary.id == ledger } }
 
@@ -309,9 +310,9 @@ public struct TaskOwner: ~Copyable, Sendable {
     func find<Value>(_ id: TaskID, _ read: (TaskRecord) -> Value) -> (index: Int, value: Value)? {
         let tag = id.ledgerTag
         let guess = ledgers.firstIndex { TaskID.tag(of: $0.primary.id) == tag }
-        if let guess, let value = ledgers[guess].primary.state.tasks.look(id, read) { return (guess, value) }
+        if let guess, let value = ledgers[guess].primary.state.tasks.withRecord(id, read) { return (guess, value) }
         for index in ledgers.indices where index != guess {
-            if let value = ledgers[index].primary.state.tasks.look(id, read) { return (index, value) }
+            if let value = ledgers[index].primary.state.tasks.withRecord(id, read) { return (index, value) }
         }
         return nil
     }
@@ -319,40 +320,40 @@ public struct TaskOwner: ~Copyable, Sendable {
     /// Records an event, and keeps what is derived from the states of tasks: the ready queue, alarms, counters.
     mutating func record(_ event: LedgerEvent, in index: Int, then action: Action? = nil) {
         guard let id = event.task else { return ledgers[index].primary.append(event, then: action) }
-        reach(id, in: index)
-        let before = ledgers[index].primary.state.tasks.look(id) {
+        ensureRecovered(id, in: index)
+        let before = ledgers[index].primary.state.tasks.withRecord(id) {
             (
-                status: $0.status, due: $0.due, root: $0.spec.workflow?.workflow, patienceEnd: $0.patienceEnd,
+                status: $0.status, due: $0.due, root: $0.spec.workflow?.workflow, waitDeadline: $0.waitDeadline,
                 retainedUntil: $0.retainedUntil
             )
         }
         if let time = before?.retainedUntil {
             switch event {
-            case .forgotten, .retried: ledgers[index].expirations.remove(id, at: time)
+            case .evicted, .retried: ledgers[index].expirations.remove(id, at: time)
             default: break
             }
         }
-        if case .forgotten = event, let root = before?.root { leaveWorkflow(id, root: root, in: index) }
+        if case .evicted = event, let root = before?.root { removeFromWorkflowIndex(id, root: root, in: index) }
         let wasDetached = ledgers[index].primary.state.detached.contains(id)
         let queued = before?.status == .pending ? queuedItem(id, event, in: index) : nil
         ledgers[index].primary.append(event)
         if let queued, ledgers[index].primary.state.status(of: id) != .pending {
             ready.remove(queued)
         }
-        if let action { whenTellable(action, in: index) }
+        if let action { deferUntilVisible(action, in: index) }
         let isDetached = ledgers[index].primary.state.detached.contains(id)
         if wasDetached || isDetached { detachedChanges += 1 }
-        if wasDetached, !isDetached { ledgers[index].archivedFiles.remove(id) }
-        if freesHolders(event, wasDetached: wasDetached) { unsettle(id, in: index) }
-        if case .ended(let id) = action { uncommittedEnds.insert(id) }
-        if case .forgotten = event { return }
+        if wasDetached, !isDetached { ledgers[index].evictableFiles.remove(id) }
+        if releasesResultHolders(event, wasDetached: wasDetached) { markResultUnsettled(id, in: index) }
+        if case .ended(let id) = action { uncommittedOutcomes.insert(id) }
+        if case .evicted = event { return }
         guard let record = ledgers[index].primary.state[id] else { return }
-        if let due = before?.due, due != record.due { removeAlarm(at: due, for: id, in: index) }
-        if let end = before?.patienceEnd, end != record.patienceEnd { removeAlarm(at: end, for: id, in: index) }
-        let released = ledgers[index].primary.state.released
-        settle(record, was: before?.status, in: index)
-        if let released, let next = ledgers[index].primary.state[released], !isAhead(next, in: index) {
-            settle(next, was: .blocked, in: index)
+        if let due = before?.due, due != record.due { removeTimer(at: due, for: id, in: index) }
+        if let end = before?.waitDeadline, end != record.waitDeadline { removeTimer(at: end, for: id, in: index) }
+        let unblocked = ledgers[index].primary.state.lastUnblockedTask
+        updateDerivedState(for: record, previousStatus: before?.status, in: index)
+        if let unblocked, let next = ledgers[index].primary.state[unblocked], !awaitsRecoveryScan(next, in: index) {
+            updateDerivedState(for: next, previousStatus: .blocked, in: index)
         }
     }
 
@@ -360,45 +361,47 @@ public struct TaskOwner: ~Copyable, Sendable {
     private func queuedItem(_ id: TaskID, _ event: LedgerEvent, in index: Int) -> ReadyQueue.Item? {
         if case .leased = event { return nil }
         guard leases.revoked[id] == nil, let record = ledgers[index].primary.state[id] else { return nil }
-        return item(record, ledgers[index].primary.id)
+        return readyItem(for: record, in: ledgers[index].primary.id)
     }
 
-    mutating func settle(_ record: TaskRecord, was before: TaskStatus?, in index: Int) {
+    mutating func updateDerivedState(for record: TaskRecord, previousStatus before: TaskStatus?, in index: Int) {
         let after = record.status
         guard before != after else { return }
         if !gates.isEmpty, before == .processing || after == .processing {
-            gates.noteRunning(record, in: ledgers[index].primary.id, ready: &ready)
+            gates.updateRunning(record, in: ledgers[index].primary.id, ready: &ready)
         }
-        if record.spec.workflow != nil, after != .processing || record.spec.group != nil { enroll(record, in: index) }
-        if before == .pending { unqueue(record, in: index) }
+        if record.spec.workflow != nil, after != .processing || record.spec.group != nil {
+            indexWorkflowTask(record, in: index)
+        }
+        if before == .pending { decrementReadyCount(for: record, in: index) }
         if before == .processing {
-            if let alarm = leases.end(record.id) { removeAlarm(at: alarm, for: record.id, in: index) }
-            limits.leaseEnded(of: record.spec.queue)
+            if let alarm = leases.removeLease(record.id) { removeTimer(at: alarm, for: record.id, in: index) }
+            limits.handleLeaseEnd(of: record.spec.queue)
         }
         switch after {
         case .pending:
-            queue(record, in: index)
+            addToReadyQueue(record, in: index)
         case .scheduled:
-            if let due = record.due { setAlarm(at: due, for: record.id, in: index) }
+            if let due = record.due { setTimer(at: due, for: record.id, in: index) }
         case .blocked:
-            watch(blocked: record, in: index)
+            trackBlockedTask(record, in: index)
         case .processing:
             break
         case .completed, .failed, .cancelled, .expired:
-            meters.noteEnd(of: record)
-            if let expires = record.expires { removeAlarm(at: expires, for: record.id, in: index) }
-            keepEnd(of: record, in: index)
+            meters.recordOutcome(of: record)
+            if let expires = record.expires { removeTimer(at: expires, for: record.id, in: index) }
+            retainOutcome(of: record, in: index)
         }
         // Again for one that was given back: its time may have been up while it ran, and nobody may be here who can start it.
         if before?.isFinal != false || before == .processing, !after.isFinal, let expires = record.expires {
-            setAlarm(at: expires, for: record.id, in: index)
+            setTimer(at: expires, for: record.id, in: index)
         }
     }
 
-    func item(_ record: TaskRecord, _ ledger: LedgerID) -> ReadyQueue.Item {
+    func readyItem(for record: TaskRecord, in ledger: LedgerID) -> ReadyQueue.Item {
         ReadyQueue.Item(
             id: record.id, ledger: ledger, priority: record.spec.priority, enqueuedAt: record.enqueuedAt,
-            ticket: ticket(of: record), queue: record.spec.queue, key: record.spec.fairnessKey ?? "",
+            ticket: ticket(of: record), queue: record.spec.queue, fairnessKey: record.spec.fairnessKey ?? "",
             type: record.spec.type)
     }
 
@@ -408,17 +411,17 @@ public struct TaskOwner: ~Copyable, Sendable {
     }
 
     /// The task of an item, if that is still ready, and was not enqueued anew since.
-    func live(_ item: ReadyQueue.Item) -> (index: Int, record: TaskRecord)? {
+    func readyTask(for item: ReadyQueue.Item) -> (index: Int, record: TaskRecord)? {
         guard let index = index(of: item.ledger), let record = ledgers[index].primary.state[item.id],
-            record.status == .pending, ticket(of: record) == item.ticket, !rests(item.id, in: index)
+            record.status == .pending, ticket(of: record) == item.ticket, !isFenced(item.id, in: index)
         else { return nil }
         return (index, record)
     }
 
     /// What the journal has to hold before it can be committed. To be called once a turn, before `flush`.
     public mutating func takeUnwritten() -> [JournalRecord] {
-        var records = released
-        released.removeAll()
+        var records = recordsOfLostLedgers
+        recordsOfLostLedgers.removeAll()
         for index in ledgers.indices {
             let entries = ledgers[index].primary.takeUnwritten()
             guard !entries.isEmpty else { continue }
@@ -437,15 +440,15 @@ public struct TaskOwner: ~Copyable, Sendable {
         }
     }
 
-    public mutating func madeDurable(_ marks: [DurabilityMark]) {
+    public mutating func markDurable(_ marks: [DurabilityMark]) {
         for mark in marks {
             guard let index = index(of: mark.ledger), ledgers[index].primary.term == mark.term else { continue }
-            ledgers[index].primary.madeDurable(upTo: mark.sequence)
+            ledgers[index].primary.markDurable(upTo: mark.sequence)
         }
     }
 
     /// What has been committed takes effect. To be called after every event that was handled, together with `flush`.
-    public mutating func collect(into effects: inout [OwnerEffect]) {
+    public mutating func applyCommittedActions(into effects: inout [OwnerEffect]) {
         for index in ledgers.indices {
             for action in ledgers[index].primary.takeCommitted() {
                 switch action {
@@ -454,29 +457,29 @@ public struct TaskOwner: ~Copyable, Sendable {
                     slots.endReservation()
                     effects.append(.start(assignment))
                 case .grant(let assignments, let thief): effects.append(.grant(assignments, to: thief))
-                case .shardsFrozen(let view): shardsFrozen(in: index, view)
-                case .resultSettled(let id): resultSettled(id)
-                case .inherited: ledgers[index].isInheritanceCommitted = true
-                case .stir(let root): stirred.insert(root)
+                case .shardsFrozen(let view): handleShardsFrozen(in: index, view)
+                case .resultSettled(let id): handleResultSettled(id)
+                case .inherited: ledgers[index].areInheritedEntriesCommitted = true
+                case .markDirty(let root): dirtyWorkflows.insert(root)
                 case .settle(let attempt, let executor): effects.append(.settled([attempt], for: executor))
                 case .ended(let id):
-                    uncommittedEnds.remove(id)
+                    uncommittedOutcomes.remove(id)
                     // A client may want it run again by now.
                     guard let record = ledgers[index].primary.state[id], record.status.isFinal else { continue }
                     effects.append(.ended(record))
-                    parents.endedHere(id)
-                    if record.spec.workflow != nil { leaveOpen(record, in: index) }
-                    noteCallback(of: record, in: index)
-                    if record.spec.hasNovelties { updateUniqueKey(afterEndOf: record, in: index) }
-                    if !settings.hasRegistry { archived(id, under: record.resultToken) }
+                    parents.handleLocalOutcome(id)
+                    if record.spec.workflow != nil { handleWorkflowTaskOutcome(record, in: index) }
+                    queueCallback(of: record, in: index)
+                    if record.spec.hasExtendedFields { updateUniqueKey(afterOutcomeOf: record, in: index) }
+                    if !settings.hasRegistry { handleOutcomeStored(id, under: record.resultToken) }
                 }
             }
         }
     }
 
     /// Whether `takeUnwritten`, `flush` or `collect` may give something.
-    public var hasSomethingToTell: Bool {
-        !released.isEmpty || ledgers.indices.contains { ledgers[$0].primary.hasSomethingToTell }
+    public var hasPendingWork: Bool {
+        !recordsOfLostLedgers.isEmpty || ledgers.indices.contains { ledgers[$0].primary.hasPendingWork }
     }
 
     /// Whether another `flush` would send more of a whole copy.

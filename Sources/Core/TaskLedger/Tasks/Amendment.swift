@@ -83,21 +83,22 @@ extension TaskRecord {
         case nil: break
         }
         guard !status.isFinal else {
-            for (place, parent) in spec.dependencies.parents.enumerated() where change.staleParents.contains(parent) {
-                parents[place] = nil
+            for (position, parent) in spec.dependencies.parents.enumerated() where change.staleParents.contains(parent)
+            {
+                parents[position] = nil
             }
             return
         }
         if change.payload != nil, let count = spec.unique?.count { spec.unique?.count = min(count + 1, 1 << 30) }
         if let expiry = change.expiry {
-            if lacksExpiry { responseWindow = spec.expiry }
+            if needsExpiryTime { responseWindow = spec.expiry }
             expires = expiry.at
             spec.expiry = expiry.afterSubmission
         } else if change.removesExpiry {
             (expires, spec.expiry) = (nil, nil)
         }
         if let lifetime = change.resultTTL { spec.resultTTL = lifetime }
-        if !change.signalParents.isEmpty { depend(on: change.signalParents) }
+        if !change.signalParents.isEmpty { replaceSignalParents(with: change.signalParents) }
         guard let start = change.start else { return }
         if case .at(let time) = start { due = time } else { due = nil }
         changes = min(changes + 1, 1 << 30)
@@ -111,8 +112,8 @@ extension TaskOwner {
         let before = ledgers[index].primary.state[id]?.expires
         record(.amended(id, change), in: index)
         guard let record = ledgers[index].primary.state[id], !record.status.isFinal else { return }
-        if let before, before != record.expires { removeAlarm(at: before, for: id, in: index) }
-        if let expires = record.expires { setAlarm(at: expires, for: id, in: index) }
-        if record.status == .scheduled, let due = record.due { setAlarm(at: due, for: id, in: index) }
+        if let before, before != record.expires { removeTimer(at: before, for: id, in: index) }
+        if let expires = record.expires { setTimer(at: expires, for: id, in: index) }
+        if record.status == .scheduled, let due = record.due { setTimer(at: due, for: id, in: index) }
     }
 }

@@ -24,7 +24,7 @@ struct CallbackMessage {
         write("task_type", spec.type)
         write("queue", spec.queue)
         write("status", record.status.name)
-        bytes += ",\"run\":\(record.run),\"attempts\":\(record.begunAttempts)".utf8
+        bytes += ",\"run\":\(record.run),\"attempts\":\(record.startedAttempts)".utf8
         write("created_at", record.id.createdAt)
         if let start = record.startedAt { write("started_at", start) }
         write("finished_at", record.finishedAt)
@@ -47,7 +47,7 @@ struct CallbackMessage {
     private mutating func writeOutcome(_ record: TaskRecord) {
         if let result = record.result {
             bytes += ",\"result_bytes\":\(result.byteCount)".utf8
-            if let inline = result.inline, inline.count <= Limits.toldResultBytes {
+            if let inline = result.inline, inline.count <= Limits.webhookResultBytes {
                 bytes += ",\"result\":".utf8 + inline
             }
         }

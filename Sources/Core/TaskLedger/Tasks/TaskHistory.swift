@@ -29,7 +29,7 @@ public struct TaskHistory: Hashable, Sendable {
         public var at: Timestamp
         public var run: UInt32
         /// Of the attempt; nil if it is of none.
-        public var token: Token?
+        public var token: FencingToken?
         /// Who had the attempt.
         public var node: NodeName?
         public var leasedAt: Timestamp?
@@ -38,7 +38,7 @@ public struct TaskHistory: Hashable, Sendable {
         public var due: Instant?
 
         public init(
-            kind: Kind, at: Timestamp, run: UInt32, token: Token? = nil, node: NodeName? = nil,
+            kind: Kind, at: Timestamp, run: UInt32, token: FencingToken? = nil, node: NodeName? = nil,
             leasedAt: Timestamp? = nil, startedAt: Timestamp? = nil, due: Instant? = nil
         ) {
             self.kind = kind
@@ -63,11 +63,11 @@ public struct TaskHistory: Hashable, Sendable {
     /// Ascending by time.
     public private(set) var steps: [Step]
     /// How many older ones are not kept.
-    public private(set) var cut: UInt32
+    public private(set) var truncatedCount: UInt32
 
-    public init(steps: [Step] = [], cut: UInt32 = 0) {
+    public init(steps: [Step] = [], truncatedCount: UInt32 = 0) {
         self.steps = steps
-        self.cut = cut
+        self.truncatedCount = truncatedCount
     }
 
     var cost: Int { steps.reduce(0) { $0 + 96 + ($1.failure?.message.utf8.count ?? 0) } }
@@ -75,13 +75,13 @@ public struct TaskHistory: Hashable, Sendable {
     mutating func append(_ step: Step) {
         var step = step
         switch step.kind {
-        case .attemptFailed(let failure): step.kind = .attemptFailed(failure.shortened)
-        case .ended(let status, let failure): step.kind = .ended(status, failure?.shortened)
+        case .attemptFailed(let failure): step.kind = .attemptFailed(failure.truncated)
+        case .ended(let status, let failure): step.kind = .ended(status, failure?.truncated)
         case .interrupted, .retried, .changed, .cancelRequested, .released, .suspended: break
         }
         if steps.count >= Limits.historySteps {
             steps.removeFirst(steps.count - Limits.historySteps + 1)
-            cut &+= 1
+            truncatedCount &+= 1
         }
         steps.append(step)
     }
@@ -89,7 +89,7 @@ public struct TaskHistory: Hashable, Sendable {
 
 extension TaskFailure {
     /// As a history keeps it.
-    var shortened: TaskFailure {
+    var truncated: TaskFailure {
         guard message.utf8.count > Limits.historyErrorBytes else { return self }
         var copy = self
         var bytes = message.utf8.prefix(Limits.historyErrorBytes)
@@ -167,17 +167,18 @@ extension TaskRecord {
         if status.isFinal {
             let end = TaskHistory.Step(
                 kind: .ended(status, failure), at: finishedAt ?? id.createdAt, run: run,
-                token: spec.isWait ? nil : finalToken,
+                token: spec.isExternalWait ? nil : finalToken,
                 node: finalToken == nil ? nil : worker, leasedAt: leasedAt, startedAt: startedAt)
             all += Self.transitions(of: end)
         } else if let lease {
-            all += Self.attempt(lease.token, lease.holder.name, run, leasedAt, lease.isStarted ? startedAt : nil)
+            all += Self.attemptTransitions(
+                lease.token, lease.holder.name, run, leasedAt, lease.isStarted ? startedAt : nil)
         }
         return all
     }
 
-    private static func attempt(
-        _ token: Token?, _ node: NodeName?, _ run: UInt32, _ leasedAt: Timestamp?, _ startedAt: Timestamp?
+    private static func attemptTransitions(
+        _ token: FencingToken?, _ node: NodeName?, _ run: UInt32, _ leasedAt: Timestamp?, _ startedAt: Timestamp?
     ) -> [TaskTransition] {
         [(TaskTransition.Kind.leased, leasedAt), (.started, startedAt)].compactMap { kind, at in
             at.map {
@@ -188,7 +189,8 @@ extension TaskRecord {
     }
 
     private static func transitions(of step: TaskHistory.Step) -> [TaskTransition] {
-        var all = attempt(step.token, step.node, step.run, step.leasedAt, step.leasedAt == nil ? nil : step.startedAt)
+        var all = attemptTransitions(
+            step.token, step.node, step.run, step.leasedAt, step.leasedAt == nil ? nil : step.startedAt)
         var last = TaskTransition(
             kind: .retried, at: step.at, node: step.node, run: step.run, attempt: step.token?.attempt,
             term: step.token?.term)

@@ -22,16 +22,16 @@ public struct TaskRecord: Hashable, Sendable {
     public package(set) var changes: UInt32 = 0
     public package(set) var isCancelRequested = false
     /// Tasks with the same ordering key come first.
-    public package(set) var isBehind = false
+    public package(set) var isBlockedByOrderingKey = false
     /// There is a task that tells of the end of this run. See `Callbacks`.
-    public package(set) var isCalledBack = false
+    public package(set) var hasCallbackDelivery = false
     /// It is a workflow from a backup, and not all of its tasks have come. See `Restoring`.
     public package(set) var isBeingRestored = false
     /// Its place among the tasks with the same ordering key; 0: it has none.
     public package(set) var ordinal: UInt64 = 0
     /// How the tasks ended that it depends on, in the order of `spec.dependencies.parents`; nil: not known yet.
     public package(set) var parents: [ParentOutcome?] = []
-    var course = Aside<Course>()
+    var executionState = Boxed<ExecutionState>()
 
     public init(_ acceptance: Acceptance) {
         id = acceptance.id
@@ -40,7 +40,7 @@ public struct TaskRecord: Hashable, Sendable {
         due = acceptance.due
         expires = acceptance.expires
         parents = Array(repeating: nil, count: spec.dependencies.parents.count)
-        status = !parents.isEmpty || spec.isHeldAtFirst ? .blocked : acceptance.due == nil ? .pending : .scheduled
+        status = !parents.isEmpty || spec.startsBlocked ? .blocked : acceptance.due == nil ? .pending : .scheduled
     }
 
     /// A record as a node has written it down: the other fields are set after this.
@@ -52,7 +52,7 @@ public struct TaskRecord: Hashable, Sendable {
     }
 
     /// An earlier version accepted tasks that name a parent twice, and wait for it for ever.
-    package mutating func keepParentsOnce() { spec.dependencies.keepOnce(&parents) }
+    package mutating func removeDuplicateParents() { spec.dependencies.removeDuplicateParents(&parents) }
 
     /// Without payload, result and history, for listings: a page of them could be a gigabyte.
     public var summary: TaskRecord {
@@ -60,66 +60,68 @@ public struct TaskRecord: Hashable, Sendable {
         copy.spec.payload = []
         copy.result = nil
         copy.checkpoint = []
-        copy.parents = parents.map { $0?.outline }
+        copy.parents = parents.map { $0?.withoutResult }
         if !awaited.isEmpty {
             copy.awaited = awaited.map {
-                Awaited(id: $0.id, signal: $0.signal, outcome: $0.outcome?.outline, isOpen: $0.isOpen)
+                Awaited(id: $0.id, signal: $0.signal, outcome: $0.outcome?.withoutResult, isOpen: $0.isOpen)
             }
         }
-        if let part = spec.workflow { copy.spec.workflow = part.outline }
+        if let part = spec.workflow { copy.spec.workflow = part.withoutPayloads }
         copy.history = TaskHistory()
         return copy
     }
 
     /// What a picture of its workflow shows, where a thousand of them have to fit a message.
-    public var sketch: TaskRecord {
+    public var graphSummary: TaskRecord {
         var copy = summary
         copy.parents = parents.map { _ in nil }
         copy.awaited = []
-        copy.failure = failure?.shortened
+        copy.failure = failure?.truncated
         copy.progress?.note = nil
         if spec.workflow?.isStep == true { copy.spec.metadata = [] }
         return copy
     }
 
     /// Without payload and result: neither tells why a task waits, or what has happened to it.
-    public var outline: TaskRecord {
+    public var summaryWithHistory: TaskRecord {
         var copy = summary
         copy.history = history
         return copy
     }
 
     /// As it was, about, before its outcome, which may not be told yet.
-    public var beforeItsEnd: TaskRecord {
+    public var withoutOutcome: TaskRecord {
         var copy = self
-        copy.status = spec.isWorkflow || spec.isWait ? .blocked : .pending
+        copy.status = spec.isWorkflow || spec.isExternalWait ? .blocked : .pending
         copy.finishedAt = nil
         copy.result = nil
         copy.failure = nil
         copy.finalToken = nil
-        copy.isCalledBack = false
+        copy.hasCallbackDelivery = false
         return copy
     }
 
     /// Attempts of this run that have begun, as far as is known.
-    public var begunAttempts: UInt32 {
-        let idle = idleLeases + (lease?.isStarted == false ? 1 : 0)
+    public var startedAttempts: UInt32 {
+        let idle = unstartedLeases + (lease?.isStarted == false ? 1 : 0)
         return attempts > idle ? attempts - idle : 0
     }
 
     /// Has failed for good, and can be looked at and run again.
-    var isLetter: Bool { status == .failed && !spec.isWorkflow }
+    var isDeadLetter: Bool { status == .failed && !spec.isWorkflow }
 
     /// A signal or file with its value.
     var isStoredValue: Bool { status == .completed && spec.storesValue }
 
     /// Two interruptions may have had one cause, the task itself: from then on it runs alone on a node.
-    public var isSuspectedPoison: Bool { fruitlessInterruptions >= Limits.neighbourlyInterruptions }
+    public var isSuspectedPoison: Bool { interruptionsSinceProgress >= Limits.interruptionsBeforeIsolation }
     /// Since an attempt came further than those before it: what gets on is long, and no poison.
-    public var fruitlessInterruptions: UInt32 { interruptions > pardoned ? interruptions - pardoned : 0 }
+    public var interruptionsSinceProgress: UInt32 {
+        interruptions > interruptionsBeforeProgress ? interruptions - interruptionsBeforeProgress : 0
+    }
 
     /// Who had the newest attempt, if nobody reported its end: that process may not even have begun it yet.
-    var lastVoidHolder: NodeName? {
+    var lastRevokedHolder: NodeName? {
         if status == .cancelled || status == .failed, finalToken != nil { return worker }
         guard lease == nil, let step = history.steps.last(where: { $0.token != nil }) else { return nil }
         switch step.kind {
@@ -131,12 +133,12 @@ public struct TaskRecord: Hashable, Sendable {
     /// About how many bytes it takes.
     public var cost: Int {
         400 + spec.cost + (result?.cost ?? 0) + (failure?.message.utf8.count ?? 0) + history.cost + checkpoint.count
-            + parents.reduce(0) { $0 + ($1?.cost ?? 0) } + (seldom?.awaited.reduce(0) { $0 + $1.cost } ?? 0)
+            + parents.reduce(0) { $0 + ($1?.cost ?? 0) } + (rareFields?.awaited.reduce(0) { $0 + $1.cost } ?? 0)
     }
 
     /// Under which the registry keeps the outcome: a later run has a greater one.
-    public var resultToken: Token {
-        guard let finalToken, finalToken.run == run else { return Token(run: run, term: Term(0), attempt: 0) }
+    public var resultToken: FencingToken {
+        guard let finalToken, finalToken.run == run else { return FencingToken(run: run, term: Term(0), attempt: 0) }
         return finalToken
     }
 
@@ -146,39 +148,45 @@ public struct TaskRecord: Hashable, Sendable {
         if case .duplicateDiscarded = event { duplicatesDiscarded &+= 1 }
         guard !status.isFinal else {
             switch event {
-            case .retried(_, let run, let enqueuedAt, let at, let timing): begin(run, enqueuedAt, at, timing)
+            case .retried(_, let run, let enqueuedAt, let at, let timing): startNewRun(run, enqueuedAt, at, timing)
             case .resultMoved(_, let token, let holders): moveResult(of: token, to: holders)
-            case .calledBack: isCalledBack = true
+            case .callbackCreated: hasCallbackDelivery = true
             case .amended(_, let change): amend(change)
             default: break
             }
             return
         }
         switch event {
-        case .accepted, .acceptedTogether, .bound, .duplicateDiscarded, .forgotten, .resultMoved, .calledBack:
+        case .accepted, .acceptedTogether, .keysBound, .duplicateDiscarded, .evicted, .resultMoved, .callbackCreated:
             break
         case .restored: break
         case .retried(_, let run, _, let at, _):
             guard spec.isWorkflow, run == self.run &+ 1 else { return }
             self.run = run
             history.append(TaskHistory.Step(kind: .retried, at: at, run: run))
-            isMending = true
+            isRestartingSteps = true
         case .amended(_, let change):
             amend(change)
         case .suspended(_, let token, let suspension, let due, let at):
             guard lease?.token == token else { return }
-            remember(.suspended(isBlocked: !suspension.awaited.isEmpty), token, at, due: due)
+            moveAttemptToHistory(.suspended(isBlocked: !suspension.awaited.isEmpty), token, at, due: due)
             lease = nil
             suspend(suspension, until: due)
         case .released(_, let at):
-            if isSuspended { resume(at) } else if spec.isWorkflow { isMending = false } else { meetGroup(at) }
+            if isSuspended {
+                resume(at)
+            } else if spec.isWorkflow {
+                isRestartingSteps = false
+            } else {
+                endGroupWait(at)
+            }
         case .workflowFailing(_, let step, _):
             failedBy = step
         case .workflowEnded(_, let status, let failure, let at, let steps):
             guard status.isFinal else { return }
             if steps > 0 { stepCount = steps }
             self.failure = failure
-            end(status, nil, at)
+            finish(status, nil, at)
         case .leased(_, let lease):
             status = .processing
             due = nil
@@ -187,32 +195,32 @@ public struct TaskRecord: Hashable, Sendable {
             worker = lease.holder.name
             leasedAt = lease.at
             startedAt = lease.isStarted ? lease.at : nil
-        case .started(_, let token, let at, let silence):
+        case .started(_, let token, let at, let leaseMilliseconds):
             guard lease?.token == token else { return }
-            if let silence { lease?.silence = silence }
+            if let leaseMilliseconds { lease?.workerLeaseMilliseconds = leaseMilliseconds }
             lease?.isStarted = true
             startedAt = at
-        case .saved(_, let token, let checkpoint):
+        case .checkpointSaved(_, let token, let checkpoint):
             guard lease?.token == token else { return }
-            if checkpoint != self.checkpoint { pardoned = interruptions }
+            if checkpoint != self.checkpoint { interruptionsBeforeProgress = interruptions }
             self.checkpoint = checkpoint
         case .completed(_, let token, let result, let executor, let at):
-            overtaken(by: token, at)
+            supersedeCurrentAttempt(by: token, at)
             checkpoint = []
-            if seldom != nil { awaited = [] }
+            if rareFields != nil { awaited = [] }
             self.result = result
             worker = executor
             failure = nil
-            end(.completed, token, at)
+            finish(.completed, token, at)
         case .failed(_, let token, let failure, let executor, let at):
-            overtaken(by: token, at)
+            supersedeCurrentAttempt(by: token, at)
             self.failure = failure
             if let executor { worker = executor }
             failures &+= 1
-            end(.failed, token, at)
+            finish(.failed, token, at)
         case .rescheduled(_, let token, let failure, let due, let at):
             guard lease?.token == token else { return }
-            remember(.attemptFailed(failure), token, at, due: due)
+            moveAttemptToHistory(.attemptFailed(failure), token, at, due: due)
             self.failure = failure
             failures &+= 1
             lease = nil
@@ -221,9 +229,9 @@ public struct TaskRecord: Hashable, Sendable {
         case .interrupted(_, let token, let isBlamed, let at):
             if token == .inLostLedger { interruptions &+= 1 }
             guard lease?.token == token else { return }
-            remember(.interrupted(isBlamed: isBlamed), token, at)
+            moveAttemptToHistory(.interrupted(isBlamed: isBlamed), token, at)
             if isBlamed { interruptions &+= 1 }
-            if lease?.isStarted == false { idleLeases &+= 1 }
+            if lease?.isStarted == false { unstartedLeases &+= 1 }
             lease = nil
             status = .pending
         case .cancelRequested(_, let at):
@@ -239,32 +247,33 @@ public struct TaskRecord: Hashable, Sendable {
             if status != .blocked { status = due == nil ? .pending : .scheduled }
             history.append(step)
         case .cancelled(_, let at):
-            end(.cancelled, lease?.token, at)
+            finish(.cancelled, lease?.token, at)
         case .expired(_, let at):
-            end(.expired, lease?.token, at)
+            finish(.expired, lease?.token, at)
         case .dependencyEnded(_, let parent, let outcome, let at):
-            learn(outcome, of: parent, at: at)
+            applyParentOutcome(outcome, of: parent, at: at)
         }
     }
 
-    private mutating func moveResult(of token: Token, to holders: [StoreHolder]) {
+    private mutating func moveResult(of token: FencingToken, to holders: [StoreHolder]) {
         guard finalToken == token, var detached = result?.detached else { return }
         detached.holders = holders
         result = .detached(detached)
     }
 
-    mutating func end(_ status: TaskStatus, _ token: Token?, _ at: Timestamp) {
+    mutating func finish(_ status: TaskStatus, _ token: FencingToken?, _ at: Timestamp) {
         self.status = status
         finalToken = token
         finishedAt = at
         lease = nil
         due = nil
-        isBehind = false
+        isBlockedByOrderingKey = false
     }
 
     /// The present attempt becomes one of the past.
-    private mutating func remember(_ kind: TaskHistory.Step.Kind, _ token: Token?, _ at: Timestamp, due: Instant? = nil)
-    {
+    private mutating func moveAttemptToHistory(
+        _ kind: TaskHistory.Step.Kind, _ token: FencingToken?, _ at: Timestamp, due: Instant? = nil
+    ) {
         history.append(
             TaskHistory.Step(
                 kind: kind, at: at, run: run, token: token, node: token == nil ? nil : worker, leasedAt: leasedAt,
@@ -273,15 +282,15 @@ public struct TaskRecord: Hashable, Sendable {
     }
 
     /// An attempt that was given up has come to an end after all: the present one is not needed any more.
-    private mutating func overtaken(by token: Token?, _ at: Timestamp) {
-        guard let present = lease?.token, present != token else { return }
-        remember(.interrupted(isBlamed: false), present, at)
+    private mutating func supersedeCurrentAttempt(by token: FencingToken?, _ at: Timestamp) {
+        guard let current = lease?.token, current != token else { return }
+        moveAttemptToHistory(.interrupted(isBlamed: false), current, at)
     }
 
     /// Starts a new run. `RunTiming` lists what it keeps and what it resets.
-    private mutating func begin(_ run: UInt32, _ enqueuedAt: Instant, _ at: Timestamp, _ timing: RunTiming) {
+    private mutating func startNewRun(_ run: UInt32, _ enqueuedAt: Instant, _ at: Timestamp, _ timing: RunTiming) {
         guard run == self.run &+ 1 else { return }
-        remember(.ended(status, failure), finalToken?.run == self.run ? finalToken : nil, finishedAt ?? at)
+        moveAttemptToHistory(.ended(status, failure), finalToken?.run == self.run ? finalToken : nil, finishedAt ?? at)
         self.run = run
         history.append(TaskHistory.Step(kind: .retried, at: at, run: run, due: timing.due))
         self.enqueuedAt = enqueuedAt
@@ -290,40 +299,42 @@ public struct TaskRecord: Hashable, Sendable {
         expires = timing.expires
         spec.expiry = timing.expiry
         attempts = 0
-        idleLeases = 0
+        unstartedLeases = 0
         failures = 0
         interruptions = 0
-        pardoned = 0
+        interruptionsBeforeProgress = 0
         isCancelRequested = false
-        isCalledBack = false
+        hasCallbackDelivery = false
         startedAt = nil
         worker = nil
         finishedAt = nil
         result = nil
         failure = nil
         failedBy = nil
-        if seldom != nil || spec.isWorkflow {
+        if rareFields != nil || spec.isWorkflow {
             let completed = awaited.filter { $0.outcome?.end == .completed }
-            changeSeldom { [isWorkflow = spec.isWorkflow] in $0 = Seldom(awaited: completed, isMending: isWorkflow) }
+            updateRareFields { [isWorkflow = spec.isWorkflow] in
+                $0 = RareFields(awaited: completed, isRestartingSteps: isWorkflow)
+            }
         }
-        if spec.isHeldAtFirst { status = .blocked }
-        waitAnew()
+        if spec.startsBlocked { status = .blocked }
+        resetUnsuccessfulParents()
     }
 
     /// Others come first.
     mutating func block() {
-        isBehind = true
+        isBlockedByOrderingKey = true
         status = .blocked
     }
 
     /// Nothing comes first any more.
     mutating func unblock() {
-        isBehind = false
-        guard status == .blocked, verdict != .waits, !isHeldBack else { return }
+        isBlockedByOrderingKey = false
+        guard status == .blocked, dependencyState != .waiting, !staysBlocked else { return }
         status = due == nil ? .pending : .scheduled
     }
 
-    mutating func becomeDue() {
+    mutating func markDue() {
         guard status == .scheduled else { return }
         status = .pending
         due = nil
@@ -332,7 +343,7 @@ public struct TaskRecord: Hashable, Sendable {
 
 extension Limits {
     /// Interruptions after which a task runs alone on a node.
-    public static let neighbourlyInterruptions: UInt32 = 2
+    public static let interruptionsBeforeIsolation: UInt32 = 2
     /// Interruptions without a new checkpoint, the first two included, after which a task is given up as poison.
-    public static let interruptions: UInt32 = 5
+    public static let poisonInterruptions: UInt32 = 5
 }

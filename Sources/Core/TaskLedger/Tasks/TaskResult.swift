@@ -55,9 +55,9 @@ public struct DetachedResult: Hashable, Sendable {
 /// Names a detached result: each attempt may have returned another one.
 public struct ResultID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var task: TaskID
-    public var token: Token
+    public var token: FencingToken
 
-    public init(task: TaskID, token: Token) {
+    public init(task: TaskID, token: FencingToken) {
         self.task = task
         self.token = token
     }
@@ -79,9 +79,9 @@ public enum ResultNeed: UInt8, Hashable, Sendable, CaseIterable {
 
 /// What a node found that has read its copy of a detached result again.
 public enum CopyState: UInt8, Hashable, Sendable, CaseIterable {
-    case whole = 1
+    case intact = 1
     /// It is not what it was, or not there: the node keeps nothing of it any more.
-    case gone = 2
+    case lost = 2
     /// The disk does not give it: that may pass.
     case unreadable = 3
 }
@@ -96,7 +96,7 @@ extension TaskRecord {
     /// Whether `holder` has to go on keeping a result of this task.
     ///
     /// - Parameter isSettled: an outcome that the record has is committed.
-    public func need(of token: Token, by holder: StoreHolder, isSettled: Bool) -> ResultNeed {
+    public func resultNeed(of token: FencingToken, by holder: StoreHolder, isSettled: Bool) -> ResultNeed {
         if let (id, detached) = detachedResult, id.token == token {
             return detached.holders.contains(holder) || !isSettled ? .needed : .obsolete
         }
@@ -118,7 +118,7 @@ extension TaskOwner {
     }
 
     /// Other nodes keep a result now: some that kept it are gone, or have lost their disks.
-    public mutating func moved(_ id: ResultID, to holders: [StoreHolder]) {
+    public mutating func updateResultHolders(_ id: ResultID, to holders: [StoreHolder]) {
         guard !holders.isEmpty, let index = index(of: id.task),
             let (known, detached) = ledgers[index].primary.state[id.task]?.detachedResult, known == id,
             detached.holders != holders
@@ -127,27 +127,31 @@ extension TaskOwner {
     }
 
     /// What `holder` is told of a result that it keeps.
-    public func need(of id: ResultID, by holder: StoreHolder) -> ResultNeed {
-        guard unsettledResults[id.task] == nil, ledgers.allSatisfy(\.isInheritanceCommitted) else { return .needed }
-        if let record = task(id.task) { return record.need(of: id.token, by: holder, isSettled: isTellable(record)) }
-        return hasForgotten(id.task) ? .obsolete : .unknown
+    public func resultNeed(of id: ResultID, by holder: StoreHolder) -> ResultNeed {
+        guard unsettledResults[id.task] == nil, ledgers.allSatisfy(\.areInheritedEntriesCommitted) else {
+            return .needed
+        }
+        if let record = task(id.task) {
+            return record.resultNeed(of: id.token, by: holder, isSettled: isVisible(record))
+        }
+        return hasEvicted(id.task) ? .obsolete : .unknown
     }
 
     /// Whether somebody may stop to keep a result by this event.
-    func freesHolders(_ event: LedgerEvent, wasDetached: Bool) -> Bool {
+    func releasesResultHolders(_ event: LedgerEvent, wasDetached: Bool) -> Bool {
         switch event {
         case .resultMoved: true
-        case .forgotten, .retried: wasDetached
+        case .evicted, .retried: wasDetached
         default: false
         }
     }
 
-    mutating func unsettle(_ id: TaskID, in index: Int) {
+    mutating func markResultUnsettled(_ id: TaskID, in index: Int) {
         unsettledResults[id, default: 0] += 1
         ledgers[index].primary.whenCommitted(.resultSettled(id))
     }
 
-    mutating func resultSettled(_ id: TaskID) {
+    mutating func handleResultSettled(_ id: TaskID) {
         let count = (unsettledResults[id] ?? 0) - 1
         unsettledResults[id] = count > 0 ? count : nil
     }

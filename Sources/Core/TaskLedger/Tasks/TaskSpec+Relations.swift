@@ -21,7 +21,7 @@ extension TaskSpec {
     }
 
     /// Earlier versions pass these fields on without reading them.
-    struct Relations: Omissible {
+    struct Relations: Boxable {
         var addedBy: TaskID?
         var saga: Saga?
         var signalParents: [SignalParent] = []

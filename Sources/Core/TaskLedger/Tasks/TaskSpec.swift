@@ -77,7 +77,7 @@ public struct TaskSpec: Hashable, Sendable {
     // MARK: What few tasks have
 
     /// Kept aside: each field of a task takes room in every record, and time whenever a record is copied.
-    private struct Rest: Omissible {
+    private struct OptionalFields: Boxable {
         var workflow: WorkflowPart?
         var idempotency: Idempotency?
         var orderingKey: String?
@@ -85,12 +85,12 @@ public struct TaskSpec: Hashable, Sendable {
         var callbackURL: String?
         var submittedBy: String?
         var unknownFields: [UInt8] = []
-        var novelties = Aside<Novelties>()
-        var relations = Aside<Relations>()
+        var extendedFields = Boxed<ExtendedFields>()
+        var relations = Boxed<Relations>()
     }
 
     /// What nodes of Apus 1.1 cannot read. Aside once more, since the libraries give every task a key.
-    struct Novelties: Omissible {
+    struct ExtendedFields: Boxable {
         var unique: Uniqueness?
         var signals: [Signal] = []
         var group: String?
@@ -98,61 +98,61 @@ public struct TaskSpec: Hashable, Sendable {
         var round: UInt32 = 0
     }
 
-    private var rest = Aside<Rest>()
+    private var optionalFields = Boxed<OptionalFields>()
 
     /// Nil: it belongs to none.
     public var workflow: WorkflowPart? {
-        get { rest.get { $0.workflow } }
-        set { rest.set(isNothing: newValue == nil) { $0.workflow = newValue } }
+        get { optionalFields.get { $0.workflow } }
+        set { optionalFields.set(isDefault: newValue == nil) { $0.workflow = newValue } }
     }
     /// The task is accepted once under this key, however often it is sent.
     public var idempotency: Idempotency? {
-        get { rest.get { $0.idempotency } }
-        set { rest.set(isNothing: newValue == nil) { $0.idempotency = newValue } }
+        get { optionalFields.get { $0.idempotency } }
+        set { optionalFields.set(isDefault: newValue == nil) { $0.idempotency = newValue } }
     }
     /// Tasks of one key run one at a time, in the order of their acceptance: at most `Limits.keyBytes`.
     public var orderingKey: String? {
-        get { rest.get { $0.orderingKey } }
-        set { rest.set(isNothing: newValue == nil) { $0.orderingKey = newValue } }
+        get { optionalFields.get { $0.orderingKey } }
+        set { optionalFields.set(isDefault: newValue == nil) { $0.orderingKey = newValue } }
     }
     /// Tasks of one queue and priority take turns between their keys; those without one share one. 1...
     /// `Limits.fairnessKeyBytes` bytes.
     public var fairnessKey: String? {
-        get { rest.get { $0.fairnessKey } }
-        set { rest.set(isNothing: newValue == nil) { $0.fairnessKey = newValue } }
+        get { optionalFields.get { $0.fairnessKey } }
+        set { optionalFields.set(isDefault: newValue == nil) { $0.fairnessKey = newValue } }
     }
     /// Whom to tell when it has ended: a URL. See `Callbacks`.
     public var callbackURL: String? {
-        get { rest.get { $0.callbackURL } }
-        set { rest.set(isNothing: newValue == nil) { $0.callbackURL = newValue } }
+        get { optionalFields.get { $0.callbackURL } }
+        set { optionalFields.set(isDefault: newValue == nil) { $0.callbackURL = newValue } }
     }
     /// Who submitted it, as its client says: 1...`Limits.submitterBytes` bytes.
     public var submittedBy: String? {
-        get { rest.get { $0.submittedBy } }
-        set { rest.set(isNothing: newValue == nil) { $0.submittedBy = newValue } }
+        get { optionalFields.get { $0.submittedBy } }
+        set { optionalFields.set(isDefault: newValue == nil) { $0.submittedBy = newValue } }
     }
     /// Fields that a later version has set, as they were written: they go wherever the task goes.
     public var unknownFields: [UInt8] {
-        get { rest.get { $0.unknownFields } ?? [] }
-        set { rest.set(isNothing: newValue.isEmpty) { $0.unknownFields = newValue } }
+        get { optionalFields.get { $0.unknownFields } ?? [] }
+        set { optionalFields.set(isDefault: newValue.isEmpty) { $0.unknownFields = newValue } }
     }
 
     var relations: Relations {
-        get { rest.get { $0.relations.value } ?? Relations() }
+        get { optionalFields.get { $0.relations.value } ?? Relations() }
         set {
-            let isNothing = newValue == Relations()
-            rest.set(isNothing: isNothing) { $0.relations.set(isNothing: isNothing) { $0 = newValue } }
+            let isDefault = newValue == Relations()
+            optionalFields.set(isDefault: isDefault) { $0.relations.set(isDefault: isDefault) { $0 = newValue } }
         }
     }
 
     /// Nil: it has none of them.
-    var novelties: Novelties? { rest.get { $0.novelties.value } }
+    var extendedFields: ExtendedFields? { optionalFields.get { $0.extendedFields.value } }
 
-    mutating func changeNovelties(_ change: (inout Novelties) -> Void) {
-        var value = novelties ?? Novelties()
+    mutating func updateExtendedFields(_ change: (inout ExtendedFields) -> Void) {
+        var value = extendedFields ?? ExtendedFields()
         change(&value)
-        let isNothing = value == Novelties()
-        rest.set(isNothing: isNothing) { $0.novelties.set(isNothing: isNothing) { $0 = value } }
+        let isDefault = value == ExtendedFields()
+        optionalFields.set(isDefault: isDefault) { $0.extendedFields.set(isDefault: isDefault) { $0 = value } }
     }
 
     public init(
@@ -200,8 +200,8 @@ public struct TaskSpec: Hashable, Sendable {
             + (idempotency.map { $0.key.utf8.count + 32 } ?? 0) + (fairnessKey?.utf8.count ?? 0)
             + metadata.reduce(0) { $0 + $1.key.utf8.count + $1.value.utf8.count + 16 } + 24 * dependencies.parents.count
             + (workflow?.cost ?? 0) + (callbackURL?.utf8.count ?? 0) + (submittedBy?.utf8.count ?? 0)
-            + (rest.get { $0.relations.value?.cost } ?? 0) + unknownFields.count
-            + (novelties.map { 160 + ($0.unique?.key.utf8.count ?? 0) } ?? 0)
+            + (optionalFields.get { $0.relations.value?.cost } ?? 0) + unknownFields.count
+            + (extendedFields.map { 160 + ($0.unique?.key.utf8.count ?? 0) } ?? 0)
     }
 }
 

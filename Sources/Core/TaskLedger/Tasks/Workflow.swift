@@ -102,7 +102,7 @@ public struct WorkflowPart: Hashable, Sendable {
     }
 
     /// Without payloads.
-    var outline: WorkflowPart {
+    var withoutPayloads: WorkflowPart {
         var copy = self
         copy.compensation?.payload = []
         if case .root(var plan) = role {
@@ -122,7 +122,7 @@ extension TaskSpec {
     public static let subscriptionLabel = "subscription"
 
     /// It was made for a subscription.
-    public var isOfMessage: Bool {
+    public var isSubscriptionTask: Bool {
         workflow != nil && metadata.contains { $0.key == Self.topicLabel }
             && metadata.contains { $0.key == Self.subscriptionLabel && $0.value == workflow?.ref }
     }

@@ -25,11 +25,11 @@ public import ApusPrimitives
 
 extension Limits {
     /// How far a forced view's number, and its terms, lie above those before, at least; less than twice that.
-    public static let forcedJump: UInt64 = 2 * leastJump
+    public static let forcedJump: UInt64 = 2 * minimumForcedLead
     /// Numbers of ledgers that a forced view leaves to the views that it does not know, at least.
     public static let forcedLedgerJump: UInt32 = 1024
     /// How long a voter that starts waits for all voters of its last view, once it has met a majority of them.
-    public static let coldStartPatience = Duration.seconds(30)
+    public static let coldStartTimeout = Duration.seconds(30)
 }
 
 extension View {
@@ -41,7 +41,7 @@ extension View {
 }
 
 /// How a view is forced.
-struct Forcing {
+struct ForcedJump {
     /// Added to the view's number and to the terms.
     let jump: UInt64
     /// Added to the number of the next ledger.
@@ -52,7 +52,7 @@ struct Forcing {
     /// By a majority: to a number above that of a view which was forced without it.
     init(above number: UInt64, after view: View) {
         // Above all views that the other side makes until it hears of this one, and so near that it follows.
-        let missing = number.subtractingReportingOverflow(view.number).partialValue &+ Limits.leastJump / 2
+        let missing = number.subtractingReportingOverflow(view.number).partialValue &+ Limits.minimumForcedLead / 2
         jump = min(max(missing, Limits.forcedJump), 2 * Limits.forcedJump - 1)
         // That of the other side is unknown.
         ledgerJump = Limits.forcedLedgerJump * 1025
@@ -61,7 +61,7 @@ struct Forcing {
 
     init(salt: UInt64, isFinal: Bool) {
         // Not more, so that a majority can outbid it.
-        jump = Limits.forcedJump + salt % Limits.leastJump
+        jump = Limits.forcedJump + salt % Limits.minimumForcedLead
         ledgerJump = Limits.forcedLedgerJump * UInt32(1 + salt % 1024)
         self.isFinal = isFinal
     }
@@ -73,9 +73,9 @@ extension ViewPlanner {
     public static func mayForce(after view: View, _ observed: Observations) -> Bool {
         guard view.voters.count > 2, !hasMajority(view, observed) else { return false }
         return view.voters.allSatisfy { voter in
-            isThere(voter, observed)
+            isVoterAlive(voter, observed)
                 || observed.nodes.contains {
-                    $0.id.name == voter.name && $0.profile.disk == voter.store && $0.isEndSeen
+                    $0.id.name == voter.name && $0.profile.disk == voter.store && $0.hasLocalExitProof
                 }
         }
     }
@@ -84,31 +84,31 @@ extension ViewPlanner {
     /// may come back.
     ///
     /// - Parameter salt: drawn at random, by each process anew.
-    public static func forced(after view: View, _ observed: Observations, salt: UInt64) -> View? {
-        plan(after: view, observed, Forcing(salt: salt, isFinal: false))
+    public static func forcedView(after view: View, _ observed: Observations, salt: UInt64) -> View? {
+        plan(after: view, observed, ForcedJump(salt: salt, isFinal: false))
     }
 
     /// The view by which a majority goes on though others have forced one of that number without it.
-    public static func outbidding(_ number: UInt64, after view: View, _ observed: Observations) -> View? {
-        plan(after: view, observed, Forcing(above: number, after: view))
+    public static func outbiddingView(_ number: UInt64, after view: View, _ observed: Observations) -> View? {
+        plan(after: view, observed, ForcedJump(above: number, after: view))
     }
 
     /// The view that an operator forces: of the members that are alive. Ledgers of which none of them holds a listed
     /// copy are given up (`losses`).
     ///
     /// - Returns: nil if nobody is alive.
-    public static func recovered(after view: View, _ observed: Observations, salt: UInt64) -> View? {
-        plan(after: view, withoutTheMissing(view, observed), Forcing(salt: salt, isFinal: true))
+    public static func recoveryView(after view: View, _ observed: Observations, salt: UInt64) -> View? {
+        plan(after: view, markingMissingMembersGone(view, observed), ForcedJump(salt: salt, isFinal: true))
     }
 
     /// Whose positions are worth asking for before a view is forced.
-    public static func positionsWantedToForce(
+    public static func replicasToQueryBeforeForcing(
         _ view: View, _ observed: Observations
     ) -> [(ledger: LedgerID, replica: StoreHolder)] {
-        positionsWanted(view, observed, Forcing(salt: 0, isFinal: true))
+        replicasToQuery(view, observed, ForcedJump(salt: 0, isFinal: true))
     }
 
-    static func withoutTheMissing(_ view: View, _ observed: Observations) -> Observations {
+    static func markingMissingMembersGone(_ view: View, _ observed: Observations) -> Observations {
         var observed = observed
         let alive = Set(observed.nodes.filter { $0.condition == .alive }.map(\.id.name))
         observed.nodes.removeAll { !alive.contains($0.id.name) }
@@ -119,13 +119,13 @@ extension ViewPlanner {
     }
 
     /// Alive, and with its disk.
-    static func isThere(_ voter: StoreHolder, _ observed: Observations) -> Bool {
+    static func isVoterAlive(_ voter: StoreHolder, _ observed: Observations) -> Bool {
         observed.nodes.contains {
             $0.id.name == voter.name && $0.profile.disk == voter.store && $0.condition == .alive
         }
     }
 
     static func hasMajority(_ view: View, _ observed: Observations) -> Bool {
-        view.voters.count { isThere($0, observed) } >= view.majority
+        view.voters.count { isVoterAlive($0, observed) } >= view.majority
     }
 }

@@ -29,15 +29,15 @@ public struct TieBreaker: Sendable {
         /// - Parameter isVoter: whether this node votes about the next one.
         case installed(View, isVoter: Bool)
         /// What `ViewAgreement` asks for.
-        case claim(number: UInt64, mark: UInt64)
+        case claim(number: UInt64, marker: UInt64)
         /// Whose name the key has, now that the question was put; nil: it could not be.
-        case answered(Query, NodeName?)
+        case queryCompleted(Query, NodeName?)
         case tick
     }
 
     public enum Effect: Hashable, Sendable {
         /// Write the name under the key for so long, unless there is one, and say which is there: `.answered`.
-        case ask(Query)
+        case query(Query)
         /// For `ViewAgreement.Event.claimGranted`.
         case granted(number: UInt64)
         /// The other one may go on without this node, or has.
@@ -55,16 +55,16 @@ public struct TieBreaker: Sendable {
     }
 
     private enum Purpose: Hashable, Sendable {
-        case write(mark: UInt64)
-        case look(mark: UInt64)
-        case claim(number: UInt64, mark: UInt64)
-        case confirm(number: UInt64, mark: UInt64)
+        case write(marker: UInt64)
+        case check(marker: UInt64)
+        case claim(number: UInt64, marker: UInt64)
+        case confirm(number: UInt64, marker: UInt64)
     }
 
-    private static let written = constant("mark")
-    private static let missing = constant("missing")
+    private static let written = sentinelName("mark")
+    private static let missing = sentinelName("missing")
 
-    private static func constant(_ text: String) -> NodeName {
+    private static func sentinelName(_ text: String) -> NodeName {
         guard let name = NodeName(text) else { preconditionFailure("\(text) is not a valid node name") }
         return name
     }
@@ -72,22 +72,22 @@ public struct TieBreaker: Sendable {
     private let myself: NodeName
     private var random: SeededGenerator
     private var lastQuery: UInt64 = 0
-    private var asked: [UInt64: Purpose] = [:]  // Bound: questions that Redis has not answered.
+    private var pendingQueries: [UInt64: Purpose] = [:]  // Bound: questions that Redis has not answered.
 
     private var isConnected = false
     private var wasConnected = false
     private var view: View?
     private var isVoter = false
     /// Written, and in no view yet.
-    private var spare: UInt64?
+    private var spareMarker: UInt64?
     private var writeAt = Instant.zero
-    private var lookAt = Instant.distantFuture
+    private var checkAt = Instant.distantFuture
     /// The view's mark, if it was seen to be missing, or may have been.
-    private var lost: UInt64?
+    private var lostMarker: UInt64?
     /// Before that, no view is wished for that has a mark again.
-    private var calmUntil = Instant.zero
-    private var calm = Limits.tieCalm
-    private var isCalming = false
+    private var cooldownUntil = Instant.zero
+    private var cooldown = Limits.tieCooldown
+    private var isCoolingDown = false
 
     public init(_ myself: NodeName, seed: UInt64) {
         self.myself = myself
@@ -95,144 +95,149 @@ public struct TieBreaker: Sendable {
     }
 
     /// A mark for the next view.
-    public func mark(at now: Instant) -> UInt64? { isConnected && now >= calmUntil ? spare : nil }
+    public func availableMarker(at now: Instant) -> UInt64? { isConnected && now >= cooldownUntil ? spareMarker : nil }
 
     /// Whether claims by the mark of the installed view do not count any more.
-    public var isLost: Bool { view?.tieMark.map { !isConnected || lost == $0 } ?? false }
+    public var isMarkerLost: Bool { view?.tieMarker.map { !isConnected || lostMarker == $0 } ?? false }
 
     /// When to send `.tick`; nil: nothing is due.
     public var nextDeadline: Instant? {
-        guard isConnected, isVoter, isNarrow else { return nil }
-        var due = lookAt
-        if spare == nil, !isWriting { due = min(due, writeAt) }
-        if isCalming { due = min(due, calmUntil) }
+        guard isConnected, isVoter, mayNeedMarker else { return nil }
+        var due = checkAt
+        if spareMarker == nil, !isWriting { due = min(due, writeAt) }
+        if isCoolingDown { due = min(due, cooldownUntil) }
         return due == .distantFuture ? nil : due
     }
 
     public mutating func handle(_ event: Event, at now: Instant, into effects: inout [Effect]) {
         switch event {
         case .connected(let isFresh):
-            if !isConnected, wasConnected { beginCalm(at: now) }
+            if !isConnected, wasConnected { beginCooldown(at: now) }
             if isFresh {
-                asked.removeAll()
-                spare = nil
-                lost = view?.tieMark
+                pendingQueries.removeAll()
+                spareMarker = nil
+                lostMarker = view?.tieMarker
             }
             (isConnected, wasConnected) = (true, true)
             effects.append(.changed)
         case .disconnected:
             guard isConnected else { return }
             isConnected = false
-            asked.removeAll()
+            pendingQueries.removeAll()
             effects.append(.changed)
         case .installed(let view, let isVoter): install(view, isVoter: isVoter, at: now)
-        case .claim(let number, let mark): claim(number, mark, into: &effects)
-        case .answered(let query, let name): receive(query, name, at: now, into: &effects)
+        case .claim(let number, let marker): claimViewNumber(number, marker, into: &effects)
+        case .queryCompleted(let query, let name): handleQueryResult(query, name, at: now, into: &effects)
         case .tick: break
         }
-        act(at: now, into: &effects)
+        performDueActions(at: now, into: &effects)
     }
 
     /// There may be two voters soon.
-    private var isNarrow: Bool { view.map { $0.voters.count <= 3 } ?? false }
-    private var isWriting: Bool { asked.values.contains { if case .write = $0 { true } else { false } } }
+    private var mayNeedMarker: Bool { view.map { $0.voters.count <= 3 } ?? false }
+    private var isWriting: Bool { pendingQueries.values.contains { if case .write = $0 { true } else { false } } }
 
     private mutating func install(_ view: View, isVoter: Bool, at now: Instant) {
         let before = self.view
         self.view = view
         self.isVoter = isVoter
         // Somebody else had a reason.
-        if before?.tieMark != nil, view.tieMark == nil, view.voters.count == 2, isConnected { beginCalm(at: now) }
-        guard view.tieMark != before?.tieMark else { return }
-        lost = nil
-        if view.tieMark == spare { spare = nil }
-        lookAt = view.tieMark == nil ? .distantFuture : now
+        if before?.tieMarker != nil, view.tieMarker == nil, view.voters.count == 2, isConnected {
+            beginCooldown(at: now)
+        }
+        guard view.tieMarker != before?.tieMarker else { return }
+        lostMarker = nil
+        if view.tieMarker == spareMarker { spareMarker = nil }
+        checkAt = view.tieMarker == nil ? .distantFuture : now
     }
 
-    private mutating func beginCalm(at now: Instant) {
-        calmUntil = now + calm
-        calm = min(calm * 2, Limits.longestTieCalm)
-        isCalming = true
+    private mutating func beginCooldown(at now: Instant) {
+        cooldownUntil = now + cooldown
+        cooldown = min(cooldown * 2, Limits.maximumTieCooldown)
+        isCoolingDown = true
     }
 
-    private mutating func act(at now: Instant, into effects: inout [Effect]) {
-        if isCalming, now >= calmUntil {
-            isCalming = false
+    private mutating func performDueActions(at now: Instant, into effects: inout [Effect]) {
+        if isCoolingDown, now >= cooldownUntil {
+            isCoolingDown = false
             effects.append(.changed)
         }
-        guard isConnected, isVoter, isNarrow else { return }
-        if spare == nil, !isWriting, now >= writeAt {
-            let mark = random.next() | 1 << 63
-            ask(.write(mark: mark), mark, Self.written, Limits.tieMarkTTL, into: &effects)
+        guard isConnected, isVoter, mayNeedMarker else { return }
+        if spareMarker == nil, !isWriting, now >= writeAt {
+            let marker = random.next() | 1 << 63
+            sendQuery(.write(marker: marker), marker, Self.written, Limits.tieMarkerTTL, into: &effects)
         }
-        if now >= lookAt, let mark = view?.tieMark {
-            lookAt = now + Limits.tieMarkInterval
-            ask(.look(mark: mark), mark, Self.missing, Limits.tieMarkTTL, into: &effects)
+        if now >= checkAt, let marker = view?.tieMarker {
+            checkAt = now + Limits.tieMarkerCheckInterval
+            sendQuery(.check(marker: marker), marker, Self.missing, Limits.tieMarkerTTL, into: &effects)
         }
     }
 
-    private mutating func ask(
+    private mutating func sendQuery(
         _ purpose: Purpose, _ key: UInt64, _ name: NodeName, _ ttl: Duration, into effects: inout [Effect]
     ) {
         lastQuery += 1
-        asked[lastQuery] = purpose
-        effects.append(.ask(Query(id: lastQuery, key: key, name: name, ttl: ttl)))
+        pendingQueries[lastQuery] = purpose
+        effects.append(.query(Query(id: lastQuery, key: key, name: name, ttl: ttl)))
     }
 
-    private mutating func claim(_ number: UInt64, _ mark: UInt64, into effects: inout [Effect]) {
-        guard isConnected, !isLost, view?.tieMark == mark, view?.number == number &- 1 else { return }
-        let isAsked = asked.values.contains {
+    private mutating func claimViewNumber(_ number: UInt64, _ marker: UInt64, into effects: inout [Effect]) {
+        guard isConnected, !isMarkerLost, view?.tieMarker == marker, view?.number == number &- 1 else { return }
+        let isPending = pendingQueries.values.contains {
             switch $0 {
             case .claim(number, _), .confirm(number, _): true
-            case .claim, .confirm, .write, .look: false
+            case .claim, .confirm, .write, .check: false
             }
         }
-        if !isAsked { ask(.claim(number: number, mark: mark), number, myself, Limits.claimTTL, into: &effects) }
+        if !isPending {
+            sendQuery(.claim(number: number, marker: marker), number, myself, Limits.claimTTL, into: &effects)
+        }
     }
 
-    private mutating func receive(
+    private mutating func handleQueryResult(
         _ query: Query, _ name: NodeName?, at now: Instant, into effects: inout [Effect]
     ) {
         // Nil: it was put to a store that is not the one of now, or to a connection that is gone.
-        guard let purpose = asked.removeValue(forKey: query.id) else { return }
+        guard let purpose = pendingQueries.removeValue(forKey: query.id) else { return }
         switch purpose {
-        case .write(let mark):
+        case .write(let marker):
             if name == Self.written {
-                spare = mark
+                spareMarker = marker
                 effects.append(.changed)
             } else {
-                writeAt = now + Limits.tieRetry
+                writeAt = now + Limits.tieMarkerRetryDelay
             }
-        case .look(let mark):
-            look(mark, name, into: &effects)
-            if name == Self.written, now - calmUntil > Limits.longestTieCalm { calm = Limits.tieCalm }
-        case .claim(let number, let mark):
+        case .check(let marker):
+            handleMarkerCheck(marker, name, into: &effects)
+            if name == Self.written, now - cooldownUntil > Limits.maximumTieCooldown { cooldown = Limits.tieCooldown }
+        case .claim(let number, let marker):
             guard let name else { return }
             guard name == myself else { return effects.append(.taken(number: number, by: name)) }
-            ask(.confirm(number: number, mark: mark), mark, Self.missing, Limits.tieMarkTTL, into: &effects)
-        case .confirm(let number, let mark):
-            look(mark, name, into: &effects)
+            sendQuery(
+                .confirm(number: number, marker: marker), marker, Self.missing, Limits.tieMarkerTTL, into: &effects)
+        case .confirm(let number, let marker):
+            handleMarkerCheck(marker, name, into: &effects)
             if name == Self.written { effects.append(.granted(number: number)) }
         }
     }
 
-    private mutating func look(_ mark: UInt64, _ name: NodeName?, into effects: inout [Effect]) {
-        guard let name, name != Self.written, view?.tieMark == mark, lost != mark else { return }
-        lost = mark
+    private mutating func handleMarkerCheck(_ marker: UInt64, _ name: NodeName?, into effects: inout [Effect]) {
+        guard let name, name != Self.written, view?.tieMarker == marker, lostMarker != marker else { return }
+        lostMarker = marker
         effects.append(.changed)
     }
 }
 
 extension Limits {
     /// How long a mark is remembered by the registry. Afterwards it is lost, and another one takes its place.
-    public static let tieMarkTTL = Duration.seconds(30 * 86_400)
+    public static let tieMarkerTTL = Duration.seconds(30 * 86_400)
     /// How long a claim is: longer than any mark that was there when it was made.
-    public static let claimTTL = tieMarkTTL * 2
+    public static let claimTTL = tieMarkerTTL * 2
     /// How often it is looked whether the mark is still there.
-    public static let tieMarkInterval = Duration.seconds(10)
+    public static let tieMarkerCheckInterval = Duration.seconds(10)
     /// After a mark could not be written.
-    public static let tieRetry = Duration.seconds(1)
+    public static let tieMarkerRetryDelay = Duration.seconds(1)
     /// How long a registry that was away has to stay before it counts again; doubles with every time.
-    public static let tieCalm = Duration.seconds(5)
-    public static let longestTieCalm = Duration.seconds(600)
+    public static let tieCooldown = Duration.seconds(5)
+    public static let maximumTieCooldown = Duration.seconds(600)
 }

@@ -19,7 +19,7 @@ extension ViewAgreement {
 
     /// Takes the newest wish: what a ballot proposes is fixed only when its first phase is over, so changes are
     /// batched.
-    mutating func wish(for view: View?, at now: Instant) {
+    mutating func setDesiredView(_ view: View?, at now: Instant) {
         guard let current = record.view, let view,
             view.number == current.number &+ 1 || view.isForced(after: current)
         else {
@@ -31,21 +31,21 @@ extension ViewAgreement {
         let isNew = isForced != (desired?.isForced(after: current) ?? false)
         desired = view
         guard isVoter, mayPropose else { return }
-        if isNew, isForced { return proposeAnew(at: now) }
+        if isNew, isForced { return restartBallot(at: now) }
         guard attempt == nil else { return }
-        let turn = now + step * rank
+        let turn = now + rankDelay * rank
         if proposeAt == nil { proposeAt = turn }
     }
 
     /// Others have forced a view without this majority, which goes on above that.
-    private var isOutbidding: Bool { record.view.map { $0.number < overriding } ?? false }
+    private var isOutbidding: Bool { record.view.map { $0.number < numberToOutbid } ?? false }
 
     /// What a ballot waits for has changed: the one under way is given up, another begins at once.
-    mutating func proposeAnew(at now: Instant) {
+    mutating func restartBallot(at now: Instant) {
         guard isVoter, mayPropose else { return }
         attempt = nil
         failures = 0
-        proposeAt = now + step * rank
+        proposeAt = now + rankDelay * rank
     }
 
     /// How many living voters come before this one.
@@ -56,10 +56,10 @@ extension ViewAgreement {
 
     /// Another voter's ballot is under way: overtake it only if it stalls. One that ends without a decision, and may
     /// have been decided unknown to all, is taken up again even if this node wishes for nothing.
-    mutating func giveTime(to ballot: Ballot, at now: Instant) {
+    mutating func deferOwnProposal(to ballot: Ballot, at now: Instant) {
         guard ballot.name != myself.id.name, attempt == nil, isVoter else { return }
         guard desired != nil || record.accepted != nil else { return }
-        proposeAt = now + patience + step * rank
+        proposeAt = now + decisionTimeout + rankDelay * rank
     }
 
     mutating func beginBallot(at now: Instant, into effects: inout [Effect]) {
@@ -72,10 +72,10 @@ extension ViewAgreement {
         attempt = Attempt(
             ballot: ballot, isForced: desired?.isForced(after: view) ?? false, phase: .preparing(best: nil),
             deadline: now + phaseTimeout)
-        pace.asked(ballot, isProposal: false, at: now)
-        askVoters(.prepare(ballot), into: &effects)
-        let sender = message(.prepare(ballot), about: 0).sender
-        prepare(ballot, sender, at: now, into: &effects)
+        pace.recordRequest(ballot, isProposal: false, at: now)
+        sendToOtherVoters(.prepare(ballot), into: &effects)
+        let sender = makeMessage(.prepare(ballot), about: 0).sender
+        handlePrepare(ballot, sender, at: now, into: &effects)
     }
 
     mutating func countPromise(
@@ -107,11 +107,11 @@ extension ViewAgreement {
         attempt.phase = .proposing(view)
         attempt.votes = []
         attempt.deadline = now + phaseTimeout
-        pace.asked(ballot, isProposal: true, at: now)
+        pace.recordRequest(ballot, isProposal: true, at: now)
         self.attempt = attempt
-        askVoters(.propose(ballot, view), into: &effects)
-        let sender = message(.propose(ballot, view), about: 0).sender
-        accept(view, in: ballot, sender, at: now, into: &effects)
+        sendToOtherVoters(.propose(ballot, view), into: &effects)
+        let sender = makeMessage(.propose(ballot, view), about: 0).sender
+        handleProposal(view, in: ballot, sender, at: now, into: &effects)
     }
 
     mutating func countAcceptance(
@@ -123,11 +123,11 @@ extension ViewAgreement {
         attempt.votes.append(voter)
         self.attempt = attempt
         guard isQuorum(attempt.votes, of: attempt) else { return }
-        announce(view, into: &effects)
-        adopt(view, at: now)
+        announceDecidedView(view, into: &effects)
+        adoptDecidedView(view, at: now)
     }
 
-    mutating func giveWay(_ ballot: Ballot, to promised: Ballot, at now: Instant) {
+    mutating func handleBallotRejected(_ ballot: Ballot, inFavorOf promised: Ballot, at now: Instant) {
         highestRound = max(highestRound, promised.round)
         guard attempt?.ballot == ballot else { return }
         abandonBallot(at: now)
@@ -142,26 +142,26 @@ extension ViewAgreement {
             proposeAt = now
             return
         }
-        proposeAt = now + .nanoseconds(Int64.random(in: pause / 2...pause, using: &random)) + step * rank
+        proposeAt = now + .nanoseconds(Int64.random(in: pause / 2...pause, using: &random)) + rankDelay * rank
     }
 
-    private func askVoters(_ body: ViewMessage.Body, into effects: inout [Effect]) {
+    private func sendToOtherVoters(_ body: ViewMessage.Body, into effects: inout [Effect]) {
         guard let view = record.view else { return }
         for voter in view.voters where voter.name != myself.id.name {
             guard let address = address(of: voter.name) else { continue }
-            effects.append(.send(message(body, about: view.number &+ 1), to: voter.name, address: address))
+            effects.append(.send(makeMessage(body, about: view.number &+ 1), to: voter.name, address: address))
         }
     }
 
     /// To everybody whom it concerns: the members before and after. Others hear of its number by gossip.
-    func announce(_ view: View, into effects: inout [Effect]) {
+    func announceDecidedView(_ view: View, into effects: inout [Effect]) {
         let old = record.view?.members.map(\.id.name) ?? []
         let names = Set(old).union(view.members.map(\.id.name)).subtracting([myself.id.name])
         for name in names.sorted() {
             guard let address = peers[name]?.address ?? view.member(name)?.profile.peer ?? address(of: name) else {
                 continue
             }
-            effects.append(.send(message(.decided(view), about: view.number), to: name, address: address))
+            effects.append(.send(makeMessage(.decided(view), about: view.number), to: name, address: address))
         }
     }
 }

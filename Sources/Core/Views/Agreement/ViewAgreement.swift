@@ -38,7 +38,7 @@ public struct ViewAgreement: Sendable {
         /// The record of that ticket, or a later one, is on disk.
         case persisted(ticket: UInt64)
         /// A node of the same cluster mentioned the number of its view.
-        case heard(viewNumber: UInt64, from: NodeName, address: Address)
+        case viewNumberSeen(viewNumber: UInt64, from: NodeName, address: Address)
         /// Everybody that gossip knows.
         case peers([Peer])
         /// The planner's newest result for the view after the one that was installed last, or one that is forced after
@@ -63,11 +63,11 @@ public struct ViewAgreement: Sendable {
         /// `isConfirmed` has become true.
         case confirmed
         /// The wait after a cold start is over: a voter that is not there by now may be given up.
-        case warm
+        case coldStartEnded
         /// Ask the registry for this number (`TieBreaker.claim`); asked again as long as it would help.
-        case claim(number: UInt64, mark: UInt64)
+        case claim(number: UInt64, marker: UInt64)
         /// Something is wrong with what a peer said. It was ignored; it is worth a line in the log.
-        case refused(Refusal, from: NodeName)
+        case rejected(Rejection, from: NodeName)
     }
 
     /// A node as gossip knows it, in its newest generation.
@@ -78,21 +78,21 @@ public struct ViewAgreement: Sendable {
         /// Suspects are.
         public var isAlive: Bool
         /// See `ObservedNode.isEndSeen`.
-        public var isExitProven: Bool
+        public var hasLocalExitProof: Bool
 
-        public init(id: NodeID, disk: StoreID, address: Address, isAlive: Bool, isExitProven: Bool = false) {
+        public init(id: NodeID, disk: StoreID, address: Address, isAlive: Bool, hasLocalExitProof: Bool = false) {
             self.id = id
             self.disk = disk
             self.address = address
             self.isAlive = isAlive
-            self.isExitProven = isExitProven
+            self.hasLocalExitProof = hasLocalExitProof
         }
 
         var name: NodeName { id.name }
         var voter: StoreHolder { StoreHolder(name: id.name, store: disk) }
     }
 
-    public enum Refusal: Hashable, Sendable {
+    public enum Rejection: Hashable, Sendable {
         /// It belongs to another cluster.
         case foreignCluster(ClusterID)
         case invalidView(ViewError)
@@ -104,9 +104,9 @@ public struct ViewAgreement: Sendable {
 
     public struct Settings: Hashable, Sendable {
         /// This and the next four are for a data centre; `VotingPace` stretches them. How much later each rank proposes than the one before it.
-        public var step: Duration
+        public var rankDelay: Duration
         /// How long a voter waits for a ballot that it has voted for to come to a decision.
-        public var patience: Duration
+        public var decisionTimeout: Duration
         /// How long a proposer waits for a majority in each phase.
         public var phaseTimeout: Duration
         /// The pause after a failed ballot is drawn from 1/2 to 1 of this, doubled with each failure up to
@@ -121,32 +121,33 @@ public struct ViewAgreement: Sendable {
         public var claimInterval: Duration
         /// How long a process that starts waits for all voters of its view, once a majority has answered and none of
         /// them was running.
-        public var coldStart: Duration
+        public var coldStartTimeout: Duration
         /// Whether a node without a view installs the first one that it hears of, though it is not listed in it yet.
-        public var joins: Bool
+        public var joinsFirstView: Bool
         /// Whether proof is enough to go on without the others.
-        public var survives: Bool
+        public var allowsLocalProof: Bool
         /// For tests of the tests.
         package var mutation: Mutation?
 
         public init(
-            step: Duration = .milliseconds(50), patience: Duration = .milliseconds(250),
+            rankDelay: Duration = .milliseconds(50), decisionTimeout: Duration = .milliseconds(250),
             phaseTimeout: Duration = .milliseconds(250), backoff: Duration = .milliseconds(50),
             maximumBackoff: Duration = .seconds(2), confirmationInterval: Duration = .milliseconds(500),
             fetchInterval: Duration = .milliseconds(100), claimInterval: Duration = .milliseconds(500),
-            coldStart: Duration = Limits.coldStartPatience, joins: Bool = true, survives: Bool = true
+            coldStartTimeout: Duration = Limits.coldStartTimeout, joinsFirstView: Bool = true,
+            allowsLocalProof: Bool = true
         ) {
-            self.step = step
-            self.patience = patience
+            self.rankDelay = rankDelay
+            self.decisionTimeout = decisionTimeout
             self.phaseTimeout = phaseTimeout
             self.backoff = backoff
             self.maximumBackoff = maximumBackoff
             self.confirmationInterval = confirmationInterval
             self.fetchInterval = fetchInterval
             self.claimInterval = claimInterval
-            self.coldStart = coldStart
-            self.joins = joins
-            self.survives = survives
+            self.coldStartTimeout = coldStartTimeout
+            self.joinsFirstView = joinsFirstView
+            self.allowsLocalProof = allowsLocalProof
         }
     }
 
@@ -163,11 +164,11 @@ public struct ViewAgreement: Sendable {
         /// A minority of survivors forces a view without proof about the others.
         case forceWithoutProof
         /// A process that starts does not wait for a majority.
-        case solitaryColdStart
+        case coldStartWithoutMajority = "solitaryColdStart"
     }
 
     /// What waits for a record to be on disk.
-    enum Held {
+    enum DeferredAction {
         case send(ViewMessage, to: NodeName, address: Address)
         /// This node's vote in its own ballot.
         case count(ViewMessage)
@@ -183,11 +184,11 @@ public struct ViewAgreement: Sendable {
     /// Whether this process may run anything: see "Restart" above.
     public internal(set) var isConfirmed = false
     /// Until when wishes wait after a cold start.
-    public internal(set) var coldUntil: Instant?
+    public internal(set) var coldStartUntil: Instant?
 
     /// The number of a view that was forced without this process and its majority; 0: none. What the majority decides may jump
     /// as long as its own is lower.
-    public var overriding: UInt64 = 0
+    public var numberToOutbid: UInt64 = 0
 
     var random: SeededGenerator
     var peers: [NodeName: Peer] = [:]  // Bound: members that gossip knows.
@@ -197,7 +198,7 @@ public struct ViewAgreement: Sendable {
     var durableTicket: UInt64 = 0
     var isRecordDirty = false
     /// Ascending by ticket.
-    var held: [(ticket: UInt64, what: Held)] = []
+    var deferredActions: [(ticket: UInt64, what: DeferredAction)] = []
 
     var attempt: Attempt?
     var pace = VotingPace()
@@ -209,13 +210,13 @@ public struct ViewAgreement: Sendable {
     /// Voters of `record.view` that have told this process that they know no later view.
     var confirmations: [StoreHolder] = []
     /// One of them was running.
-    var hasMetRunning = false
-    var askAt: Instant?
-    var fetched: (number: UInt64, at: Instant)?
+    var hasSeenRunningVoter = false
+    var confirmAt: Instant?
+    var lastFetch: (number: UInt64, at: Instant)?
 
     /// The newest process of each voter that this one has met, and that is proven to be gone.
-    var met: [StoreHolder: Generation] = [:]  // Bound: voters, and who came since the last view.
-    var proven: [StoreHolder: Generation] = [:]  // Bound: voters, and who came since the last view.
+    var newestSeen: [StoreHolder: Generation] = [:]  // Bound: voters, and who came since the last view.
+    var newestProvenExited: [StoreHolder: Generation] = [:]  // Bound: voters, and who came since the last view.
     /// The number that the registry has given to this process.
     var claimed: UInt64?
     /// When to ask the registry, as long as that would help.
@@ -238,32 +239,32 @@ public struct ViewAgreement: Sendable {
         isRecordDirty = true
         self.installed = installed ?? record.view
         guard let view = record.view else { return }
-        askAt = .zero
-        if view.number > self.installed?.number ?? 0 { hold(.install(view)) }
+        confirmAt = .zero
+        if view.number > self.installed?.number ?? 0 { deferUntilDurable(.install(view)) }
     }
 
     /// When to send `.tick`, at the latest; nil: nothing is due.
     public var nextDeadline: Instant? {
-        [proposeAt, attempt?.deadline, askAt, claimAt, coldUntil].compactMap { $0 }.min()
+        [proposeAt, attempt?.deadline, confirmAt, claimAt, coldStartUntil].compactMap { $0 }.min()
     }
 
     public mutating func handle(_ event: Event, at now: Instant, into effects: inout [Effect]) {
         switch event {
-        case .found(let cluster, let settings): found(cluster, settings)
+        case .found(let cluster, let settings): foundCluster(cluster, settings)
         case .received(let message): receive(message, at: now, into: &effects)
         case .persisted(let ticket): durableTicket = max(durableTicket, min(ticket, lastTicket))
-        case .heard(let number, let name, let address):
-            hear(of: number, from: name, address, at: now, into: &effects)
-        case .peers(let all): meet(all, at: now, into: &effects)
-        case .desired(let view): wish(for: view, at: now)
-        case .claimGranted(let number): takeClaim(of: number, at: now)
-        case .force(let view): force(view, at: now, into: &effects)
+        case .viewNumberSeen(let number, let name, let address):
+            fetchViewIfNewer(number, from: name, address, at: now, into: &effects)
+        case .peers(let all): updatePeers(all, at: now, into: &effects)
+        case .desired(let view): setDesiredView(view, at: now)
+        case .claimGranted(let number): handleClaimGranted(of: number, at: now)
+        case .force(let view): forceView(view, at: now, into: &effects)
         case .tick: break
         }
-        considerClaim(at: now)
-        releaseHeld(at: now, into: &effects)
-        act(at: now, into: &effects)
-        releaseHeld(at: now, into: &effects)
+        updateClaimTimer(at: now)
+        runDurableActions(at: now, into: &effects)
+        performDueActions(at: now, into: &effects)
+        runDurableActions(at: now, into: &effects)
         if isRecordDirty {
             isRecordDirty = false
             lastTicket += 1
@@ -272,72 +273,74 @@ public struct ViewAgreement: Sendable {
     }
 
     /// Does what is due.
-    private mutating func act(at now: Instant, into effects: inout [Effect]) {
-        if let askAt, now >= askAt { askForConfirmation(at: now, into: &effects) }
-        if let coldUntil, now >= coldUntil { endColdStart(at: now, into: &effects) }
-        if let claimAt, now >= claimAt { claim(at: now, into: &effects) }
+    private mutating func performDueActions(at now: Instant, into effects: inout [Effect]) {
+        if let confirmAt, now >= confirmAt { requestConfirmation(at: now, into: &effects) }
+        if let coldStartUntil, now >= coldStartUntil { endColdStart(at: now, into: &effects) }
+        if let claimAt, now >= claimAt { requestClaim(at: now, into: &effects) }
         if let attempt, now >= attempt.deadline { abandonBallot(at: now) }
         if let proposeAt, now >= proposeAt { beginBallot(at: now, into: &effects) }
     }
 
     private mutating func receive(_ message: ViewMessage, at now: Instant, into effects: inout [Effect]) {
         if let mine = record.view?.cluster, let theirs = message.cluster, mine != theirs {
-            effects.append(.refused(.foreignCluster(theirs), from: message.sender.id.name))
+            effects.append(.rejected(.foreignCluster(theirs), from: message.sender.id.name))
             return
         }
-        meet(message.sender)
+        recordGeneration(of: message.sender)
         switch message.body {
-        case .decided(let view): learn(view, from: message.sender.id.name, at: now, into: &effects)
-        case .wantView: answerWant(message, into: &effects)
-        case .current(let asked, let isRunning):
-            confirm(message, asked: asked, isRunning: isRunning, at: now, into: &effects)
-        case .prepare, .promise, .propose, .accepted, .refuse: vote(on: message, at: now, into: &effects)
+        case .decided(let view): handleDecidedView(view, from: message.sender.id.name, at: now, into: &effects)
+        case .wantView: replyToViewRequest(message, into: &effects)
+        case .current(let requester, let isRunning):
+            handleConfirmation(message, requester: requester, isRunning: isRunning, at: now, into: &effects)
+        case .prepare, .promise, .propose, .accepted, .reject: handlePaxosMessage(on: message, at: now, into: &effects)
         }
     }
 
     /// Paxos proper: only about the view after the own one, only between its voters.
-    private mutating func vote(on message: ViewMessage, at now: Instant, into effects: inout [Effect]) {
+    private mutating func handlePaxosMessage(on message: ViewMessage, at now: Instant, into effects: inout [Effect]) {
         guard let view = record.view, message.number == view.number &+ 1 else {
-            notOfThisInstance(message, at: now, into: &effects)
+            handleMessageForOtherView(message, at: now, into: &effects)
             return
         }
         guard isVoter, view.voters.contains(message.sender.voter) else { return }
-        timeAnswer(message, of: view, at: now)
+        recordVoteLatency(message, of: view, at: now)
         switch message.body {
-        case .prepare(let ballot): prepare(ballot, message.sender, at: now, into: &effects)
-        case .propose(let ballot, let view): accept(view, in: ballot, message.sender, at: now, into: &effects)
+        case .prepare(let ballot): handlePrepare(ballot, message.sender, at: now, into: &effects)
+        case .propose(let ballot, let view): handleProposal(view, in: ballot, message.sender, at: now, into: &effects)
         case .promise(let ballot, let accepted):
             countPromise(ballot, accepted, of: message.sender.voter, at: now, into: &effects)
         case .accepted(let ballot): countAcceptance(ballot, of: message.sender.voter, at: now, into: &effects)
-        case .refuse(let ballot, let promised): giveWay(ballot, to: promised, at: now)
+        case .reject(let ballot, let promised): handleBallotRejected(ballot, inFavorOf: promised, at: now)
         case .decided, .wantView, .current: break
         }
     }
 
-    private mutating func timeAnswer(_ message: ViewMessage, of view: View, at now: Instant) {
+    private mutating func recordVoteLatency(_ message: ViewMessage, of view: View, at now: Instant) {
         let (ballot, isProposal): (Ballot, Bool)
         switch message.body {
-        case .promise(let answered, _): (ballot, isProposal) = (answered, false)
-        case .accepted(let answered): (ballot, isProposal) = (answered, true)
-        case .refuse, .prepare, .propose, .decided, .wantView, .current: return
+        case .promise(let voted, _): (ballot, isProposal) = (voted, false)
+        case .accepted(let voted): (ballot, isProposal) = (voted, true)
+        case .reject, .prepare, .propose, .decided, .wantView, .current: return
         }
-        pace.answered(
+        pace.recordResponse(
             ballot, isProposal: isProposal, by: message.sender.voter, majority: view.majority,
-            usual: settings.phaseTimeout, at: now)
+            baseTimeout: settings.phaseTimeout, at: now)
     }
 
-    private mutating func notOfThisInstance(_ message: ViewMessage, at now: Instant, into effects: inout [Effect]) {
+    private mutating func handleMessageForOtherView(
+        _ message: ViewMessage, at now: Instant, into effects: inout [Effect]
+    ) {
         let known = record.view?.number ?? 0
         if message.number > known {
             // Who speaks of a view's successor knows that view.
             let sender = message.sender
-            hear(of: message.number &- 1, from: sender.id.name, sender.address, at: now, into: &effects)
+            fetchViewIfNewer(message.number &- 1, from: sender.id.name, sender.address, at: now, into: &effects)
             return
         }
         switch message.body {
-        case .prepare, .propose: answerWant(message, into: &effects)
+        case .prepare, .propose: replyToViewRequest(message, into: &effects)
         // Late answers are the rule: the majority had decided without them.
-        case .promise, .accepted, .refuse, .decided, .wantView, .current: break
+        case .promise, .accepted, .reject, .decided, .wantView, .current: break
         }
     }
 }
@@ -346,8 +349,8 @@ public struct ViewAgreement: Sendable {
 
 extension ViewAgreement {
     /// The times of `settings`, as this network and these disks need them.
-    var step: Duration { settings.step * pace.factor }
-    var patience: Duration { settings.patience * pace.factor }
+    var rankDelay: Duration { settings.rankDelay * pace.factor }
+    var decisionTimeout: Duration { settings.decisionTimeout * pace.factor }
     var phaseTimeout: Duration { settings.phaseTimeout * pace.factor }
 
     /// Whether this process votes about the next view: by name and disk.
@@ -359,7 +362,7 @@ extension ViewAgreement {
         return votes.count >= view.majority
     }
 
-    func message(_ body: ViewMessage.Body, about number: UInt64) -> ViewMessage {
+    func makeMessage(_ body: ViewMessage.Body, about number: UInt64) -> ViewMessage {
         let sender = ViewMessage.Sender(id: myself.id, disk: myself.profile.disk, address: myself.profile.peer)
         return ViewMessage(cluster: record.view?.cluster, sender: sender, number: number, body: body)
     }
@@ -369,20 +372,20 @@ extension ViewAgreement {
     }
 
     /// What waits for a slow disk is bounded: answers beyond it are lost, as messages may be.
-    static let maximumHeld = 128
+    static let maximumDeferredActions = 128
 
     /// Everything that is done from now on rests on the record as it is now.
-    mutating func hold(_ what: Held) {
-        if case .send = what, held.count >= Self.maximumHeld { return }
-        held.append((isRecordDirty ? lastTicket + 1 : lastTicket, what))
+    mutating func deferUntilDurable(_ what: DeferredAction) {
+        if case .send = what, deferredActions.count >= Self.maximumDeferredActions { return }
+        deferredActions.append((isRecordDirty ? lastTicket + 1 : lastTicket, what))
     }
 
-    private mutating func releaseHeld(at now: Instant, into effects: inout [Effect]) {
-        while let first = held.first, first.ticket <= durableTicket {
-            held.removeFirst()
+    private mutating func runDurableActions(at now: Instant, into effects: inout [Effect]) {
+        while let first = deferredActions.first, first.ticket <= durableTicket {
+            deferredActions.removeFirst()
             switch first.what {
             case .send(let message, let name, let address): effects.append(.send(message, to: name, address: address))
-            case .count(let message): vote(on: message, at: now, into: &effects)
+            case .count(let message): handlePaxosMessage(on: message, at: now, into: &effects)
             case .install(let view): install(view, at: now, into: &effects)
             }
         }

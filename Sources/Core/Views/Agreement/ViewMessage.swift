@@ -27,14 +27,14 @@ public struct ViewMessage: Hashable, Sendable {
         case propose(Ballot, View)
         case accepted(Ballot)
         /// The first ballot came too late: the second was promised.
-        case refuse(Ballot, promised: Ballot)
+        case reject(Ballot, promised: Ballot)
         /// The view `number` is this one.
         case decided(View)
         /// "I know view `number`: send me a later one, or say that you know of none."
         case wantView
         /// Answers the `wantView` of that generation: "I know none later than yours, mine is `number`." `isRunning`:
         /// and I am not one that waits after a cold start.
-        case current(asked: Generation, isRunning: Bool)
+        case current(requester: Generation, isRunning: Bool)
     }
 
     /// Nil: the sender is a member of nothing yet.
@@ -61,7 +61,7 @@ extension ViewMessage.Body {
         case .promise(let ballot, let accepted): "promise \(ballot), \(accepted == nil ? "free" : "bound")"
         case .propose(let ballot, _): "propose \(ballot)"
         case .accepted(let ballot): "accepted \(ballot)"
-        case .refuse(let ballot, let promised): "refuse \(ballot), promised \(promised)"
+        case .reject(let ballot, let promised): "refuse \(ballot), promised \(promised)"
         case .decided(let view): "decided \(view.number)"
         case .wantView: "want view"
         case .current(_, let isRunning): "current, \(isRunning ? "running" : "cold")"

@@ -5,43 +5,44 @@ import ApusPrimitives
 /// The times of `ViewAgreement.Settings` are for a data centre. Where votes take longer, each ballot would end before they
 /// come, for ever. So all of those times are stretched by one factor. An answer that comes too late to count tells it, too.
 struct VotingPace: Sendable {
-    private struct Question {
+    private struct Request {
         let ballot: Ballot
         let isProposal: Bool
         let at: Instant
-        var answers: [StoreHolder] = []
+        var responders: [StoreHolder] = []
     }
 
     /// A phase waits for so many times what the last one took.
-    private static let spare = 3
+    private static let safetyFactor = 3
     /// 10 s: somebody who has stood still for longer tells nothing of the network.
-    private static let greatest = 40
-    private static let remembered = 8
+    private static let maximumFactor = 40
+    private static let maximumRequests = 8
 
     /// What all times are multiplied by.
     private(set) var factor = 1
-    private var questions: [Question] = []  // Bound: `remembered`.
+    private var requests: [Request] = []  // Bound: `remembered`.
 
-    mutating func asked(_ ballot: Ballot, isProposal: Bool, at now: Instant) {
-        if questions.count == Self.remembered { questions.removeFirst() }
-        questions.append(Question(ballot: ballot, isProposal: isProposal, at: now))
+    mutating func recordRequest(_ ballot: Ballot, isProposal: Bool, at now: Instant) {
+        if requests.count == Self.maximumRequests { requests.removeFirst() }
+        requests.append(Request(ballot: ballot, isProposal: isProposal, at: now))
     }
 
     /// - Parameters:
     ///   - voter: also this node itself, whose disk takes its time.
     ///   - usual: how long a phase takes in a data centre, at most.
-    mutating func answered(
-        _ ballot: Ballot, isProposal: Bool, by voter: StoreHolder, majority: Int, usual: Duration, at now: Instant
+    mutating func recordResponse(
+        _ ballot: Ballot, isProposal: Bool, by voter: StoreHolder, majority: Int, baseTimeout: Duration, at now: Instant
     ) {
         guard
-            let index = questions.firstIndex(where: { $0.ballot == ballot && $0.isProposal == isProposal }),
-            !questions[index].answers.contains(voter)
+            let index = requests.firstIndex(where: { $0.ballot == ballot && $0.isProposal == isProposal }),
+            !requests[index].responders.contains(voter)
         else { return }
-        questions[index].answers.append(voter)
-        guard questions[index].answers.count >= majority else { return }
-        let taken = now - questions.remove(at: index).at
-        let unit = max(usual.nanoseconds, 1)
-        let times = taken.nanoseconds.multipliedReportingOverflow(by: Int64(Self.spare))
-        factor = times.overflow ? Self.greatest : Int(min(times.partialValue / unit + 1, Int64(Self.greatest)))
+        requests[index].responders.append(voter)
+        guard requests[index].responders.count >= majority else { return }
+        let elapsed = now - requests.remove(at: index).at
+        let unit = max(baseTimeout.nanoseconds, 1)
+        let scaled = elapsed.nanoseconds.multipliedReportingOverflow(by: Int64(Self.safetyFactor))
+        factor =
+            scaled.overflow ? Self.maximumFactor : Int(min(scaled.partialValue / unit + 1, Int64(Self.maximumFactor)))
     }
 }

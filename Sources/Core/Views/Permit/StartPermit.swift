@@ -20,7 +20,7 @@ public import ApusPrimitives
 /// Instants are of a clock that does not stand still while the machine sleeps (CLOCK_BOOTTIME). Should it stand still
 /// nonetheless, `paused` is what keeps the rule.
 public struct StartPermit: Sendable {
-    private struct Answer: Sendable {
+    private struct Grant: Sendable {
         var voter: StoreHolder
         /// When the newest request that it granted was sent.
         var sentAt: Instant
@@ -28,9 +28,9 @@ public struct StartPermit: Sendable {
 
     private var isMember = false
     private var voters: [StoreHolder] = []
-    private var answers: [Answer] = []
+    private var grants: [Grant] = []
     /// Ascending by number; of the last F.
-    private var asked: [(number: UInt64, at: Instant)] = []
+    private var requests: [(number: UInt64, at: Instant)] = []
     private var lastNumber: UInt64 = 0
 
     public init() {}
@@ -39,38 +39,38 @@ public struct StartPermit: Sendable {
     public mutating func install(_ view: View, as me: NodeID) {
         isMember = view.member(me) != nil
         voters = view.voters
-        answers.removeAll { !view.voters.contains($0.voter) }
+        grants.removeAll { !view.voters.contains($0.voter) }
         if !isMember { revoke() }
     }
 
     /// The number for a request that is sent now.
-    public mutating func ask(at now: Instant) -> UInt64 {
-        asked.removeAll { now - $0.at >= Limits.fence }
-        if asked.count >= Limits.permitRequests { asked.removeFirst() }
+    public mutating func registerRequest(at now: Instant) -> UInt64 {
+        requests.removeAll { now - $0.at >= Limits.permitLifetime }
+        if requests.count >= Limits.permitRequests { requests.removeFirst() }
         lastNumber += 1
-        asked.append((lastNumber, now))
+        requests.append((lastNumber, now))
         return lastNumber
     }
 
     /// A voter has granted the request of that number. Ignored if it does not vote, or the request is too old or void.
-    public mutating func granted(_ number: UInt64, by voter: StoreHolder) {
-        guard isMember, voters.contains(voter), let request = asked.first(where: { $0.number == number }) else {
+    public mutating func recordGrant(_ number: UInt64, by voter: StoreHolder) {
+        guard isMember, voters.contains(voter), let request = requests.first(where: { $0.number == number }) else {
             return
         }
-        if let index = answers.firstIndex(where: { $0.voter == voter }) {
-            answers[index].sentAt = max(answers[index].sentAt, request.at)
+        if let index = grants.firstIndex(where: { $0.voter == voter }) {
+            grants[index].sentAt = max(grants[index].sentAt, request.at)
         } else {
-            answers.append(Answer(voter: voter, sentAt: request.at))
+            grants.append(Grant(voter: voter, sentAt: request.at))
         }
     }
 
     /// The loop stood still for longer than `Limits.fencePause`: nobody knows what was decided meanwhile.
-    public mutating func paused() { revoke() }
+    public mutating func handlePause() { revoke() }
 
     /// The process goes on as another one, which has asked nobody yet.
     public mutating func revoke() {
-        answers.removeAll()
-        asked.removeAll()
+        grants.removeAll()
+        requests.removeAll()
     }
 
     /// More than half of the voters.
@@ -78,15 +78,15 @@ public struct StartPermit: Sendable {
 
     /// From then on nothing may be started; nil: not now either, since no majority has answered.
     public var expiresAt: Instant? {
-        guard isMember, answers.count >= majority else { return nil }
+        guard isMember, grants.count >= majority else { return nil }
         // The majority's oldest request, when the newest ones are chosen.
-        return answers.map(\.sentAt).sorted(by: >)[majority - 1] + Limits.fence
+        return grants.map(\.sentAt).sorted(by: >)[majority - 1] + Limits.permitLifetime
     }
 
     public func isValid(at now: Instant) -> Bool { expiresAt.map { now < $0 } ?? false }
 
     /// How many voters have answered requests sent less than F ago, and how many are needed: for people.
-    public func standing(at now: Instant) -> (answered: Int, needed: Int) {
-        (answers.count { now - $0.sentAt < Limits.fence }, majority)
+    public func quorumProgress(at now: Instant) -> (responded: Int, needed: Int) {
+        (grants.count { now - $0.sentAt < Limits.permitLifetime }, majority)
     }
 }

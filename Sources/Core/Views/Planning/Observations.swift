@@ -2,7 +2,7 @@ public import ApusPrimitives
 
 /// A primary's request to list a learner. Void in any view but the one it names: the learner held everything committed
 /// when it was asked for, and the primary waits for it only until it installs a later view (rule R2).
-public struct LearnerAsk: Hashable, Sendable {
+public struct LearnerPromotion: Hashable, Sendable {
     public var ledger: LedgerID
     public var view: UInt64
     public var term: Term
@@ -17,7 +17,7 @@ public struct LearnerAsk: Hashable, Sendable {
 }
 
 /// A primary's complaint about a listed backup: its link has been down for a second, it is full, or it lags too far.
-public struct BackupComplaint: Hashable, Sendable {
+public struct UnreachableBackup: Hashable, Sendable {
     public var ledger: LedgerID
     public var view: UInt64
     public var term: Term
@@ -100,20 +100,20 @@ public struct ObservedNode: Hashable, Sendable {
     public var isExitProven: Bool
     /// The observer's own machine has told it that the process is gone; or that has said itself that it leaves. Only this lets a
     /// minority go on: another machine's refusal may be that of a firewall.
-    public var isEndSeen: Bool
+    public var hasLocalExitProof: Bool
     /// It answers the observer now. What gossip says of it may be old: an observer that was stopped finds it unread.
     public var isLinked: Bool
 
     public init(
         id: NodeID, profile: MemberProfile, condition: Condition, isDraining: Bool = false, isExitProven: Bool = false,
-        isEndSeen: Bool? = nil, isLinked: Bool = true
+        hasLocalExitProof: Bool? = nil, isLinked: Bool = true
     ) {
         self.id = id
         self.profile = profile
         self.condition = condition
         self.isDraining = isDraining
         self.isExitProven = isExitProven
-        self.isEndSeen = isEndSeen ?? isExitProven
+        self.hasLocalExitProof = hasLocalExitProof ?? isExitProven
         self.isLinked = isLinked
     }
 }
@@ -126,11 +126,11 @@ public struct ObservedNode: Hashable, Sendable {
 public struct Observations: Hashable, Sendable {
     /// The planner sorts them: one of each name.
     public var nodes: [ObservedNode]
-    public var asks: [LearnerAsk]
+    public var promotions: [LearnerPromotion]
     /// Learners that were asked for and failed since, though they may seem alive. A view is made even if nothing else
     /// in it changes, or the primary would wait for them for ever.
-    public var failedAsks: [LearnerAsk]
-    public var unreachableBackups: [BackupComplaint]
+    public var failedPromotions: [LearnerPromotion]
+    public var unreachableBackups: [UnreachableBackup]
     public var drainedLedgers: [DrainedLedger]
     /// What is to be changed in the settings.
     public var changes: [SettingsChange]
@@ -139,26 +139,26 @@ public struct Observations: Hashable, Sendable {
     public var positions: [ReplicaPosition]
     /// What `TieBreaker` says: a mark that a view with two voters may carry, and whether the one that it carries is of
     /// no use any more.
-    public var tieMark: UInt64?
-    public var isTieMarkLost: Bool
-    public var successions = SuccessionKnowledge.refused
+    public var tieMarker: UInt64?
+    public var isTieMarkerLost: Bool
+    public var successions = SuccessionSupport.unsupported
     public var spareLedgers = Limits.spareLedgers
 
     public init(
-        nodes: [ObservedNode] = [], asks: [LearnerAsk] = [], failedAsks: [LearnerAsk] = [],
-        unreachableBackups: [BackupComplaint] = [], drainedLedgers: [DrainedLedger] = [],
+        nodes: [ObservedNode] = [], promotions: [LearnerPromotion] = [], failedPromotions: [LearnerPromotion] = [],
+        unreachableBackups: [UnreachableBackup] = [], drainedLedgers: [DrainedLedger] = [],
         changes: [SettingsChange] = [], shippedShards: [ShippedShards] = [], positions: [ReplicaPosition] = [],
-        tieMark: UInt64? = nil, isTieMarkLost: Bool = false
+        tieMarker: UInt64? = nil, isTieMarkerLost: Bool = false
     ) {
         self.nodes = nodes
-        self.asks = asks
-        self.failedAsks = failedAsks
+        self.promotions = promotions
+        self.failedPromotions = failedPromotions
         self.unreachableBackups = unreachableBackups
         self.drainedLedgers = drainedLedgers
         self.changes = changes
         self.shippedShards = shippedShards
         self.positions = positions
-        self.tieMark = tieMark
-        self.isTieMarkLost = isTieMarkLost
+        self.tieMarker = tieMarker
+        self.isTieMarkerLost = isTieMarkerLost
     }
 }

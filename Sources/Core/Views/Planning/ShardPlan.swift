@@ -21,10 +21,10 @@ struct ShardPlan {
             return
         }
         let listed = Set(next.ledgers.map(\.id))
-        for word in shipped where word.view == view.number && view.ledger(word.ledger)?.term == word.term {
-            for move in word.moves where view.moves.contains(move) && listed.contains(move.to) {
+        for report in shipped where report.view == view.number && view.ledger(report.ledger)?.term == report.term {
+            for move in report.moves where view.moves.contains(move) && listed.contains(move.to) {
                 let shard = Int(move.shard.rawValue)
-                if shards[shard] == word.ledger { shards[shard] = move.to }
+                if shards[shard] == report.ledger { shards[shard] = move.to }
             }
         }
         let homes = next.ledgers.filter { ledger in
@@ -32,33 +32,33 @@ struct ShardPlan {
             return ledger.primary == ledger.founder && !member.isDraining
         }.map(\.id)
         let available = next.ledgers.filter(next.isAvailable).map(\.id)
-        let takers = !homes.isEmpty ? homes : !available.isEmpty ? available : next.ledgers.map(\.id)
+        let targets = !homes.isEmpty ? homes : !available.isEmpty ? available : next.ledgers.map(\.id)
 
         // In three rounds: what may stay, what has nowhere to stay, what has to move.
         // There are few takers: to search them is faster than to hash, and this is planned at every look.
-        let share = (Limits.keyShards + takers.count - 1) / takers.count
-        var counts = Array(repeating: 0, count: takers.count)
-        var rest: [Int] = []
+        let share = (Limits.keyShards + targets.count - 1) / targets.count
+        var counts = Array(repeating: 0, count: targets.count)
+        var unassigned: [Int] = []
         for (shard, ledger) in shards.enumerated() {
-            if let place = takers.firstIndex(of: ledger), counts[place] < share {
-                counts[place] += 1
+            if let index = targets.firstIndex(of: ledger), counts[index] < share {
+                counts[index] += 1
             } else {
-                rest.append(shard)
+                unassigned.append(shard)
             }
         }
-        for shard in rest {
-            guard let place = takers.indices.min(by: { (counts[$0], takers[$0]) < (counts[$1], takers[$1]) }) else {
+        for shard in unassigned {
+            guard let index = targets.indices.min(by: { (counts[$0], targets[$0]) < (counts[$1], targets[$1]) }) else {
                 continue
             }
-            let taker = takers[place]
+            let target = targets[index]
             if !listed.contains(shards[shard]) {
-                shards[shard] = taker
+                shards[shard] = target
             } else if !homes.isEmpty {
-                moves.append(ShardMove(shard: KeyShard(rawValue: UInt8(shard)), to: taker))
+                moves.append(ShardMove(shard: KeyShard(rawValue: UInt8(shard)), to: target))
             } else {
                 continue
             }
-            counts[place] += 1
+            counts[index] += 1
         }
     }
 }

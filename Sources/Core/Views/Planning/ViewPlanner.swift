@@ -26,20 +26,20 @@ public enum ViewPlanner {
         plan(after: view, observed, nil)
     }
 
-    static func plan(after view: View, _ observed: Observations, _ forcing: Forcing?) -> View? {
-        let situation = Situation(view, observed)
+    static func plan(after view: View, _ observed: Observations, _ forcing: ForcedJump?) -> View? {
+        let situation = PlannedMembers(view, observed)
         var next = view
         next.number = view.number &+ (forcing?.jump ?? 1)
         next.members = situation.members
         next.voters = VoterPlan.voters(after: view, situation)
         guard !next.voters.isEmpty else { return nil }
-        next.tieMark = next.voters.count == 2 ? tieMark(after: view, observed) : nil
+        next.tieMarker = next.voters.count == 2 ? nextTieMarker(after: view, observed) : nil
         next.exits = view.members.map(\.id).filter { id in
             next.member(id) == nil && observed.nodes.contains { $0.id == id && $0.isExitProven }
         }.sorted()
 
         var plan = LedgerPlan(view, situation, observed, forcing)
-        plan.decide()
+        plan.planLedgers()
         next.ledgers = plan.ledgers
         next.nextLedger = plan.nextLedger
         next.retired.counts.add(plan.retired)
@@ -49,7 +49,7 @@ public enum ViewPlanner {
         next.moves = shards.moves
         let changes = observed.changes.filter { $0.view == view.number }
         next.settings = next.settings.applying(changes, in: next.number)
-        guard forcing == nil, !plan.isForced else { return next }
+        guard forcing == nil, !plan.requiresNewView else { return next }
 
         var unchanged = next
         unchanged.number = view.number
@@ -57,32 +57,32 @@ public enum ViewPlanner {
         return unchanged == view ? nil : next
     }
 
-    private static func tieMark(after view: View, _ observed: Observations) -> UInt64? {
-        if let mark = view.tieMark, !observed.isTieMarkLost { return mark }
-        return observed.tieMark
+    private static func nextTieMarker(after view: View, _ observed: Observations) -> UInt64? {
+        if let marker = view.tieMarker, !observed.isTieMarkerLost { return marker }
+        return observed.tieMarker
     }
 
     /// Whose positions are worth asking for before a takeover: the replicas that could become primary, where there is a
     /// choice. Their answers go to `Observations.positions`; the takeover need not wait for them.
-    public static func positionsWanted(
+    public static func replicasToQuery(
         _ view: View, _ observed: Observations
     ) -> [(ledger: LedgerID, replica: StoreHolder)] {
-        positionsWanted(view, observed, nil)
+        replicasToQuery(view, observed, nil)
     }
 
-    static func positionsWanted(
-        _ view: View, _ observed: Observations, _ forcing: Forcing?
+    static func replicasToQuery(
+        _ view: View, _ observed: Observations, _ forcing: ForcedJump?
     ) -> [(ledger: LedgerID, replica: StoreHolder)] {
-        let plan = LedgerPlan(view, Situation(view, observed), observed, forcing)
+        let plan = LedgerPlan(view, PlannedMembers(view, observed), observed, forcing)
         return view.ledgers.flatMap { ledger -> [(ledger: LedgerID, replica: StoreHolder)] in
-            guard let candidates = plan.takeoverCandidates(of: ledger), candidates.count > 1 else { return [] }
+            guard let candidates = plan.failoverCandidates(of: ledger), candidates.count > 1 else { return [] }
             return candidates.map { (ledger.id, $0) }
         }
     }
 }
 
 /// The nodes as the next view will find them.
-struct Situation {
+struct PlannedMembers {
     /// Of the next view, ascending by name.
     let members: [Member]
     private let nodes: [NodeName: ObservedNode]
@@ -142,7 +142,7 @@ struct Situation {
     func isAlive(_ name: NodeName) -> Bool { memberOf[name] != nil && nodes[name]?.condition == .alive }
 
     /// Alive, as the observer knows at first hand.
-    func isAnswering(_ name: NodeName) -> Bool { isAlive(name) && nodes[name]?.isLinked == true }
+    func isAliveAndLinked(_ name: NodeName) -> Bool { isAlive(name) && nodes[name]?.isLinked == true }
 
     /// Alive, and with this very store.
     func isAlive(_ replica: StoreHolder) -> Bool { isAlive(replica.name) && memberOf[replica.name]?.replica == replica }
@@ -151,5 +151,5 @@ struct Situation {
     func isLost(_ replica: StoreHolder) -> Bool { isAlive(replica.name) && memberOf[replica.name]?.replica != replica }
 
     /// Not known to be of use any more; a suspect is still kept.
-    func isAway(_ replica: StoreHolder) -> Bool { memberOf[replica.name]?.replica != replica }
+    func isAbsent(_ replica: StoreHolder) -> Bool { memberOf[replica.name]?.replica != replica }
 }

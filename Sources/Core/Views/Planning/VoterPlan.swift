@@ -12,21 +12,21 @@ import ApusPrimitives
 /// if they answer the observer, since a vote given to one that has just gone for good may never be taken back. Who drains
 /// votes only when everybody drains. A voter whose disk was wiped is kept under its new one.
 enum VoterPlan {
-    static func voters(after view: View, _ situation: Situation) -> [StoreHolder] {
+    static func voters(after view: View, _ situation: PlannedMembers) -> [StoreHolder] {
         let present = Set(view.voters.map(\.name))
         func candidates(_ isEligible: (NodeName) -> Bool) -> [Member] {
             let eligible = situation.members.filter { isEligible($0.id.name) }
             let voters = eligible.filter { present.contains($0.id.name) }
             return voters.filter { situation.isAlive($0.id.name) } + voters.filter { !situation.isAlive($0.id.name) }
-                + eligible.filter { !present.contains($0.id.name) && situation.isAnswering($0.id.name) }
+                + eligible.filter { !present.contains($0.id.name) && situation.isAliveAndLinked($0.id.name) }
         }
         var chosen = candidates { !situation.isDraining($0) }
         if chosen.isEmpty { chosen = candidates { _ in true } }
-        return chosen.prefix(count(of: chosen.count)).map(\.voter).sorted()
+        return chosen.prefix(voterCount(among: chosen.count)).map(\.voter).sorted()
     }
 
     /// How many of so many candidates vote.
-    static func count(of candidates: Int) -> Int {
+    static func voterCount(among candidates: Int) -> Int {
         let count = min(Limits.voters, candidates)
         return count > 2 && count.isMultiple(of: 2) ? count - 1 : count
     }

@@ -106,7 +106,7 @@ extension ClusterSettings {
     }
 
     /// - Parameter view: the number of the view that is made.
-    mutating func set(_ declaration: AppDeclaration, in view: UInt64) throws(SettingsRefusal) {
+    mutating func set(_ declaration: AppDeclaration, in view: UInt64) throws(SettingsRejection) {
         let old = app(declaration.name) ?? AppSettings(name: declaration.name)
         try setQueues(from: old.queues, to: declaration.queues)
         var schedules: [AppSettings.Schedule] = []
@@ -121,7 +121,7 @@ extension ClusterSettings {
             schedules.append(
                 AppSettings.Schedule(name: schedule.name, version: self.schedule(schedule.name)?.version ?? view))
         }
-        removeSchedules(old.schedules.filter { gone in !schedules.contains { $0.name == gone.name } })
+        removeSchedules(old.schedules.filter { removed in !schedules.contains { $0.name == removed.name } })
         apps.removeAll { $0.name == declaration.name }
         apps.insert(
             AppSettings(
@@ -133,28 +133,28 @@ extension ClusterSettings {
     }
 
     /// With all that it has set, and nobody has changed since.
-    mutating func removeApp(_ name: String) throws(SettingsRefusal) {
+    mutating func removeApp(_ name: String) throws(SettingsRejection) {
         guard let app = app(name) else { return }
         try setQueues(from: app.queues, to: [])
         removeSchedules(app.schedules)
         apps.removeAll { $0.name == name }
     }
 
-    private mutating func removeSchedules(_ gone: [AppSettings.Schedule]) {
+    private mutating func removeSchedules(_ removed: [AppSettings.Schedule]) {
         // Also one that was changed by hand: the code that it calls may be gone.
-        for schedule in gone where schedule.version > 0 { schedules.removeAll { $0.name == schedule.name } }
+        for schedule in removed where schedule.version > 0 { schedules.removeAll { $0.name == schedule.name } }
     }
 
     /// A setting is the app's as long as it has the value that the app has said.
     private mutating func setQueues(
         from old: [AppSettings.Queue], to new: [AppSettings.Queue]
-    ) throws(SettingsRefusal) {
+    ) throws(SettingsRejection) {
         for name in Set(old.map(\.name) + new.map(\.name)).sorted() {
             let before = old.first { $0.name == name }?.fields ?? []
             let after = new.first { $0.name == name }?.fields ?? []
             var queue = queue(name)
-            for field in before where queue.has(field) { queue.set(field.reset) }
-            for field in after where queue.has(field.reset) { queue.set(field) }
+            for field in before where queue.matches(field) { queue.set(field.reset) }
+            for field in after where queue.matches(field.reset) { queue.set(field) }
             try set(queue)
         }
     }
@@ -171,7 +171,7 @@ extension ClusterSettings {
 }
 
 extension QueueSettings {
-    public func has(_ field: QueueField) -> Bool {
+    public func matches(_ field: QueueField) -> Bool {
         var same = self
         same.set(field)
         return same == self

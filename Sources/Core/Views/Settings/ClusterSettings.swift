@@ -15,16 +15,16 @@ public struct ClusterSettings: Hashable, Sendable {
     /// Ascending by name: at most `Limits.apps`, and `Limits.appsBytes` in all.
     public var apps: [AppSettings]
     /// Of clients, ascending by name: at most `Limits.tokens`, and `Limits.tokensBytes` in all.
-    public var tokens: [TokenSettings] = []
+    public var tokens: [APITokenSettings] = []
     /// Nodes that listen beyond their machine answer nobody without a token.
     public var requiresTokens = false
     /// The changes that led here, the newest last: at most `Limits.appliedChanges`. A node that asked for one sees by it what
     /// became of it.
     public var applied: [AppliedChange]
     /// Only nodes with the cluster key are heard.
-    public var isSealed = false
+    public var requiresClusterKey = false
     /// Which kinds of entries and messages may be written: all that a node of this vocabulary reads. It never falls.
-    public var vocabulary: UInt64 = 0
+    public var featureLevel: UInt64 = 0
 
     public init(
         copies: UInt8 = 2, queues: [QueueSettings] = [], subscriptions: [Subscription] = [],
@@ -42,12 +42,12 @@ public struct ClusterSettings: Hashable, Sendable {
 
     /// Of a queue, whether or not anything is set for it.
     public func queue(_ name: String) -> QueueSettings {
-        let place = place(of: name)
-        return place < queues.count && queues[place].name == name ? queues[place] : QueueSettings(name: name)
+        let index = queueInsertionIndex(of: name)
+        return index < queues.count && queues[index].name == name ? queues[index] : QueueSettings(name: name)
     }
 
     /// Where the queue stands, or would.
-    private func place(of name: String) -> Int {
+    private func queueInsertionIndex(of name: String) -> Int {
         var (low, high) = (0, queues.count)
         while low < high {
             let middle = (low + high) / 2
@@ -56,16 +56,16 @@ public struct ClusterSettings: Hashable, Sendable {
         return low
     }
 
-    mutating func set(_ queue: QueueSettings) throws(SettingsRefusal) {
-        let place = place(of: queue.name)
-        let isKnown = place < queues.count && queues[place].name == queue.name
+    mutating func set(_ queue: QueueSettings) throws(SettingsRejection) {
+        let index = queueInsertionIndex(of: queue.name)
+        let isKnown = index < queues.count && queues[index].name == queue.name
         if queue == QueueSettings(name: queue.name) {
-            if isKnown { queues.remove(at: place) }
+            if isKnown { queues.remove(at: index) }
         } else if isKnown {
-            queues[place] = queue
+            queues[index] = queue
         } else {
             guard queues.count < Limits.configuredQueues else { throw .tooManyQueues }
-            queues.insert(queue, at: place)
+            queues.insert(queue, at: index)
         }
     }
 }

@@ -93,12 +93,12 @@ public struct ScheduleSettings: Hashable, Sendable {
 
 extension ClusterSettings {
     public func schedule(_ name: String) -> ScheduleSettings? {
-        let place = schedulePlace(of: name)
-        return place.isKnown ? schedules[place.index] : nil
+        let position = schedulePosition(of: name)
+        return position.isKnown ? schedules[position.index] : nil
     }
 
     /// Where the schedule stands, or would.
-    private func schedulePlace(of name: String) -> (index: Int, isKnown: Bool) {
+    private func schedulePosition(of name: String) -> (index: Int, isKnown: Bool) {
         var (low, high) = (0, schedules.count)
         while low < high {
             let middle = (low + high) / 2
@@ -108,28 +108,28 @@ extension ClusterSettings {
     }
 
     /// - Parameter view: the number of the view that is made.
-    mutating func set(_ schedule: ScheduleSettings, in view: UInt64) throws(SettingsRefusal) {
-        let place = schedulePlace(of: schedule.name)
+    mutating func set(_ schedule: ScheduleSettings, in view: UInt64) throws(SettingsRejection) {
+        let position = schedulePosition(of: schedule.name)
         var schedule = schedule
-        if place.isKnown {
-            let old = schedules[place.index]
+        if position.isKnown {
+            let old = schedules[position.index]
             schedule.createdAt = old.createdAt
             var same = schedule
             (same.version, same.since) = (old.version, old.since)
             if same == old { return }
-            schedules[place.index] = schedule
+            schedules[position.index] = schedule
         } else {
             guard schedules.count < Limits.schedules else { throw .tooManySchedules }
-            schedules.insert(schedule, at: place.index)
+            schedules.insert(schedule, at: position.index)
         }
-        schedules[place.index].version = view
+        schedules[position.index].version = view
         guard schedules.reduce(0, { $0 + $1.cost }) <= Limits.schedulesBytes else { throw .schedulesTooLarge }
     }
 
-    mutating func removeSchedule(_ name: String) throws(SettingsRefusal) {
-        let place = schedulePlace(of: name)
-        guard place.isKnown else { throw .unknownSchedule }
-        schedules.remove(at: place.index)
+    mutating func removeSchedule(_ name: String) throws(SettingsRejection) {
+        let position = schedulePosition(of: name)
+        guard position.isKnown else { throw .unknownSchedule }
+        schedules.remove(at: position.index)
     }
 
     func validateSchedules() throws(ViewError) {

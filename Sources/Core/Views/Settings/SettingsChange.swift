@@ -18,14 +18,14 @@ public enum SettingsOperation: Hashable, Sendable {
     case app(AppDeclaration)
     /// By name; one that is not there is no error.
     case deleteApp(String)
-    case addToken(TokenSettings)
+    case addToken(APITokenSettings)
     /// By name; one that is not there is no error.
     case revokeToken(String)
     case requireTokens(Bool)
     /// Whether only nodes with the cluster key are heard.
-    case seal(Bool)
+    case requireClusterKey(Bool)
     /// The vocabulary is at least this from now on.
-    case vocabulary(UInt64)
+    case featureLevel(UInt64)
 }
 
 /// A setting of a queue, and its new value; nil: as without the setting.
@@ -42,7 +42,7 @@ public enum QueueField: Hashable, Sendable {
 }
 
 /// Why an operation was not carried out.
-public enum SettingsRefusal: UInt8, Error, Hashable, Sendable, CaseIterable {
+public enum SettingsRejection: UInt8, Error, Hashable, Sendable, CaseIterable {
     /// As many queues as may have settings have some.
     case tooManyQueues = 1
     /// It would break what holds of the settings: a peer's word, or a version that knows other bounds.
@@ -85,11 +85,11 @@ public struct SettingsChange: Hashable, Sendable {
 public struct AppliedChange: Hashable, Sendable {
     public var id: UInt64
     /// Nil: it was carried out.
-    public var refusal: SettingsRefusal?
+    public var rejection: SettingsRejection?
 
-    public init(id: UInt64, refusal: SettingsRefusal? = nil) {
+    public init(id: UInt64, rejection: SettingsRejection? = nil) {
         self.id = id
-        self.refusal = refusal
+        self.rejection = rejection
     }
 }
 
@@ -99,7 +99,7 @@ extension ClusterSettings {
     /// - Parameter view: the number of the view that is made.
     public func applying(
         _ operation: SettingsOperation, in view: UInt64
-    ) throws(SettingsRefusal) -> ClusterSettings {
+    ) throws(SettingsRejection) -> ClusterSettings {
         var next = self
         switch operation {
         case .queue(let name, let fields):
@@ -120,8 +120,8 @@ extension ClusterSettings {
         case .addToken(let token): try next.add(token)
         case .revokeToken(let name): next.tokens.removeAll { $0.name == name }
         case .requireTokens(let isRequired): next.requiresTokens = isRequired
-        case .seal(let isSealed): next.isSealed = isSealed
-        case .vocabulary(let number): next.vocabulary = max(vocabulary, number)
+        case .requireClusterKey(let requiresKey): next.requiresClusterKey = requiresKey
+        case .featureLevel(let number): next.featureLevel = max(featureLevel, number)
         }
         do throws(ViewError) {
             try next.validate()
@@ -137,11 +137,11 @@ extension ClusterSettings {
         var last: UInt64?
         for change in changes.sorted(by: { $0.id < $1.id }).prefix(Limits.changesPerView) where change.id != last {
             last = change.id
-            do throws(SettingsRefusal) {
+            do throws(SettingsRejection) {
                 next = try next.applying(change.operation, in: view)
                 next.applied.append(AppliedChange(id: change.id))
             } catch {
-                next.applied.append(AppliedChange(id: change.id, refusal: error))
+                next.applied.append(AppliedChange(id: change.id, rejection: error))
             }
             next.applied.removeFirst(max(0, next.applied.count - Limits.appliedChanges))
         }

@@ -31,10 +31,10 @@ extension ClusterSettings {
         subscriptions.filter { $0.pattern.matches(topic) }
     }
 
-    mutating func set(_ subscription: Subscription) throws(SettingsRefusal) {
+    mutating func set(_ subscription: Subscription) throws(SettingsRejection) {
         subscriptions.removeAll { $0.name == subscription.name }
-        let place = subscriptions.firstIndex { $0.name > subscription.name } ?? subscriptions.endIndex
-        subscriptions.insert(subscription, at: place)
+        let index = subscriptions.firstIndex { $0.name > subscription.name } ?? subscriptions.endIndex
+        subscriptions.insert(subscription, at: index)
         guard subscriptions.count <= Limits.subscriptions,
             subscriptions.reduce(0, { $0 + $1.cost }) <= Limits.subscriptionBytes
         else { throw .tooManySubscriptions }

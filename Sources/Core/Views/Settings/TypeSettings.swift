@@ -7,11 +7,11 @@ public struct TypeSettings: Hashable, Sendable {
         /// Attempts in a row: 1...`Limits.breakerFailures`.
         public var failures: UInt32
         /// Milliseconds: 1...`Limits.breakerRest`.
-        public var rest: UInt32
+        public var cooldown: UInt32
 
-        public init(failures: UInt32, rest: UInt32) {
+        public init(failures: UInt32, cooldown: UInt32) {
             self.failures = failures
-            self.rest = rest
+            self.cooldown = cooldown
         }
     }
 
@@ -36,7 +36,7 @@ public struct TypeSettings: Hashable, Sendable {
         try require(endpoint.map { (1...Limits.urlBytes).contains($0.utf8.count) } ?? true, "endpoint")
         try require(concurrency != 0, "concurrency")
         try require(breaker.map { (1...Limits.breakerFailures).contains($0.failures) } ?? true, "breaker")
-        try require(breaker.map { (1...Limits.breakerRest).contains($0.rest) } ?? true, "rest")
+        try require(breaker.map { (1...Limits.breakerCooldown).contains($0.cooldown) } ?? true, "rest")
     }
 }
 
@@ -61,7 +61,7 @@ extension ClusterSettings {
     /// Of a type, whether or not anything is set for it.
     public func type(_ name: String) -> TypeSettings { types.first { $0.name == name } ?? TypeSettings(name: name) }
 
-    mutating func set(_ type: TypeSettings) throws(SettingsRefusal) {
+    mutating func set(_ type: TypeSettings) throws(SettingsRejection) {
         types.removeAll { $0.name == type.name }
         guard type != TypeSettings(name: type.name) else { return }
         types.insert(type, at: types.firstIndex { $0.name > type.name } ?? types.endIndex)
@@ -87,5 +87,5 @@ extension Limits {
     public static let typeSettingsBytes = 128 << 10
     public static let breakerFailures: UInt32 = 1_000_000
     /// A day, in milliseconds.
-    public static let breakerRest: UInt32 = 86_400_000
+    public static let breakerCooldown: UInt32 = 86_400_000
 }

@@ -38,7 +38,7 @@ public struct ByteReader: Sendable {
 
     #if DEBUG
     /// What of the input has a bound, for tests; nil: it is not noted.
-    package var bounded: [Bounded]?
+    package var boundedRegions: [BoundedRegion]?
     #endif
 
     public init(_ bytes: ArraySlice<UInt8>, now: Instant, format: UInt16 = Format.current) {
@@ -54,7 +54,7 @@ public struct ByteReader: Sendable {
 
     func slice(_ range: Range<Int>) -> ArraySlice<UInt8> { bytes[range] }
 
-    private mutating func fixed<Value: FixedWidthInteger>(_: Value.Type) throws(WireError) -> Value {
+    private mutating func readFixedWidth<Value: FixedWidthInteger>(_: Value.Type) throws(WireError) -> Value {
         let size = MemoryLayout<Value>.size
         guard remaining >= size else { throw .truncated }
         var value: Value = 0
@@ -63,18 +63,18 @@ public struct ByteReader: Sendable {
         return value
     }
 
-    public mutating func uint8() throws(WireError) -> UInt8 {
+    public mutating func readUInt8() throws(WireError) -> UInt8 {
         guard position < bytes.endIndex else { throw .truncated }
         defer { position += 1 }
         return bytes[position]
     }
-    public mutating func uint16() throws(WireError) -> UInt16 { try fixed(UInt16.self) }
-    public mutating func uint32() throws(WireError) -> UInt32 { try fixed(UInt32.self) }
-    public mutating func uint64() throws(WireError) -> UInt64 { try fixed(UInt64.self) }
-    public mutating func int64() throws(WireError) -> Int64 { Int64(bitPattern: try fixed(UInt64.self)) }
+    public mutating func readUInt16() throws(WireError) -> UInt16 { try readFixedWidth(UInt16.self) }
+    public mutating func readUInt32() throws(WireError) -> UInt32 { try readFixedWidth(UInt32.self) }
+    public mutating func readUInt64() throws(WireError) -> UInt64 { try readFixedWidth(UInt64.self) }
+    public mutating func readInt64() throws(WireError) -> Int64 { Int64(bitPattern: try readFixedWidth(UInt64.self)) }
 
-    public mutating func bool() throws(WireError) -> Bool {
-        switch try uint8() {
+    public mutating func readBool() throws(WireError) -> Bool {
+        switch try readUInt8() {
         case 0: false
         case 1: true
         default: throw .invalid("bool")
@@ -82,11 +82,11 @@ public struct ByteReader: Sendable {
     }
 
     /// LEB128, at most 10 bytes, shortest form only.
-    public mutating func varint() throws(WireError) -> UInt64 {
+    public mutating func readVarint() throws(WireError) -> UInt64 {
         var value: UInt64 = 0
         var shift: UInt64 = 0
         while true {
-            let byte = try uint8()
+            let byte = try readUInt8()
             guard shift < 63 || byte <= 1 else { throw .invalid("varint") }
             value |= UInt64(byte & 0x7F) << shift
             if byte & 0x80 == 0 {
@@ -99,26 +99,26 @@ public struct ByteReader: Sendable {
     }
 
     /// A length or a count of at most `limit`, each unit of which takes at least one byte of the rest.
-    public mutating func count(upTo limit: Int, _ field: String) throws(WireError) -> Int {
-        let value = try varint()
+    public mutating func readCount(upTo limit: Int, _ field: String) throws(WireError) -> Int {
+        let value = try readVarint()
         guard value <= UInt64(limit) else { throw .tooLarge(field) }
         guard value <= UInt64(remaining) else { throw .truncated }
         return Int(value)  // Holds: it is at most `remaining`.
     }
 
-    public mutating func byteString(upTo limit: Int, _ field: String) throws(WireError) -> [UInt8] {
+    public mutating func readByteString(upTo limit: Int, _ field: String) throws(WireError) -> [UInt8] {
         let start = position
-        let length = try count(upTo: limit, field)
-        note(.text, field, limit, from: start, position..<position + length)
+        let length = try readCount(upTo: limit, field)
+        recordBoundedRegion(.text, field, limit, from: start, position..<position + length)
         defer { position += length }
         return Array(bytes[position..<position + length])
     }
 
     /// UTF-8; invalid sequences are refused.
-    public mutating func string(upTo limit: Int, _ field: String) throws(WireError) -> String {
+    public mutating func readString(upTo limit: Int, _ field: String) throws(WireError) -> String {
         let start = position
-        let length = try count(upTo: limit, field)
-        note(.text, field, limit, from: start, position..<position + length)
+        let length = try readCount(upTo: limit, field)
+        recordBoundedRegion(.text, field, limit, from: start, position..<position + length)
         defer { position += length }
         guard let text = String(validating: bytes[position..<position + length], as: UTF8.self) else {
             throw .invalid(field)
@@ -126,17 +126,17 @@ public struct ByteReader: Sendable {
         return text
     }
 
-    public mutating func optional<Value>(
+    public mutating func readOptional<Value>(
         _ read: (inout ByteReader) throws(WireError) -> Value
     ) throws(WireError) -> Value? {
-        try bool() ? try read(&self) : nil
+        try readBool() ? try read(&self) : nil
     }
 
-    public mutating func array<Element>(
+    public mutating func readArray<Element>(
         upTo limit: Int, _ field: String, _ read: (inout ByteReader) throws(WireError) -> Element
     ) throws(WireError) -> [Element] {
         let start = position
-        let count = try count(upTo: limit, field)
+        let count = try readCount(upTo: limit, field)
         let first = position
         var last = position
         var elements: [Element] = []
@@ -144,12 +144,12 @@ public struct ByteReader: Sendable {
             last = position
             elements.append(try read(&self))
         }
-        note(.list(last: last), field, limit, from: start, first..<position)
+        recordBoundedRegion(.list(last: last), field, limit, from: start, first..<position)
         return elements
     }
 
     /// An age, rebased: the instant on this process's clock that lies as far back as the sender said.
-    public mutating func instant() throws(WireError) -> Instant { now - .nanoseconds(try int64()) }
+    public mutating func readInstant() throws(WireError) -> Instant { now - .nanoseconds(try readInt64()) }
 
-    public mutating func duration() throws(WireError) -> Duration { .nanoseconds(try int64()) }
+    public mutating func readDuration() throws(WireError) -> Duration { .nanoseconds(try readInt64()) }
 }

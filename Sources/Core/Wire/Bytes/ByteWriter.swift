@@ -11,18 +11,18 @@ public struct ByteWriter: Sendable {
         if capacity > 0 { bytes.reserveCapacity(capacity) }
     }
 
-    private mutating func fixed<Value: FixedWidthInteger>(_ value: Value) {
+    private mutating func writeFixedWidth<Value: FixedWidthInteger>(_ value: Value) {
         withUnsafeBytes(of: value.bigEndian) { bytes.append(contentsOf: $0) }
     }
 
-    public mutating func uint8(_ value: UInt8) { bytes.append(value) }
-    public mutating func uint16(_ value: UInt16) { fixed(value) }
-    public mutating func uint32(_ value: UInt32) { fixed(value) }
-    public mutating func uint64(_ value: UInt64) { fixed(value) }
-    public mutating func int64(_ value: Int64) { fixed(UInt64(bitPattern: value)) }
-    public mutating func bool(_ value: Bool) { bytes.append(value ? 1 : 0) }
+    public mutating func writeUInt8(_ value: UInt8) { bytes.append(value) }
+    public mutating func writeUInt16(_ value: UInt16) { writeFixedWidth(value) }
+    public mutating func writeUInt32(_ value: UInt32) { writeFixedWidth(value) }
+    public mutating func writeUInt64(_ value: UInt64) { writeFixedWidth(value) }
+    public mutating func writeInt64(_ value: Int64) { writeFixedWidth(UInt64(bitPattern: value)) }
+    public mutating func writeBool(_ value: Bool) { bytes.append(value ? 1 : 0) }
 
-    public mutating func varint(_ value: UInt64) {
+    public mutating func writeVarint(_ value: UInt64) {
         var rest = value
         while rest >= 0x80 {
             bytes.append(UInt8(truncatingIfNeeded: rest) | 0x80)
@@ -31,50 +31,50 @@ public struct ByteWriter: Sendable {
         bytes.append(UInt8(rest))
     }
 
-    public mutating func byteString(_ value: some Collection<UInt8>) {
-        varint(UInt64(value.count))
+    public mutating func writeByteString(_ value: some Collection<UInt8>) {
+        writeVarint(UInt64(value.count))
         bytes.append(contentsOf: value)
     }
 
     /// What was written before, as it is.
-    mutating func encoded(_ value: [UInt8]) { bytes += value }
+    mutating func writeRaw(_ value: [UInt8]) { bytes += value }
 
-    public mutating func string(_ value: String) { byteString(value.utf8) }
+    public mutating func writeString(_ value: String) { writeByteString(value.utf8) }
 
     /// A text for people: what is beyond `limit` bytes of UTF-8 is cut off, between two characters.
-    mutating func text(_ value: String, upTo limit: Int) {
+    mutating func writeTruncatedString(_ value: String, upTo limit: Int) {
         var kept = value
         while kept.utf8.count > limit { kept.removeLast() }
-        string(kept)
+        writeString(kept)
     }
 
-    public mutating func optional<Value>(_ value: Value?, _ write: (inout ByteWriter, Value) -> Void) {
-        bool(value != nil)
+    public mutating func writeOptional<Value>(_ value: Value?, _ write: (inout ByteWriter, Value) -> Void) {
+        writeBool(value != nil)
         if let value { write(&self, value) }
     }
 
-    public mutating func array<Element>(
+    public mutating func writeArray<Element>(
         _ values: some Collection<Element>, _ write: (inout ByteWriter, Element) -> Void
     ) {
-        varint(UInt64(values.count))
+        writeVarint(UInt64(values.count))
         for value in values { write(&self, value) }
     }
 
     /// As an age: clocks of different processes are not comparable.
-    public mutating func instant(_ value: Instant) { int64((now - value).nanoseconds) }
+    public mutating func writeInstant(_ value: Instant) { writeInt64((now - value).nanoseconds) }
 
-    public mutating func duration(_ value: Duration) { int64(value.nanoseconds) }
+    public mutating func writeDuration(_ value: Duration) { writeInt64(value.nanoseconds) }
 
     /// Writes how many bytes follow the one at `place`, which was kept for that. More than 127 need more room, and are moved.
-    mutating func lengthen(at place: Int) {
-        var rest = bytes.count - place - 1
-        guard rest >= 0x80 else { return bytes[place] = UInt8(rest) }
+    mutating func patchLengthPrefix(at offset: Int) {
+        var rest = bytes.count - offset - 1
+        guard rest >= 0x80 else { return bytes[offset] = UInt8(rest) }
         var length: [UInt8] = []
         while rest >= 0x80 {
             length.append(UInt8(truncatingIfNeeded: rest) | 0x80)
             rest >>= 7
         }
-        bytes.replaceSubrange(place...place, with: length + [UInt8(rest)])
+        bytes.replaceSubrange(offset...offset, with: length + [UInt8(rest)])
     }
 
     /// Overwrites four bytes that were written before, such as a length that is known only now.

@@ -8,13 +8,13 @@ public struct KeyedRequest: Hashable, Sendable {
     /// For those that are accepted.
     public var ids: [TaskID]
     /// Whether it was sent to this ledger before, under this id, and not answered.
-    public var isAgain: [Bool]
+    public var isResend: [Bool]
     public var specs: [TaskSpec]
 
-    public init(home: LedgerID, ids: [TaskID], isAgain: [Bool], specs: [TaskSpec]) {
+    public init(home: LedgerID, ids: [TaskID], isResend: [Bool], specs: [TaskSpec]) {
         self.home = home
         self.ids = ids
-        self.isAgain = isAgain
+        self.isResend = isResend
         self.specs = specs
     }
 }
@@ -30,7 +30,7 @@ public enum KeyedReply: Hashable, Sendable {
     /// The idempotency keys that it remembers take all the room that they may. Seconds after which some may go.
     case keysFull(retryAfter: UInt32)
     /// No room on its disk: in its data folder.
-    case diskFull(folder: String)
+    case diskFull(directory: String)
     /// It may not accept anything now.
     case unavailable
 }

@@ -4,159 +4,165 @@ public import ApusTaskLedger
 // What owners, replicas and executors say to each other. Instants go as ages, so that clocks need not agree.
 
 extension ByteWriter {
-    public mutating func appendRequest(_ value: AppendRequest) {
-        ledgerID(value.ledger)
-        varint(value.term.rawValue)
-        place(value.previous)
-        array(value.entries) { $0.ledgerEntry($1) }
-        varint(value.committed)
-        varint(value.offerAfter)
+    public mutating func writeAppendRequest(_ value: AppendRequest) {
+        writeLedgerID(value.ledger)
+        writeVarint(value.term.rawValue)
+        writeLogPosition(value.previous)
+        writeArray(value.entries) { $0.writeLedgerEntry($1) }
+        writeVarint(value.committed)
+        writeVarint(value.offerAfter)
     }
 
-    public mutating func copyRequest(_ value: CopyRequest) {
-        ledgerID(value.ledger)
-        varint(value.term.rawValue)
-        varint(value.number)
-        bool(value.isFirst)
-        bool(value.isLast)
-        place(value.place)
-        array(value.records) { $0.taskRecord($1) }
-        array(value.keys) { $0.keyBinding($1) }
-        varint(value.committed)
-        optional(value.forgottenUpTo) { $0.taskID($1) }
-        field(1, value.forgottenCounts, unless: TaskCounts()) { $0.taskCounts($1) }
+    public mutating func writeCopyRequest(_ value: CopyRequest) {
+        writeLedgerID(value.ledger)
+        writeVarint(value.term.rawValue)
+        writeVarint(value.number)
+        writeBool(value.isFirst)
+        writeBool(value.isLast)
+        writeLogPosition(value.position)
+        writeArray(value.records) { $0.writeTaskRecord($1) }
+        writeArray(value.keys) { $0.writeKeyBinding($1) }
+        writeVarint(value.committed)
+        writeOptional(value.evictedUpTo) { $0.writeTaskID($1) }
+        writeField(1, value.evictedCounts, unless: TaskCounts()) { $0.writeTaskCounts($1) }
     }
 
-    public mutating func replicaReply(_ value: ReplicaReply) {
+    public mutating func writeReplicaReply(_ value: ReplicaReply) {
         switch value {
         case .held(let place):
-            uint8(1)
-            self.place(place)
+            writeUInt8(1)
+            self.writeLogPosition(place)
         case .copying:
-            uint8(2)
+            writeUInt8(2)
         case .sealed(let term):
-            uint8(3)
-            varint(term.rawValue)
+            writeUInt8(3)
+            writeVarint(term.rawValue)
         case .mismatch(let last, let tail, let isWhole):
-            uint8(4)
-            place(last)
-            array(tail) { $0.ledgerEntry($1) }
-            bool(isWhole)
+            writeUInt8(4)
+            writeLogPosition(last)
+            writeArray(tail) { $0.writeLedgerEntry($1) }
+            writeBool(isWhole)
         }
     }
 
-    public mutating func offerRequest(_ value: OfferRequest) {
-        ledgerID(value.ledger)
-        array(value.tail) { $0.ledgerEntry($1) }
-        if let bequeather = value.bequeather { field(1, bequeather, unless: LedgerID(0)) { $0.ledgerID($1) } }
+    public mutating func writeOfferRequest(_ value: OfferRequest) {
+        writeLedgerID(value.ledger)
+        writeArray(value.tail) { $0.writeLedgerEntry($1) }
+        if let sourceLedger = value.sourceLedger {
+            writeField(1, sourceLedger, unless: LedgerID(0)) { $0.writeLedgerID($1) }
+        }
     }
 
-    public mutating func attemptID(_ value: AttemptID) {
-        ledgerID(value.ledger)
-        taskID(value.id)
-        token(value.token)
+    public mutating func writeAttemptID(_ value: AttemptID) {
+        writeLedgerID(value.ledger)
+        writeTaskID(value.id)
+        writeFencingToken(value.token)
     }
 
-    public mutating func assignment(_ value: Assignment) {
-        attemptID(value.attempt)
-        taskSpec(value.spec)
-        bool(value.isSolitary)
-        parentOutcomes(value.parents)
-        field(1, value.checkpoint, unless: []) { $0.byteString($1) }
-        field(2, value.isSuspect, unless: false) { $0.bool($1) }
-        field(3, value.awaited, unless: []) { $0.awaited($1) }
-        field(4, value.isLastAttempt, unless: false) { $0.bool($1) }
+    public mutating func writeAssignment(_ value: Assignment) {
+        writeAttemptID(value.attempt)
+        writeTaskSpec(value.spec)
+        writeBool(value.isIsolated)
+        writeParentOutcomes(value.parents)
+        writeField(1, value.checkpoint, unless: []) { $0.writeByteString($1) }
+        writeField(2, value.isSuspect, unless: false) { $0.writeBool($1) }
+        writeField(3, value.awaited, unless: []) { $0.writeAwaitedTasks($1) }
+        writeField(4, value.isLastAttempt, unless: false) { $0.writeBool($1) }
         endFields()
     }
 
-    public mutating func attemptReport(_ value: AttemptReport) {
-        attemptID(value.attempt)
+    public mutating func writeAttemptReport(_ value: AttemptReport) {
+        writeAttemptID(value.attempt)
         switch value.outcome {
         case .completed(let result):
-            uint8(1)
-            taskResult(result)
+            writeUInt8(1)
+            writeTaskResult(result)
         case .failed(let failure):
-            uint8(2)
-            taskFailure(failure)
+            writeUInt8(2)
+            writeTaskFailure(failure)
         case .stopped:
-            uint8(3)
+            writeUInt8(3)
         case .released:
-            uint8(4)
-        case .waits(let suspension):
-            uint8(5)
-            self.suspension(suspension)
+            writeUInt8(4)
+        case .suspended(let suspension):
+            writeUInt8(5)
+            self.writeSuspension(suspension)
         }
         endFields()
     }
 
-    public mutating func stealRequest(_ value: StealRequest) {
-        varint(UInt64(min(max(value.wanted, 0), Limits.askedTasks)))
-        priority(value.minimumPriority)
+    public mutating func writeStealRequest(_ value: StealRequest) {
+        writeVarint(UInt64(min(max(value.wanted, 0), Limits.stealRequestTasks)))
+        writePriority(value.minimumPriority)
     }
 }
 
 extension ByteReader {
-    public mutating func appendRequest() throws(WireError) -> AppendRequest {
+    public mutating func readAppendRequest() throws(WireError) -> AppendRequest {
         AppendRequest(
-            ledger: try ledgerID(), term: try term(), previous: try place(), entries: try ledgerEntries(),
-            committed: try varint(), offerAfter: try varint())
+            ledger: try readLedgerID(), term: try readTerm(), previous: try readLogPosition(),
+            entries: try readLedgerEntries(),
+            committed: try readVarint(), offerAfter: try readVarint())
     }
 
-    public mutating func copyRequest() throws(WireError) -> CopyRequest {
+    public mutating func readCopyRequest() throws(WireError) -> CopyRequest {
         CopyRequest(
-            ledger: try ledgerID(), term: try term(), number: try varint(), isFirst: try bool(), isLast: try bool(),
-            place: try place(),
-            records: try array(upTo: Limits.readablePartCount, "records") { (reader) throws(WireError) in
-                try reader.taskRecord()
-            }, keys: try keyBindings(), committed: try varint(),
-            forgottenUpTo: try optional { reader throws(WireError) in try reader.taskID() },
-            forgottenCounts: try lastCounts())
+            ledger: try readLedgerID(), term: try readTerm(), number: try readVarint(), isFirst: try readBool(),
+            isLast: try readBool(),
+            position: try readLogPosition(),
+            records: try readArray(upTo: Limits.readablePartCount, "records") { (reader) throws(WireError) in
+                try reader.readTaskRecord()
+            }, keys: try readKeyBindings(), committed: try readVarint(),
+            evictedUpTo: try readOptional { reader throws(WireError) in try reader.readTaskID() },
+            evictedCounts: try readTrailingTaskCounts())
     }
 
-    public mutating func replicaReply() throws(WireError) -> ReplicaReply {
-        switch try uint8() {
-        case 1: .held(try place())
+    public mutating func readReplicaReply() throws(WireError) -> ReplicaReply {
+        switch try readUInt8() {
+        case 1: .held(try readLogPosition())
         case 2: .copying
-        case 3: .sealed(try term())
-        case 4: .mismatch(last: try place(), tail: try ledgerEntries(), isWhole: try bool())
+        case 3: .sealed(try readTerm())
+        case 4: .mismatch(last: try readLogPosition(), tail: try readLedgerEntries(), isComplete: try readBool())
         default: throw .invalid("reply of a replica")
         }
     }
 
     /// The last value of its message.
-    public mutating func offerRequest() throws(WireError) -> OfferRequest {
-        var request = OfferRequest(ledger: try ledgerID(), tail: try ledgerEntries())
-        try fields(isLast: true) { reader, number throws(WireError) in
+    public mutating func readOfferRequest() throws(WireError) -> OfferRequest {
+        var request = OfferRequest(ledger: try readLedgerID(), tail: try readLedgerEntries())
+        try readFields(isLast: true) { reader, number throws(WireError) in
             guard number == 1 else { return false }
-            request.bequeather = try reader.ledgerID()
+            request.sourceLedger = try reader.readLedgerID()
             return true
         }
         return request
     }
 
-    mutating func ledgerEntries() throws(WireError) -> [LedgerEntry] {
-        try array(upTo: Limits.readablePartCount, "entries") { (reader) throws(WireError) in try reader.ledgerEntry() }
+    mutating func readLedgerEntries() throws(WireError) -> [LedgerEntry] {
+        try readArray(upTo: Limits.readablePartCount, "entries") { (reader) throws(WireError) in
+            try reader.readLedgerEntry()
+        }
     }
 
-    public mutating func attemptID() throws(WireError) -> AttemptID {
-        AttemptID(ledger: try ledgerID(), id: try taskID(), token: try attemptToken())
+    public mutating func readAttemptID() throws(WireError) -> AttemptID {
+        AttemptID(ledger: try readLedgerID(), id: try readTaskID(), token: try readBoundedFencingToken())
     }
 
-    public mutating func assignment() throws(WireError) -> Assignment {
-        let attempt = try attemptID()
+    public mutating func readAssignment() throws(WireError) -> Assignment {
+        let attempt = try readAttemptID()
         var assignment = Assignment(
-            ledger: attempt.ledger, id: attempt.id, token: attempt.token, spec: try specAsWritten(),
-            isSolitary: try bool(), parents: try parentOutcomes())
-        assignment.spec.dependencies.keepOnce(&assignment.parents)
+            ledger: attempt.ledger, id: attempt.id, token: attempt.token, spec: try readUnnormalizedTaskSpec(),
+            isIsolated: try readBool(), parents: try readParentOutcomes())
+        assignment.spec.dependencies.removeDuplicateParents(&assignment.parents)
         guard assignment.parents.count == assignment.spec.dependencies.parents.count else {
             throw .invalid("dependency results")
         }
-        try fields { (reader, number) throws(WireError) in
+        try readFields { (reader, number) throws(WireError) in
             switch number {
-            case 1: assignment.checkpoint = try reader.checkpoint()
-            case 2: assignment.isSuspect = try reader.bool()
-            case 3: assignment.awaited = try reader.awaited()
-            case 4: assignment.isLastAttempt = try reader.bool()
+            case 1: assignment.checkpoint = try reader.readCheckpoint()
+            case 2: assignment.isSuspect = try reader.readBool()
+            case 3: assignment.awaited = try reader.readAwaitedTasks()
+            case 4: assignment.isLastAttempt = try reader.readBool()
             default: return false
             }
             return true
@@ -164,30 +170,31 @@ extension ByteReader {
         return assignment
     }
 
-    public mutating func attemptReport() throws(WireError) -> AttemptReport {
-        let report = AttemptReport(attempt: try attemptID(), outcome: try attemptOutcome())
+    public mutating func readAttemptReport() throws(WireError) -> AttemptReport {
+        let report = AttemptReport(attempt: try readAttemptID(), outcome: try readAttemptOutcome())
         try skipFields()
         return report
     }
 
-    private mutating func attemptOutcome() throws(WireError) -> AttemptOutcome {
-        switch try uint8() {
-        case 1: .completed(try taskResult())
-        case 2: .failed(try taskFailure())
+    private mutating func readAttemptOutcome() throws(WireError) -> AttemptOutcome {
+        switch try readUInt8() {
+        case 1: .completed(try readTaskResult())
+        case 2: .failed(try readTaskFailure())
         case 3: .stopped
         case 4: .released
-        case 5: .waits(try suspension())
+        case 5: .suspended(try readSuspension())
         default: throw .invalid("outcome of an attempt")
         }
     }
 
-    public mutating func stealRequest() throws(WireError) -> StealRequest {
+    public mutating func readStealRequest() throws(WireError) -> StealRequest {
         StealRequest(
-            wanted: Int(try number(upTo: UInt64(Limits.askedTasks), "tasks wanted")), minimumPriority: try priority())
+            wanted: Int(try readBoundedVarint(upTo: UInt64(Limits.stealRequestTasks), "tasks wanted")),
+            minimumPriority: try readPriority())
     }
 }
 
 extension Limits {
     /// Tasks that one node may ask another for at once.
-    public static let askedTasks = 65_535
+    public static let stealRequestTasks = 65_535
 }

@@ -4,124 +4,130 @@ public import ApusTaskLedger
 // Entries of ledgers. The tags of events are never given to another meaning: journals keep them.
 
 extension ByteWriter {
-    public mutating func place(_ value: Place) {
-        varint(value.term.rawValue)
-        varint(value.sequence)
+    public mutating func writeLogPosition(_ value: LogPosition) {
+        writeVarint(value.term.rawValue)
+        writeVarint(value.sequence)
     }
 
-    public mutating func ledgerEntry(_ value: LedgerEntry) {
-        place(value.place)
-        ledgerEvent(value.event)
+    public mutating func writeLedgerEntry(_ value: LedgerEntry) {
+        writeLogPosition(value.position)
+        writeLedgerEvent(value.event)
         // These are fields of the entry, which earlier versions skip.
         switch value.event {
-        case .workflowEnded(_, _, _, _, let steps): field(1, steps, unless: 0) { $0.varint(UInt64($1)) }
-        case .started(_, _, _, let silence): field(2, silence) { $0.varint(UInt64($1)) }
+        case .workflowEnded(_, _, _, _, let steps): writeField(1, steps, unless: 0) { $0.writeVarint(UInt64($1)) }
+        case .started(_, _, _, let silence): writeField(2, silence) { $0.writeVarint(UInt64($1)) }
         case .retried(_, _, _, _, let timing):
-            field(3, timing, unless: RunTiming()) { writer, timing in
-                writer.optional(timing.due) { $0.instant($1) }
-                writer.optional(timing.expires) { $0.instant($1) }
-                writer.optional(timing.expiry) { $0.varint($1) }
+            writeField(3, timing, unless: RunTiming()) { writer, timing in
+                writer.writeOptional(timing.due) { $0.writeInstant($1) }
+                writer.writeOptional(timing.expires) { $0.writeInstant($1) }
+                writer.writeOptional(timing.expiry) { $0.writeVarint($1) }
             }
         default: break
         }
         endFields()
     }
 
-    public mutating func ledgerEvent(_ value: LedgerEvent) {
-        uint8(value.tag)
-        if case .accepted(let acceptance) = value { return self.acceptance(acceptance) }
-        if case .restored(let record) = value { return taskRecord(record) }
-        if case .acceptedTogether(let all) = value { return array(all) { $0.acceptance($1) } }
-        if case .bound(let bindings) = value { return array(bindings) { $0.keyBinding($1) } }
+    public mutating func writeLedgerEvent(_ value: LedgerEvent) {
+        writeUInt8(value.tag)
+        if case .accepted(let acceptance) = value { return self.writeAcceptance(acceptance) }
+        if case .restored(let record) = value { return writeTaskRecord(record) }
+        if case .acceptedTogether(let all) = value { return writeArray(all) { $0.writeAcceptance($1) } }
+        if case .keysBound(let bindings) = value { return writeArray(bindings) { $0.writeKeyBinding($1) } }
         guard let task = value.task else { preconditionFailure("an event of no task") }
-        taskID(task)
+        writeTaskID(task)
         switch value {
-        case .accepted, .restored, .acceptedTogether, .bound, .duplicateDiscarded, .forgotten:
+        case .accepted, .restored, .acceptedTogether, .keysBound, .duplicateDiscarded, .evicted:
             break
-        case .calledBack(_, let acceptance):
-            self.acceptance(acceptance)
+        case .callbackCreated(_, let acceptance):
+            self.writeAcceptance(acceptance)
         case .workflowFailing(_, let step, let at):
-            taskID(step)
-            timestamp(at)
+            writeTaskID(step)
+            writeTimestamp(at)
         case .workflowEnded(_, let status, let failure, let at, _):
-            uint8(status.rawValue)
-            optional(failure) { $0.taskFailure($1) }
-            timestamp(at)
+            writeUInt8(status.rawValue)
+            writeOptional(failure) { $0.writeTaskFailure($1) }
+            writeTimestamp(at)
         case .leased(_, let lease):
-            self.lease(lease)
+            self.writeLease(lease)
         case .started(_, let token, let at, _):
-            self.token(token)
-            timestamp(at)
+            self.writeFencingToken(token)
+            writeTimestamp(at)
         case .completed(_, let token, let result, let executor, let at):
-            self.token(token)
-            taskResult(result)
-            nodeName(executor)
-            timestamp(at)
+            self.writeFencingToken(token)
+            writeTaskResult(result)
+            writeNodeName(executor)
+            writeTimestamp(at)
         case .failed(_, let token, let failure, let executor, let at):
-            self.token(token)
-            taskFailure(failure)
-            optional(executor) { $0.nodeName($1) }
-            timestamp(at)
+            self.writeFencingToken(token)
+            writeTaskFailure(failure)
+            writeOptional(executor) { $0.writeNodeName($1) }
+            writeTimestamp(at)
         case .rescheduled(_, let token, let failure, let due, let at):
-            self.token(token)
-            taskFailure(failure)
-            instant(due)
-            timestamp(at)
+            self.writeFencingToken(token)
+            writeTaskFailure(failure)
+            writeInstant(due)
+            writeTimestamp(at)
         case .interrupted(_, let token, let isBlamed, let at):
-            self.token(token)
-            bool(isBlamed)
-            timestamp(at)
-        case .saved(_, let token, let checkpoint):
-            self.token(token)
-            byteString(checkpoint)
+            self.writeFencingToken(token)
+            writeBool(isBlamed)
+            writeTimestamp(at)
+        case .checkpointSaved(_, let token, let checkpoint):
+            self.writeFencingToken(token)
+            writeByteString(checkpoint)
         case .amended(_, let change):
-            amendment(change)
+            writeAmendment(change)
         case .suspended(_, let token, let suspension, let due, let at):
-            self.token(token)
-            self.suspension(suspension)
-            instant(due)
-            timestamp(at)
+            self.writeFencingToken(token)
+            self.writeSuspension(suspension)
+            writeInstant(due)
+            writeTimestamp(at)
         case .cancelRequested(_, let at), .cancelled(_, let at), .expired(_, let at), .released(_, let at):
-            timestamp(at)
+            writeTimestamp(at)
         case .changed(_, let priority, let due, let at):
-            self.priority(priority)
-            optional(due) { $0.instant($1) }
-            timestamp(at)
+            self.writePriority(priority)
+            writeOptional(due) { $0.writeInstant($1) }
+            writeTimestamp(at)
         case .retried(_, let run, let enqueuedAt, let at, _):
-            varint(UInt64(run))
-            instant(enqueuedAt)
-            timestamp(at)
+            writeVarint(UInt64(run))
+            writeInstant(enqueuedAt)
+            writeTimestamp(at)
         case .resultMoved(_, let token, let holders):
-            self.token(token)
-            array(holders) { $0.storeHolder($1) }
+            self.writeFencingToken(token)
+            writeArray(holders) { $0.writeStoreHolder($1) }
         case .dependencyEnded(_, let parent, let outcome, let at):
-            taskID(parent)
-            parentOutcome(outcome)
-            timestamp(at)
+            writeTaskID(parent)
+            writeParentOutcome(outcome)
+            writeTimestamp(at)
         }
     }
 }
 
 extension ByteReader {
     /// A term above which there can be others.
-    mutating func term() throws(WireError) -> Term { Term(try number(upTo: Limits.placeNumber, "term")) }
-
-    public mutating func place() throws(WireError) -> Place {
-        Place(term: try term(), sequence: try number(upTo: Limits.placeNumber, "sequence number"))
+    mutating func readTerm() throws(WireError) -> Term {
+        Term(try readBoundedVarint(upTo: Limits.logPositionNumber, "term"))
     }
 
-    public mutating func ledgerEntry() throws(WireError) -> LedgerEntry {
-        var entry = LedgerEntry(place: try place(), event: try ledgerEvent())
-        try fields { reader, number throws(WireError) in
+    public mutating func readLogPosition() throws(WireError) -> LogPosition {
+        LogPosition(
+            term: try readTerm(), sequence: try readBoundedVarint(upTo: Limits.logPositionNumber, "sequence number"))
+    }
+
+    public mutating func readLedgerEntry() throws(WireError) -> LedgerEntry {
+        var entry = LedgerEntry(position: try readLogPosition(), event: try readLedgerEvent())
+        try readFields { reader, number throws(WireError) in
             switch (number, entry.event) {
             case (1, .workflowEnded(let id, let status, let failure, let at, _)):
-                entry.event = .workflowEnded(id, status, failure, at: at, steps: try reader.counter("steps"))
+                entry.event = .workflowEnded(id, status, failure, at: at, steps: try reader.readCounter("steps"))
             case (2, .started(let id, let token, let at, _)):
-                entry.event = .started(id, token, at: at, silence: try reader.varint32("duration of a lease"))
+                entry.event = .started(
+                    id, token, at: at, workerLeaseMilliseconds: try reader.readVarint32("duration of a lease"))
             case (3, .retried(let id, let run, let enqueuedAt, let at, _)):
                 let timing = RunTiming(
-                    due: try reader.optionalInstant(), expires: try reader.optionalInstant(),
-                    expiry: try reader.optional { reader throws(WireError) in try reader.period("expiry") })
+                    due: try reader.readOptionalInstant(), expires: try reader.readOptionalInstant(),
+                    expiry: try reader.readOptional { reader throws(WireError) in
+                        try reader.readPeriodMilliseconds("expiry")
+                    })
                 entry.event = .retried(id, run: run, enqueuedAt: enqueuedAt, at: at, timing: timing)
             default: return false
             }
@@ -130,47 +136,56 @@ extension ByteReader {
         return entry
     }
 
-    public mutating func ledgerEvent() throws(WireError) -> LedgerEvent {
-        switch try uint8() {
-        case 1: .accepted(try acceptance())
-        case 2: .leased(try taskID(), try lease())
-        case 3: .started(try taskID(), try attemptToken(), at: try timestamp())
+    public mutating func readLedgerEvent() throws(WireError) -> LedgerEvent {
+        switch try readUInt8() {
+        case 1: .accepted(try readAcceptance())
+        case 2: .leased(try readTaskID(), try readLease())
+        case 3: .started(try readTaskID(), try readBoundedFencingToken(), at: try readTimestamp())
         case 4:
             .completed(
-                try taskID(), try attemptToken(), result: try taskResult(),
-                by: try nodeName(), at: try timestamp())
+                try readTaskID(), try readBoundedFencingToken(), result: try readTaskResult(),
+                by: try readNodeName(), at: try readTimestamp())
         case 5:
             .failed(
-                try taskID(), try attemptToken(), try taskFailure(),
-                by: try optional { (reader) throws(WireError) in try reader.nodeName() }, at: try timestamp())
+                try readTaskID(), try readBoundedFencingToken(), try readTaskFailure(),
+                by: try readOptional { (reader) throws(WireError) in try reader.readNodeName() },
+                at: try readTimestamp())
         case 6:
             .rescheduled(
-                try taskID(), try attemptToken(), try taskFailure(), due: try instant(), at: try timestamp())
-        case 7: .interrupted(try taskID(), try attemptToken(), isBlamed: try bool(), at: try timestamp())
-        case 8: .cancelRequested(try taskID(), at: try timestamp())
-        case 9: .cancelled(try taskID(), at: try timestamp())
-        case 10: .expired(try taskID(), at: try timestamp())
-        case 11: .duplicateDiscarded(try taskID())
-        case 12: .forgotten(try taskID())
-        case 13: .changed(try taskID(), try priority(), due: try optionalInstant(), at: try timestamp())
-        case 14: .retried(try taskID(), run: try counter("run"), enqueuedAt: try instant(), at: try timestamp())
+                try readTaskID(), try readBoundedFencingToken(), try readTaskFailure(), due: try readInstant(),
+                at: try readTimestamp())
+        case 7:
+            .interrupted(
+                try readTaskID(), try readBoundedFencingToken(), isBlamed: try readBool(), at: try readTimestamp())
+        case 8: .cancelRequested(try readTaskID(), at: try readTimestamp())
+        case 9: .cancelled(try readTaskID(), at: try readTimestamp())
+        case 10: .expired(try readTaskID(), at: try readTimestamp())
+        case 11: .duplicateDiscarded(try readTaskID())
+        case 12: .evicted(try readTaskID())
+        case 13: .changed(try readTaskID(), try readPriority(), due: try readOptionalInstant(), at: try readTimestamp())
+        case 14:
+            .retried(
+                try readTaskID(), run: try readCounter("run"), enqueuedAt: try readInstant(), at: try readTimestamp())
         case 21:
-            .dependencyEnded(try taskID(), try taskID(), try parentOutcome(), at: try timestamp())
-        case 22: .acceptedTogether(try acceptedTogether())
-        case 23: .workflowFailing(try taskID(), by: try taskID(), at: try timestamp())
+            .dependencyEnded(try readTaskID(), try readTaskID(), try readParentOutcome(), at: try readTimestamp())
+        case 22: .acceptedTogether(try readWorkflowAcceptances())
+        case 23: .workflowFailing(try readTaskID(), by: try readTaskID(), at: try readTimestamp())
         case 24:
             .workflowEnded(
-                try taskID(), try finalStatus(),
-                try optional { (reader) throws(WireError) in try reader.taskFailure() }, at: try timestamp())
-        case 40: .restored(try taskRecord())
-        case 15: .bound(try keyBindings())
-        case 25: .resultMoved(try taskID(), try attemptToken(), to: try resultHolders())
-        case 27: .saved(try taskID(), try attemptToken(), try checkpoint())
-        case 26: .calledBack(try taskID(), try acceptance())
-        case 28: .amended(try taskID(), try amendment())
+                try readTaskID(), try readFinalStatus(),
+                try readOptional { (reader) throws(WireError) in try reader.readTaskFailure() }, at: try readTimestamp()
+            )
+        case 40: .restored(try readTaskRecord())
+        case 15: .keysBound(try readKeyBindings())
+        case 25: .resultMoved(try readTaskID(), try readBoundedFencingToken(), to: try readResultHolders())
+        case 27: .checkpointSaved(try readTaskID(), try readBoundedFencingToken(), try readCheckpoint())
+        case 26: .callbackCreated(try readTaskID(), try readAcceptance())
+        case 28: .amended(try readTaskID(), try readAmendment())
         case 29:
-            .suspended(try taskID(), try attemptToken(), try suspension(), due: try instant(), at: try timestamp())
-        case 30: .released(try taskID(), at: try timestamp())
+            .suspended(
+                try readTaskID(), try readBoundedFencingToken(), try readSuspension(), due: try readInstant(),
+                at: try readTimestamp())
+        case 30: .released(try readTaskID(), at: try readTimestamp())
         // It cannot be skipped: what follows it would mean something else. So no version writes a new kind before all
         // members of the cluster can read it.
         default: throw .invalid("kind of ledger event")
@@ -193,7 +208,7 @@ extension LedgerEvent {
         case .cancelled: 9
         case .expired: 10
         case .duplicateDiscarded: 11
-        case .forgotten: 12
+        case .evicted: 12
         case .changed: 13
         case .retried: 14
         case .dependencyEnded: 21
@@ -202,9 +217,9 @@ extension LedgerEvent {
         case .workflowEnded: 24
         case .resultMoved: 25
         case .restored: 40
-        case .bound: 15
-        case .calledBack: 26
-        case .saved: 27
+        case .keysBound: 15
+        case .callbackCreated: 26
+        case .checkpointSaved: 27
         case .amended: 28
         case .suspended: 29
         case .released: 30
@@ -214,5 +229,5 @@ extension LedgerEvent {
 
 extension Limits {
     /// Terms and sequence numbers that a peer may speak of: the next one never overflows.
-    static let placeNumber: UInt64 = 1 << 62
+    static let logPositionNumber: UInt64 = 1 << 62
 }

@@ -4,16 +4,16 @@ public import ApusTaskLedger
 // Tasks that wait for others. About 17 bytes a parent.
 
 /// What a node says of tasks that another one asks after, for those that wait for them.
-public enum ParentAnswer: Hashable, Sendable {
+public enum ParentReply: Hashable, Sendable {
     case ended(ParentOutcome)
     /// It has not, or that is not committed. Who has asked will be told.
-    case open
+    case unfinished
     /// None of the ledgers that it serves has it.
     case unknown
 }
 
 /// A task that has ended, for somebody who has asked.
-public struct ParentNews: Hashable, Sendable {
+public struct ParentUpdate: Hashable, Sendable {
     public var parent: TaskID
     public var outcome: ParentOutcome
 
@@ -24,82 +24,82 @@ public struct ParentNews: Hashable, Sendable {
 }
 
 extension ByteWriter {
-    mutating func dependencies(_ value: TaskDependencies) {
-        array(value.parents) { $0.taskID($1) }
+    mutating func writeDependencies(_ value: TaskDependencies) {
+        writeArray(value.parents) { $0.writeTaskID($1) }
         guard !value.parents.isEmpty else { return }
-        uint8(value.onFailure.rawValue)
-        optional(value.needed) { $0.varint(UInt64($1)) }
+        writeUInt8(value.onFailure.rawValue)
+        writeOptional(value.needed) { $0.writeVarint(UInt64($1)) }
     }
 
-    public mutating func parentOutcome(_ value: ParentOutcome) {
-        uint8(value.end.rawValue)
-        optional(value.result) { $0.byteString($1) }
-        varint(UInt64(value.resultBytes))
-        optional(value.failure) { $0.taskFailure($1) }
+    public mutating func writeParentOutcome(_ value: ParentOutcome) {
+        writeUInt8(value.end.rawValue)
+        writeOptional(value.result) { $0.writeByteString($1) }
+        writeVarint(UInt64(value.resultBytes))
+        writeOptional(value.failure) { $0.writeTaskFailure($1) }
     }
 
-    mutating func parentOutcomes(_ values: [ParentOutcome?]) {
-        array(values) { $0.optional($1) { $0.parentOutcome($1) } }
+    mutating func writeParentOutcomes(_ values: [ParentOutcome?]) {
+        writeArray(values) { $0.writeOptional($1) { $0.writeParentOutcome($1) } }
     }
 
-    public mutating func parentAnswer(_ value: ParentAnswer) {
+    public mutating func writeParentReply(_ value: ParentReply) {
         switch value {
         case .ended(let outcome):
-            uint8(1)
-            parentOutcome(outcome)
-        case .open: uint8(2)
-        case .unknown: uint8(3)
+            writeUInt8(1)
+            writeParentOutcome(outcome)
+        case .unfinished: writeUInt8(2)
+        case .unknown: writeUInt8(3)
         }
     }
 
-    public mutating func parentNews(_ value: ParentNews) {
-        taskID(value.parent)
-        parentOutcome(value.outcome)
+    public mutating func writeParentUpdate(_ value: ParentUpdate) {
+        writeTaskID(value.parent)
+        writeParentOutcome(value.outcome)
     }
 }
 
 extension ByteReader {
-    mutating func dependencies() throws(WireError) -> TaskDependencies {
-        let parents = try array(upTo: Limits.dependencies, "dependencies") { reader throws(WireError) in
-            try reader.taskID()
+    mutating func readDependencies() throws(WireError) -> TaskDependencies {
+        let parents = try readArray(upTo: Limits.dependencies, "dependencies") { reader throws(WireError) in
+            try reader.readTaskID()
         }
         guard !parents.isEmpty else { return .none }
-        guard let policy = TaskDependencies.FailurePolicy(rawValue: try uint8()) else {
+        guard let policy = TaskDependencies.FailurePolicy(rawValue: try readUInt8()) else {
             throw .invalid("policy of dependencies")
         }
         return TaskDependencies(
             parents: parents, onFailure: policy,
-            needed: try optional { reader throws(WireError) in
-                UInt16(try reader.number(upTo: UInt64(Limits.dependencies), "needed dependencies"))
+            needed: try readOptional { reader throws(WireError) in
+                UInt16(try reader.readBoundedVarint(upTo: UInt64(Limits.dependencies), "needed dependencies"))
             })
     }
 
-    public mutating func parentOutcome() throws(WireError) -> ParentOutcome {
-        guard let end = ParentOutcome.End(rawValue: try uint8()) else { throw .invalid("dependency status") }
+    public mutating func readParentOutcome() throws(WireError) -> ParentOutcome {
+        guard let end = ParentOutcome.End(rawValue: try readUInt8()) else { throw .invalid("dependency status") }
         return ParentOutcome(
             end: end,
-            result: try optional { reader throws(WireError) in
-                try reader.byteString(upTo: Limits.parentResultBytes, "result of a parent")
-            }, resultBytes: try varint32("bytes of a parent's result"),
-            failure: try optional { reader throws(WireError) in try reader.taskFailure() })
+            result: try readOptional { reader throws(WireError) in
+                try reader.readByteString(upTo: Limits.parentResultBytes, "result of a parent")
+            }, resultBytes: try readVarint32("bytes of a parent's result"),
+            failure: try readOptional { reader throws(WireError) in try reader.readTaskFailure() })
     }
 
-    mutating func parentOutcomes() throws(WireError) -> [ParentOutcome?] {
-        try array(upTo: Limits.dependencies, "dependency results") { reader throws(WireError) in
-            try reader.optional { reader throws(WireError) in try reader.parentOutcome() }
+    mutating func readParentOutcomes() throws(WireError) -> [ParentOutcome?] {
+        try readArray(upTo: Limits.dependencies, "dependency results") { reader throws(WireError) in
+            try reader.readOptional { reader throws(WireError) in try reader.readParentOutcome() }
         }
     }
 
-    public mutating func parentAnswer() throws(WireError) -> ParentAnswer {
-        switch try uint8() {
-        case 1: .ended(try parentOutcome())
-        case 2: .open
+    public mutating func readParentReply() throws(WireError) -> ParentReply {
+        switch try readUInt8() {
+        case 1: .ended(try readParentOutcome())
+        case 2: .unfinished
         case 3: .unknown
         default: throw .invalid("dependency reply")
         }
     }
 
-    public mutating func parentNews() throws(WireError) -> ParentNews {
-        ParentNews(parent: try taskID(), outcome: try parentOutcome())
+    public mutating func readParentUpdate() throws(WireError) -> ParentUpdate {
+        ParentUpdate(parent: try readTaskID(), outcome: try readParentOutcome())
     }
 }

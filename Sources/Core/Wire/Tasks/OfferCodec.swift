@@ -4,57 +4,60 @@ public import ApusTaskLedger
 // The last fields of a worker's visit and of its answer. Who does not know them gives its own next tasks, and tells of none.
 
 extension ByteWriter {
-    public mutating func visitFields(_ visit: WorkerVisit) {
-        field(1, visit.chosen, unless: []) { writer, tasks in writer.array(tasks) { $0.taskID($1) } }
-        field(2, visit.offers, unless: 0) { $0.varint(UInt64(max(0, $1))) }
-        field(3, visit.bound) { $0.instant($1) }
+    public mutating func writeLeaseRequestFields(_ visit: WorkerLeaseRequest) {
+        writeField(1, visit.preferredTasks, unless: []) { writer, tasks in
+            writer.writeArray(tasks) { $0.writeTaskID($1) }
+        }
+        writeField(2, visit.offerLimit, unless: 0) { $0.writeVarint(UInt64(max(0, $1))) }
+        writeField(3, visit.sortKeyLimit) { $0.writeInstant($1) }
     }
 
-    public mutating func grantFields(_ grant: WorkerGrant) {
-        field(1, grant.offers) { writer, offers in
-            writer.bool(offers.isCut)
-            writer.array(offers.tasks) { $0.offer($1) }
+    public mutating func writeWorkerGrantFields(_ grant: WorkerGrant) {
+        writeField(1, grant.offers) { writer, offers in
+            writer.writeBool(offers.isTruncated)
+            writer.writeArray(offers.tasks) { $0.writeOffer($1) }
         }
     }
 
-    private mutating func offer(_ offer: Offer) {
-        taskID(offer.id)
-        priority(offer.priority)
-        instant(offer.enqueuedAt)
-        string(offer.type)
-        string(offer.queue)
-        string(offer.key)
+    private mutating func writeOffer(_ offer: Offer) {
+        writeTaskID(offer.id)
+        writePriority(offer.priority)
+        writeInstant(offer.enqueuedAt)
+        writeString(offer.type)
+        writeString(offer.queue)
+        writeString(offer.fairnessKey)
         endFields()
     }
 }
 
 extension ByteReader {
-    public mutating func visitFields(of visit: inout WorkerVisit) throws(WireError) {
+    public mutating func readLeaseRequestFields(of visit: inout WorkerLeaseRequest) throws(WireError) {
         var (chosen, offers, bound): ([TaskID], Int, Instant?) = ([], 0, nil)
-        try fields(isLast: true) { reader, number throws(WireError) in
+        try readFields(isLast: true) { reader, number throws(WireError) in
             switch number {
             case 1:
-                chosen = try reader.array(upTo: Limits.offers.upperBound, "chosen tasks") { reader throws(WireError) in
-                    try reader.taskID()
+                chosen = try reader.readArray(upTo: Limits.offers.upperBound, "chosen tasks") {
+                    reader throws(WireError) in
+                    try reader.readTaskID()
                 }
-            case 2: offers = Int(min(try reader.varint(), UInt64(Limits.offers.upperBound)))  // Holds: it is bounded.
-            case 3: bound = try reader.instant()
+            case 2: offers = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: it is bounded.
+            case 3: bound = try reader.readInstant()
             default: return false
             }
             return true
         }
-        visit.chosen = chosen
-        visit.offers = offers
-        visit.bound = bound
+        visit.preferredTasks = chosen
+        visit.offerLimit = offers
+        visit.sortKeyLimit = bound
     }
 
-    public mutating func grantFields(of grant: inout WorkerGrant) throws(WireError) {
+    public mutating func readWorkerGrantFields(of grant: inout WorkerGrant) throws(WireError) {
         var found: Offers?
-        try fields(isLast: true) { reader, number throws(WireError) in
+        try readFields(isLast: true) { reader, number throws(WireError) in
             guard number == 1 else { return false }
-            var offers = Offers(isCut: try reader.bool())
-            offers.tasks = try reader.array(upTo: Limits.offers.upperBound, "offers") { reader throws(WireError) in
-                try reader.offer()
+            var offers = Offers(isTruncated: try reader.readBool())
+            offers.tasks = try reader.readArray(upTo: Limits.offers.upperBound, "offers") { reader throws(WireError) in
+                try reader.readOffer()
             }
             found = offers
             return true
@@ -62,12 +65,13 @@ extension ByteReader {
         grant.offers = found
     }
 
-    private mutating func offer() throws(WireError) -> Offer {
-        let (id, priority, enqueuedAt) = (try taskID(), try priority(), try instant())
+    private mutating func readOffer() throws(WireError) -> Offer {
+        let (id, priority, enqueuedAt) = (try readTaskID(), try readPriority(), try readInstant())
         let offer = Offer(
-            id: id, type: try string(upTo: Limits.nameBytes, "task type"),
-            queue: try string(upTo: Limits.nameBytes, "queue"),
-            key: try string(upTo: Limits.fairnessKeyBytes, "fairness key"), priority: priority, enqueuedAt: enqueuedAt)
+            id: id, type: try readString(upTo: Limits.nameBytes, "task type"),
+            queue: try readString(upTo: Limits.nameBytes, "queue"),
+            fairnessKey: try readString(upTo: Limits.fairnessKeyBytes, "fairness key"), priority: priority,
+            enqueuedAt: enqueuedAt)
         try skipFields()
         return offer
     }

@@ -4,7 +4,7 @@ public import ApusTaskLedger
 // Results, in the ledger and detached, and the messages by which nodes hand detached ones to each other.
 
 /// Asks a node to keep a result: sent in parts, one after the other; the last one is answered when all of it is durable.
-public struct KeepRequest: Hashable, Sendable {
+public struct StoreResultRequest: Hashable, Sendable {
     public var id: ResultID
     public var byteCount: UInt32
     /// Where the part begins.
@@ -20,7 +20,7 @@ public struct KeepRequest: Hashable, Sendable {
 }
 
 /// Asks a node for a part of a result that it keeps.
-public struct ReadRequest: Hashable, Sendable {
+public struct FetchResultRequest: Hashable, Sendable {
     public var id: ResultID
     public var offset: UInt32
 
@@ -31,7 +31,7 @@ public struct ReadRequest: Hashable, Sendable {
 }
 
 /// Asks a node to read a result that it keeps, and to compare it with what it should be.
-public struct ScrubRequest: Hashable, Sendable {
+public struct ScrubResultRequest: Hashable, Sendable {
     public var id: ResultID
     public var byteCount: UInt32
     public var checksum: UInt32
@@ -44,103 +44,103 @@ public struct ScrubRequest: Hashable, Sendable {
 }
 
 extension ByteWriter {
-    public mutating func taskResult(_ value: TaskResult) {
+    public mutating func writeTaskResult(_ value: TaskResult) {
         switch value {
         case .inline(let bytes):
-            uint8(1)
-            byteString(bytes)
+            writeUInt8(1)
+            writeByteString(bytes)
         case .detached(let result):
-            uint8(2)
-            varint(UInt64(result.byteCount))
-            uint32(result.checksum)
-            array(result.holders) { $0.storeHolder($1) }
+            writeUInt8(2)
+            writeVarint(UInt64(result.byteCount))
+            writeUInt32(result.checksum)
+            writeArray(result.holders) { $0.writeStoreHolder($1) }
         }
     }
 
-    public mutating func resultID(_ value: ResultID) {
-        taskID(value.task)
-        token(value.token)
+    public mutating func writeResultID(_ value: ResultID) {
+        writeTaskID(value.task)
+        writeFencingToken(value.token)
     }
 
-    public mutating func keepRequest(_ value: KeepRequest) {
-        resultID(value.id)
-        varint(UInt64(value.byteCount))
-        varint(UInt64(value.offset))
-        byteString(value.part)
+    public mutating func writeStoreResultRequest(_ value: StoreResultRequest) {
+        writeResultID(value.id)
+        writeVarint(UInt64(value.byteCount))
+        writeVarint(UInt64(value.offset))
+        writeByteString(value.part)
     }
 
-    public mutating func readRequest(_ value: ReadRequest) {
-        resultID(value.id)
-        varint(UInt64(value.offset))
+    public mutating func writeFetchResultRequest(_ value: FetchResultRequest) {
+        writeResultID(value.id)
+        writeVarint(UInt64(value.offset))
     }
 
-    public mutating func scrubRequest(_ value: ScrubRequest) {
-        resultID(value.id)
-        varint(UInt64(value.byteCount))
-        uint32(value.checksum)
+    public mutating func writeScrubResultRequest(_ value: ScrubResultRequest) {
+        writeResultID(value.id)
+        writeVarint(UInt64(value.byteCount))
+        writeUInt32(value.checksum)
     }
 }
 
 extension ByteReader {
-    public mutating func taskResult() throws(WireError) -> TaskResult {
-        switch try uint8() {
-        case 1: .inline(try byteString(upTo: Limits.inlineResultBytes, "result"))
+    public mutating func readTaskResult() throws(WireError) -> TaskResult {
+        switch try readUInt8() {
+        case 1: .inline(try readByteString(upTo: Limits.inlineResultBytes, "result"))
         case 2:
             .detached(
                 DetachedResult(
-                    byteCount: try resultBytes(), checksum: try uint32(), holders: try resultHolders()))
+                    byteCount: try readResultByteCount(), checksum: try readUInt32(), holders: try readResultHolders()))
         default: throw .invalid("result")
         }
     }
 
-    mutating func resultHolders() throws(WireError) -> [StoreHolder] {
-        let holders = try array(upTo: Limits.copies, "holders of a result") { reader throws(WireError) in
-            try reader.storeHolder()
+    mutating func readResultHolders() throws(WireError) -> [StoreHolder] {
+        let holders = try readArray(upTo: Limits.copies, "holders of a result") { reader throws(WireError) in
+            try reader.readStoreHolder()
         }
         guard !holders.isEmpty else { throw .invalid("holders of a result") }
         return holders
     }
 
-    private mutating func resultBytes() throws(WireError) -> UInt32 {
-        UInt32(try number(upTo: UInt64(Limits.resultBytes), "bytes of a result"))
+    private mutating func readResultByteCount() throws(WireError) -> UInt32 {
+        UInt32(try readBoundedVarint(upTo: UInt64(Limits.resultBytes), "bytes of a result"))
     }
 
-    public mutating func resultID() throws(WireError) -> ResultID {
-        ResultID(task: try taskID(), token: try attemptToken())
+    public mutating func readResultID() throws(WireError) -> ResultID {
+        ResultID(task: try readTaskID(), token: try readBoundedFencingToken())
     }
 
-    public mutating func keepRequest() throws(WireError) -> KeepRequest {
-        let request = KeepRequest(
-            id: try resultID(), byteCount: try resultBytes(), offset: try resultBytes(),
-            part: try byteString(upTo: Limits.resultPartBytes, "part of a result"))
+    public mutating func readStoreResultRequest() throws(WireError) -> StoreResultRequest {
+        let request = StoreResultRequest(
+            id: try readResultID(), byteCount: try readResultByteCount(), offset: try readResultByteCount(),
+            part: try readByteString(upTo: Limits.resultPartBytes, "part of a result"))
         guard Int(request.offset) + request.part.count <= Int(request.byteCount), !request.part.isEmpty else {
             throw .invalid("part of a result")
         }
         return request
     }
 
-    public mutating func readRequest() throws(WireError) -> ReadRequest {
-        ReadRequest(id: try resultID(), offset: try resultBytes())
+    public mutating func readFetchResultRequest() throws(WireError) -> FetchResultRequest {
+        FetchResultRequest(id: try readResultID(), offset: try readResultByteCount())
     }
 
     /// What is answered to a `ReadRequest`; nil: it is not there.
-    public mutating func resultPart() throws(WireError) -> [UInt8]? {
-        try optional { reader throws(WireError) in
-            try reader.byteString(upTo: Limits.resultPartBytes, "part of a result")
+    public mutating func readResultPart() throws(WireError) -> [UInt8]? {
+        try readOptional { reader throws(WireError) in
+            try reader.readByteString(upTo: Limits.resultPartBytes, "part of a result")
         }
     }
 
-    public mutating func scrubRequest() throws(WireError) -> ScrubRequest {
-        ScrubRequest(id: try resultID(), byteCount: try resultBytes(), checksum: try uint32())
+    public mutating func readScrubResultRequest() throws(WireError) -> ScrubResultRequest {
+        ScrubResultRequest(id: try readResultID(), byteCount: try readResultByteCount(), checksum: try readUInt32())
     }
 
-    public mutating func copyState() throws(WireError) -> CopyState {
-        guard let state = CopyState(rawValue: try uint8()) else { throw .invalid("state of a copy") }
+    public mutating func readCopyState() throws(WireError) -> CopyState {
+        guard let state = CopyState(rawValue: try readUInt8()) else { throw .invalid("state of a copy") }
         return state
     }
 
-    public mutating func resultNeed() throws(WireError) -> ResultNeed {
-        guard let need = ResultNeed(rawValue: try uint8()) else { throw .invalid("result retention state") }
+    public mutating func readResultRetentionState() throws(WireError) -> ResultNeed {
+        guard let need = ResultNeed(rawValue: try readUInt8()) else { throw .invalid("result retention state") }
         return need
     }
 }
@@ -149,5 +149,5 @@ extension Limits {
     /// One message carries so much of a detached result: others on the same link do not wait for long.
     public static let resultPartBytes = 256 << 10
     /// Detached results that one message asks after.
-    public static let askedResults = 1000
+    public static let resultsPerRequest = 1000
 }

@@ -4,7 +4,7 @@ public import ApusTaskLedger
 // What tasks are in their workflows.
 
 /// More tasks for a workflow.
-public struct ExtensionRequest: Hashable, Sendable {
+public struct WorkflowExtensionRequest: Hashable, Sendable {
     public var workflow: TaskID
     /// As many as there are tasks.
     public var ids: [TaskID]
@@ -20,92 +20,93 @@ public struct ExtensionRequest: Hashable, Sendable {
 }
 
 extension ByteWriter {
-    private mutating func followUp(_ value: FollowUp) {
-        string(value.type)
-        byteString(value.payload)
-        string(value.queue)
-        priority(value.priority)
-        retryPolicy(value.retry)
-        varint(UInt64(value.timeout))
+    private mutating func writeFollowUp(_ value: FollowUp) {
+        writeString(value.type)
+        writeByteString(value.payload)
+        writeString(value.queue)
+        writePriority(value.priority)
+        writeRetryPolicy(value.retry)
+        writeVarint(UInt64(value.timeout))
         endFields()
     }
 
-    mutating func workflowPart(_ value: WorkflowPart) {
-        taskID(value.workflow)
-        string(value.ref)
+    mutating func writeWorkflowPart(_ value: WorkflowPart) {
+        writeTaskID(value.workflow)
+        writeString(value.ref)
         switch value.role {
         case .root(let plan):
-            uint8(1)
-            bool(plan.stopsOnFailure)
-            array(plan.callbacks) { writer, callback in
-                writer.uint8(callback.occasion.rawValue)
-                writer.followUp(callback.followUp)
+            writeUInt8(1)
+            writeBool(plan.stopsOnFailure)
+            writeArray(plan.callbacks) { writer, callback in
+                writer.writeUInt8(callback.occasion.rawValue)
+                writer.writeFollowUp(callback.followUp)
             }
-        case .step: uint8(2)
+        case .step: writeUInt8(2)
         case .compensation(let step):
-            uint8(3)
-            taskID(step)
+            writeUInt8(3)
+            writeTaskID(step)
         case .callback(let occasion):
-            uint8(4)
-            uint8(occasion.rawValue)
+            writeUInt8(4)
+            writeUInt8(occasion.rawValue)
         }
-        optional(value.compensation) { $0.followUp($1) }
+        writeOptional(value.compensation) { $0.writeFollowUp($1) }
     }
 
-    public mutating func extensionRequest(_ value: ExtensionRequest) {
-        taskID(value.workflow)
-        array(value.ids) { $0.taskID($1) }
-        array(value.specs) { $0.taskSpec($1) }
-        field(1, value.isLastPart, unless: false) { $0.bool($1) }
+    public mutating func writeWorkflowExtensionRequest(_ value: WorkflowExtensionRequest) {
+        writeTaskID(value.workflow)
+        writeArray(value.ids) { $0.writeTaskID($1) }
+        writeArray(value.specs) { $0.writeTaskSpec($1) }
+        writeField(1, value.isLastPart, unless: false) { $0.writeBool($1) }
     }
 
     /// A workflow, and its tasks.
-    public mutating func workflow(_ records: [TaskRecord]?) {
-        optional(records) { $0.array($1) { $0.taskRecord($1) } }
+    public mutating func writeWorkflowRecords(_ records: [TaskRecord]?) {
+        writeOptional(records) { $0.writeArray($1) { $0.writeTaskRecord($1) } }
     }
 }
 
 extension ByteReader {
-    private mutating func followUp() throws(WireError) -> FollowUp {
+    private mutating func readFollowUp() throws(WireError) -> FollowUp {
         let followUp = FollowUp(
-            type: try taskType(), payload: try byteString(upTo: Limits.payloadBytes, "payload"), queue: try queue(),
-            priority: try priority(), retry: try retryPolicy(), timeout: try timeout())
+            type: try readTaskType(), payload: try readByteString(upTo: Limits.payloadBytes, "payload"),
+            queue: try readTaskQueueName(),
+            priority: try readPriority(), retry: try readRetryPolicy(), timeout: try readTimeout())
         try skipFields()
         return followUp
     }
 
-    private mutating func occasion() throws(WireError) -> WorkflowPlan.Occasion {
-        guard let occasion = WorkflowPlan.Occasion(rawValue: try uint8()) else { throw .invalid("occasion") }
+    private mutating func readCallbackEvent() throws(WireError) -> WorkflowPlan.Occasion {
+        guard let occasion = WorkflowPlan.Occasion(rawValue: try readUInt8()) else { throw .invalid("occasion") }
         return occasion
     }
 
-    mutating func workflowPart() throws(WireError) -> WorkflowPart {
-        let workflow = try taskID()
-        let ref = try string(upTo: Limits.readableRefBytes, "ref")
+    mutating func readWorkflowPart() throws(WireError) -> WorkflowPart {
+        let workflow = try readTaskID()
+        let ref = try readString(upTo: Limits.readableRefBytes, "ref")
         let role: WorkflowPart.Role
-        switch try uint8() {
+        switch try readUInt8() {
         case 1:
             role = .root(
                 WorkflowPlan(
-                    stopsOnFailure: try bool(),
-                    callbacks: try array(upTo: WorkflowPlan.Occasion.allCases.count, "callbacks") {
+                    stopsOnFailure: try readBool(),
+                    callbacks: try readArray(upTo: WorkflowPlan.Occasion.allCases.count, "callbacks") {
                         reader throws(WireError) in
-                        WorkflowPlan.Callback(try reader.occasion(), try reader.followUp())
+                        WorkflowPlan.Callback(try reader.readCallbackEvent(), try reader.readFollowUp())
                     }))
         case 2: role = .step
-        case 3: role = .compensation(try taskID())
-        case 4: role = .callback(try occasion())
+        case 3: role = .compensation(try readTaskID())
+        case 4: role = .callback(try readCallbackEvent())
         default: throw .invalid("role in a workflow")
         }
         return WorkflowPart(
             workflow: workflow, ref: ref, role: role,
-            compensation: try optional { reader throws(WireError) in try reader.followUp() })
+            compensation: try readOptional { reader throws(WireError) in try reader.readFollowUp() })
     }
 
     /// Tasks of one workflow, and itself before them, perhaps.
-    mutating func acceptedTogether() throws(WireError) -> [Acceptance] {
-        let all = try array(upTo: Limits.readableWorkflowTasks, "tasks of a workflow") { reader throws(WireError) in
-            try reader.acceptance()
+    mutating func readWorkflowAcceptances() throws(WireError) -> [Acceptance] {
+        let all = try readArray(upTo: Limits.readableWorkflowTasks, "tasks of a workflow") { reader throws(WireError) in
+            try reader.readAcceptance()
         }
         guard let first = all.first, let workflow = first.spec.workflow?.workflow,
             first.spec.workflow?.isStep == true || first.spec.isWorkflow && first.id == workflow,
@@ -115,15 +116,16 @@ extension ByteReader {
         return all
     }
 
-    public mutating func extensionRequest() throws(WireError) -> ExtensionRequest {
-        var request = ExtensionRequest(
-            workflow: try taskID(),
-            ids: try array(upTo: Limits.workflowTasks, "ids") { reader throws(WireError) in try reader.taskID() },
-            specs: try array(upTo: Limits.workflowTasks, "tasks of a workflow") { reader throws(WireError) in
-                try reader.taskSpec()
+    public mutating func readWorkflowExtensionRequest() throws(WireError) -> WorkflowExtensionRequest {
+        var request = WorkflowExtensionRequest(
+            workflow: try readTaskID(),
+            ids: try readArray(upTo: Limits.workflowTasks, "ids") { reader throws(WireError) in try reader.readTaskID()
+            },
+            specs: try readArray(upTo: Limits.workflowTasks, "tasks of a workflow") { reader throws(WireError) in
+                try reader.readTaskSpec()
             })
-        try fields(isLast: true) { reader, number throws(WireError) in
-            if number == 1 { request.isLastPart = try reader.bool() }
+        try readFields(isLast: true) { reader, number throws(WireError) in
+            if number == 1 { request.isLastPart = try reader.readBool() }
             return number == 1
         }
         let isWhole = request.specs.allSatisfy {
@@ -135,20 +137,21 @@ extension ByteReader {
         return request
     }
 
-    public mutating func extensionDecision() throws(WireError) -> ExtensionDecision {
-        guard let decision = ExtensionDecision(rawValue: try uint8()) else { throw .invalid("decision") }
+    public mutating func readExtensionDecision() throws(WireError) -> ExtensionDecision {
+        guard let decision = ExtensionDecision(rawValue: try readUInt8()) else { throw .invalid("decision") }
         return decision
     }
 
-    mutating func finalStatus() throws(WireError) -> TaskStatus {
-        guard let status = TaskStatus(rawValue: try uint8()), status.isFinal else { throw .invalid("end") }
+    mutating func readFinalStatus() throws(WireError) -> TaskStatus {
+        guard let status = TaskStatus(rawValue: try readUInt8()), status.isFinal else { throw .invalid("end") }
         return status
     }
 
-    public mutating func workflow() throws(WireError) -> [TaskRecord]? {
-        try optional { reader throws(WireError) in
-            try reader.array(upTo: Limits.toldOfWorkflow, "tasks of a workflow") { reader throws(WireError) in
-                try reader.taskRecord()
+    public mutating func readWorkflowRecords() throws(WireError) -> [TaskRecord]? {
+        try readOptional { reader throws(WireError) in
+            try reader.readArray(upTo: Limits.reportedWorkflowRecords, "tasks of a workflow") {
+                reader throws(WireError) in
+                try reader.readTaskRecord()
             }
         }
     }
@@ -156,5 +159,5 @@ extension ByteReader {
 
 extension Limits {
     /// Records that tell of one workflow: its steps, their compensations, its callbacks, and some steps of each group.
-    static let toldOfWorkflow = 2 * workflowTasks + 8 + workflowGroups * toldOfGroup
+    static let reportedWorkflowRecords = 2 * workflowTasks + 8 + workflowGroups * sampledStepsPerGroup
 }

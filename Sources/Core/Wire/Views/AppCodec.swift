@@ -4,70 +4,70 @@ import ApusViews
 // What apps say of their types of tasks, queues and schedules.
 
 extension ByteWriter {
-    mutating func appSettings(_ value: AppSettings) {
-        string(value.name)
-        declared(value.types, value.queues)
-        array(value.schedules) { writer, schedule in
-            writer.string(schedule.name)
-            writer.uint64(schedule.version)
+    mutating func writeAppSettings(_ value: AppSettings) {
+        writeString(value.name)
+        writeDeclaredTypesAndQueues(value.types, value.queues)
+        writeArray(value.schedules) { writer, schedule in
+            writer.writeString(schedule.name)
+            writer.writeUInt64(schedule.version)
         }
         endFields()
     }
 
-    mutating func appDeclaration(_ value: AppDeclaration) {
-        string(value.name)
-        declared(value.types, value.queues)
-        array(value.schedules) { $0.scheduleSettings($1) }
+    mutating func writeAppDeclaration(_ value: AppDeclaration) {
+        writeString(value.name)
+        writeDeclaredTypesAndQueues(value.types, value.queues)
+        writeArray(value.schedules) { $0.writeScheduleSettings($1) }
         endFields()
     }
 
-    private mutating func declared(_ types: [AppSettings.TaskType], _ queues: [AppSettings.Queue]) {
-        array(types) { writer, type in
-            writer.string(type.name)
-            writer.byteString(type.defaults)
+    private mutating func writeDeclaredTypesAndQueues(_ types: [AppSettings.TaskType], _ queues: [AppSettings.Queue]) {
+        writeArray(types) { writer, type in
+            writer.writeString(type.name)
+            writer.writeByteString(type.defaults)
         }
-        array(queues) { writer, queue in
-            writer.string(queue.name)
-            writer.array(queue.fields) { $0.queueField($1) }
+        writeArray(queues) { writer, queue in
+            writer.writeString(queue.name)
+            writer.writeArray(queue.fields) { $0.writeQueueField($1) }
         }
     }
 }
 
 extension ByteReader {
-    mutating func appSettings() throws(WireError) -> AppSettings {
+    mutating func readAppSettings() throws(WireError) -> AppSettings {
         let app = AppSettings(
-            name: try settingName("app"), types: try declaredTypes(), queues: try declaredQueues(),
-            schedules: try array(upTo: Limits.declaredParts, "schedules") { (reader) throws(WireError) in
-                AppSettings.Schedule(name: try reader.settingName("schedule"), version: try reader.uint64())
+            name: try readSettingName("app"), types: try readDeclaredTypes(), queues: try readDeclaredQueues(),
+            schedules: try readArray(upTo: Limits.declaredParts, "schedules") { (reader) throws(WireError) in
+                AppSettings.Schedule(name: try reader.readSettingName("schedule"), version: try reader.readUInt64())
             })
         try skipFields()
         return app
     }
 
-    mutating func appDeclaration() throws(WireError) -> AppDeclaration {
+    mutating func readAppDeclaration() throws(WireError) -> AppDeclaration {
         let declaration = AppDeclaration(
-            name: try settingName("app"), types: try declaredTypes(), queues: try declaredQueues(),
-            schedules: try array(upTo: Limits.declaredParts, "schedules") { (reader) throws(WireError) in
-                try reader.scheduleSettings()
+            name: try readSettingName("app"), types: try readDeclaredTypes(), queues: try readDeclaredQueues(),
+            schedules: try readArray(upTo: Limits.declaredParts, "schedules") { (reader) throws(WireError) in
+                try reader.readScheduleSettings()
             })
         try skipFields()
         return declaration
     }
 
-    private mutating func declaredTypes() throws(WireError) -> [AppSettings.TaskType] {
-        try array(upTo: Limits.declaredParts, "types") { (reader) throws(WireError) in
+    private mutating func readDeclaredTypes() throws(WireError) -> [AppSettings.TaskType] {
+        try readArray(upTo: Limits.declaredParts, "types") { (reader) throws(WireError) in
             AppSettings.TaskType(
-                name: try reader.taskType(),
-                defaults: try reader.byteString(upTo: Limits.typeDefaultsBytes, "defaults of a type"))
+                name: try reader.readTaskType(),
+                defaults: try reader.readByteString(upTo: Limits.typeDefaultsBytes, "defaults of a type"))
         }
     }
 
-    private mutating func declaredQueues() throws(WireError) -> [AppSettings.Queue] {
-        try array(upTo: Limits.declaredParts, "queues") { (reader) throws(WireError) in
+    private mutating func readDeclaredQueues() throws(WireError) -> [AppSettings.Queue] {
+        try readArray(upTo: Limits.declaredParts, "queues") { (reader) throws(WireError) in
             AppSettings.Queue(
-                name: try reader.settingName("queue"),
-                fields: try reader.array(upTo: Limits.fieldsPerChange, "settings") { (reader) throws(WireError) in
-                    try reader.queueField()
+                name: try reader.readSettingName("queue"),
+                fields: try reader.readArray(upTo: Limits.fieldsPerChange, "settings") { (reader) throws(WireError) in
+                    try reader.readQueueField()
                 })
         }
     }

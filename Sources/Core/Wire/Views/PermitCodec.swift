@@ -4,39 +4,40 @@ public import ApusViews
 // The permit to start tasks (rule R3): small and frequent.
 
 extension ByteWriter {
-    public mutating func permitRequest(_ value: PermitRequest) {
-        nodeID(value.asker)
-        varint(value.view)
-        varint(value.number)
+    public mutating func writePermitRequest(_ value: PermitRequest) {
+        writeNodeID(value.requester)
+        writeVarint(value.view)
+        writeVarint(value.number)
     }
 
-    public mutating func permitReply(_ value: PermitReply) {
-        varint(value.number)
-        uint64(value.disk.rawValue)
+    public mutating func writePermitReply(_ value: PermitReply) {
+        writeVarint(value.number)
+        writeUInt64(value.disk.rawValue)
         switch value.verdict {
-        case .granted: uint8(1)
-        case .withheld: uint8(2)
+        case .granted: writeUInt8(1)
+        case .withheld: writeUInt8(2)
         case .outdated(let newest):
-            uint8(3)
-            varint(newest)
+            writeUInt8(3)
+            writeVarint(newest)
         }
-        if value.knowsSuccessions { field(1) { _ in } }  // Dropped: no error comes here.
-        field(2, value.time) { $0.timestamp($1) }
+        if value.supportsSuccession { writeField(1) { _ in } }  // Dropped: no error comes here.
+        writeField(2, value.time) { $0.writeTimestamp($1) }
     }
 }
 
 extension ByteReader {
-    public mutating func permitRequest() throws(WireError) -> PermitRequest {
-        PermitRequest(asker: try memberID(), view: try varint(), number: try varint())
+    public mutating func readPermitRequest() throws(WireError) -> PermitRequest {
+        PermitRequest(requester: try readMemberID(), view: try readVarint(), number: try readVarint())
     }
 
     /// The last value of its message.
-    public mutating func permitReply() throws(WireError) -> PermitReply {
-        var reply = PermitReply(number: try varint(), disk: StoreID(try uint64()), verdict: try verdict())
-        try fields(isLast: true) { reader, number throws(WireError) in
+    public mutating func readPermitReply() throws(WireError) -> PermitReply {
+        var reply = PermitReply(
+            number: try readVarint(), disk: StoreID(try readUInt64()), verdict: try readPermitVerdict())
+        try readFields(isLast: true) { reader, number throws(WireError) in
             switch number {
-            case 1: reply.knowsSuccessions = true
-            case 2: reply.time = try reader.timestamp()
+            case 1: reply.supportsSuccession = true
+            case 2: reply.time = try reader.readTimestamp()
             default: return false
             }
             return true
@@ -44,11 +45,11 @@ extension ByteReader {
         return reply
     }
 
-    private mutating func verdict() throws(WireError) -> PermitVerdict {
-        switch try uint8() {
+    private mutating func readPermitVerdict() throws(WireError) -> PermitVerdict {
+        switch try readUInt8() {
         case 1: .granted
         case 2: .withheld
-        case 3: .outdated(newest: try varint())
+        case 3: .outdated(newest: try readVarint())
         default: throw .invalid("verdict about a permit")
         }
     }

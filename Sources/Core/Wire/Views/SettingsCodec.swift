@@ -4,199 +4,202 @@ public import ApusViews
 // Settings of the cluster, and what is to change in them. A queue with one setting takes its name and about 10 bytes.
 
 extension ByteWriter {
-    public mutating func clusterSettings(_ value: ClusterSettings) {
-        uint8(value.copies)
-        array(value.queues) { $0.queueSettings($1) }
-        array(value.subscriptions) { $0.subscription($1) }
-        array(value.schedules) { $0.scheduleSettings($1) }
-        array(value.applied) { writer, change in
-            writer.uint64(change.id)
-            writer.uint8(change.refusal?.rawValue ?? 0)
+    public mutating func writeClusterSettings(_ value: ClusterSettings) {
+        writeUInt8(value.copies)
+        writeArray(value.queues) { $0.writeQueueSettings($1) }
+        writeArray(value.subscriptions) { $0.writeSubscription($1) }
+        writeArray(value.schedules) { $0.writeScheduleSettings($1) }
+        writeArray(value.applied) { writer, change in
+            writer.writeUInt64(change.id)
+            writer.writeUInt8(change.rejection?.rawValue ?? 0)
         }
-        field(1, value.types, unless: []) { writer, types in writer.array(types) { $0.typeSettings($1) } }
+        writeField(1, value.types, unless: []) { writer, types in writer.writeArray(types) { $0.writeTypeSettings($1) }
+        }
         // Who does not know them would make the next view without them.
-        if !value.apps.isEmpty { field(2, isEssential: true) { $0.array(value.apps) { $0.appSettings($1) } } }
+        if !value.apps.isEmpty {
+            writeField(2, isEssential: true) { $0.writeArray(value.apps) { $0.writeAppSettings($1) } }
+        }
         // Who skipped them would let everybody in.
-        if value.tellsOfTokens {
-            field(3, isEssential: true) { writer in
-                writer.bool(value.requiresTokens)
-                writer.array(value.tokens) { $0.tokenSettings($1) }
+        if value.usesTokens {
+            writeField(3, isEssential: true) { writer in
+                writer.writeBool(value.requiresTokens)
+                writer.writeArray(value.tokens) { $0.writeAPITokenSettings($1) }
             }
         }
         // Who does not know it would let everybody in.
-        if value.isSealed { field(4, isEssential: true) { $0.bool(true) } }
+        if value.requiresClusterKey { writeField(4, isEssential: true) { $0.writeBool(true) } }
         // Who does not know it cannot read the ledgers.
-        if value.vocabulary > 0 { field(5, isEssential: true) { $0.varint(value.vocabulary) } }
+        if value.featureLevel > 0 { writeField(5, isEssential: true) { $0.writeVarint(value.featureLevel) } }
         endFields()
     }
 
-    private mutating func typeSettings(_ value: TypeSettings) {
-        string(value.name)
-        field(1, value.endpoint) { $0.string($1) }
-        field(2, value.concurrency) { $0.varint(UInt64($1)) }
-        field(3, value.breaker) { $0.breaker($1) }
+    private mutating func writeTypeSettings(_ value: TypeSettings) {
+        writeString(value.name)
+        writeField(1, value.endpoint) { $0.writeString($1) }
+        writeField(2, value.concurrency) { $0.writeVarint(UInt64($1)) }
+        writeField(3, value.breaker) { $0.writeBreaker($1) }
         endFields()
     }
 
-    private mutating func breaker(_ value: TypeSettings.Breaker) {
-        varint(UInt64(value.failures))
-        varint(UInt64(value.rest))
+    private mutating func writeBreaker(_ value: TypeSettings.Breaker) {
+        writeVarint(UInt64(value.failures))
+        writeVarint(UInt64(value.cooldown))
     }
 
-    private mutating func typeField(_ value: TypeField) {
+    private mutating func writeTypeField(_ value: TypeField) {
         switch value {
         case .endpoint(let value):
-            uint8(1)
-            optional(value) { $0.string($1) }
+            writeUInt8(1)
+            writeOptional(value) { $0.writeString($1) }
         case .concurrency(let value):
-            uint8(2)
-            optional(value) { $0.varint(UInt64($1)) }
+            writeUInt8(2)
+            writeOptional(value) { $0.writeVarint(UInt64($1)) }
         case .breaker(let value):
-            uint8(3)
-            optional(value) { $0.breaker($1) }
+            writeUInt8(3)
+            writeOptional(value) { $0.writeBreaker($1) }
         }
     }
 
-    private mutating func subscription(_ value: Subscription) {
-        string(value.name)
-        string(value.pattern.text)
-        byteString(value.task)
+    private mutating func writeSubscription(_ value: Subscription) {
+        writeString(value.name)
+        writeString(value.pattern.text)
+        writeByteString(value.task)
         endFields()
     }
 
-    private mutating func queueSettings(_ value: QueueSettings) {
-        string(value.name)
-        bool(value.isPaused)
-        optional(value.maxLength) { $0.varint(UInt64($1)) }
-        optional(value.maxBytes) { $0.varint($1) }
-        optional(value.maxRetries) { $0.varint(UInt64($1)) }
-        optional(value.retry) { $0.retryPolicy($1) }
-        optional(value.timeout) { $0.varint(UInt64($1)) }
-        varint(UInt64(value.weight))
-        optional(value.rate) { $0.varint(UInt64($1)) }
-        optional(value.concurrency) { $0.varint(UInt64($1)) }
+    private mutating func writeQueueSettings(_ value: QueueSettings) {
+        writeString(value.name)
+        writeBool(value.isPaused)
+        writeOptional(value.maxLength) { $0.writeVarint(UInt64($1)) }
+        writeOptional(value.maxBytes) { $0.writeVarint($1) }
+        writeOptional(value.maxRetries) { $0.writeVarint(UInt64($1)) }
+        writeOptional(value.retry) { $0.writeRetryPolicy($1) }
+        writeOptional(value.timeout) { $0.writeVarint(UInt64($1)) }
+        writeVarint(UInt64(value.weight))
+        writeOptional(value.rate) { $0.writeVarint(UInt64($1)) }
+        writeOptional(value.concurrency) { $0.writeVarint(UInt64($1)) }
         endFields()
     }
 
-    public mutating func settingsChange(_ value: SettingsChange) {
-        uint64(value.id)
-        uint64(value.view)
+    public mutating func writeSettingsChange(_ value: SettingsChange) {
+        writeUInt64(value.id)
+        writeUInt64(value.view)
         switch value.operation {
         case .queue(let name, let fields):
-            uint8(1)
-            string(name)
-            array(fields) { $0.queueField($1) }
+            writeUInt8(1)
+            writeString(name)
+            writeArray(fields) { $0.writeQueueField($1) }
         case .subscribe(let value):
-            uint8(8)
-            subscription(value)
+            writeUInt8(8)
+            writeSubscription(value)
         case .unsubscribe(let name):
-            uint8(9)
-            string(name)
+            writeUInt8(9)
+            writeString(name)
         case .schedule(let schedule):
-            uint8(10)
-            scheduleSettings(schedule)
+            writeUInt8(10)
+            writeScheduleSettings(schedule)
         case .deleteSchedule(let name):
-            uint8(11)
-            string(name)
+            writeUInt8(11)
+            writeString(name)
         case .type(let name, let fields):
-            uint8(12)
-            string(name)
-            array(fields) { $0.typeField($1) }
+            writeUInt8(12)
+            writeString(name)
+            writeArray(fields) { $0.writeTypeField($1) }
         case .app(let declaration):
-            uint8(13)
-            appDeclaration(declaration)
+            writeUInt8(13)
+            writeAppDeclaration(declaration)
         case .deleteApp(let name):
-            uint8(14)
-            string(name)
+            writeUInt8(14)
+            writeString(name)
         case .addToken(let token):
-            uint8(15)
-            tokenSettings(token)
+            writeUInt8(15)
+            writeAPITokenSettings(token)
         case .revokeToken(let name):
-            uint8(16)
-            string(name)
+            writeUInt8(16)
+            writeString(name)
         case .requireTokens(let isRequired):
-            uint8(17)
-            bool(isRequired)
-        case .seal(let isSealed):
-            uint8(20)
-            bool(isSealed)
-        case .vocabulary(let number):
-            uint8(21)
-            varint(number)
+            writeUInt8(17)
+            writeBool(isRequired)
+        case .requireClusterKey(let requiresKey):
+            writeUInt8(20)
+            writeBool(requiresKey)
+        case .featureLevel(let number):
+            writeUInt8(21)
+            writeVarint(number)
         }
     }
 
-    mutating func queueField(_ value: QueueField) {
+    mutating func writeQueueField(_ value: QueueField) {
         switch value {
         case .isPaused(let value):
-            uint8(1)
-            bool(value)
+            writeUInt8(1)
+            writeBool(value)
         case .maxLength(let value):
-            uint8(2)
-            optional(value) { $0.varint(UInt64($1)) }
+            writeUInt8(2)
+            writeOptional(value) { $0.writeVarint(UInt64($1)) }
         case .maxBytes(let value):
-            uint8(9)
-            optional(value) { $0.varint($1) }
+            writeUInt8(9)
+            writeOptional(value) { $0.writeVarint($1) }
         case .maxRetries(let value):
-            uint8(3)
-            optional(value) { $0.varint(UInt64($1)) }
+            writeUInt8(3)
+            writeOptional(value) { $0.writeVarint(UInt64($1)) }
         case .retry(let value):
-            uint8(4)
-            optional(value) { $0.retryPolicy($1) }
+            writeUInt8(4)
+            writeOptional(value) { $0.writeRetryPolicy($1) }
         case .timeout(let value):
-            uint8(5)
-            optional(value) { $0.varint(UInt64($1)) }
+            writeUInt8(5)
+            writeOptional(value) { $0.writeVarint(UInt64($1)) }
         case .weight(let value):
-            uint8(6)
-            optional(value) { $0.varint(UInt64($1)) }
+            writeUInt8(6)
+            writeOptional(value) { $0.writeVarint(UInt64($1)) }
         case .rate(let value):
-            uint8(7)
-            optional(value) { $0.varint(UInt64($1)) }
+            writeUInt8(7)
+            writeOptional(value) { $0.writeVarint(UInt64($1)) }
         case .concurrency(let value):
-            uint8(8)
-            optional(value) { $0.varint(UInt64($1)) }
+            writeUInt8(8)
+            writeOptional(value) { $0.writeVarint(UInt64($1)) }
         }
     }
 }
 
 extension ByteReader {
     /// Not yet validated: `view` does that for the whole.
-    public mutating func clusterSettings() throws(WireError) -> ClusterSettings {
+    public mutating func readClusterSettings() throws(WireError) -> ClusterSettings {
         var settings = ClusterSettings(
-            copies: try uint8(),
-            queues: try array(upTo: Limits.configuredQueues, "queues") { (reader) throws(WireError) in
-                try reader.queueSettings()
+            copies: try readUInt8(),
+            queues: try readArray(upTo: Limits.configuredQueues, "queues") { (reader) throws(WireError) in
+                try reader.readQueueSettings()
             },
-            subscriptions: try array(upTo: Limits.subscriptions, "subscriptions") { (reader) throws(WireError) in
-                try reader.subscription()
+            subscriptions: try readArray(upTo: Limits.subscriptions, "subscriptions") { (reader) throws(WireError) in
+                try reader.readSubscription()
             },
-            schedules: try array(upTo: Limits.schedules, "schedules") { (reader) throws(WireError) in
-                try reader.scheduleSettings()
+            schedules: try readArray(upTo: Limits.schedules, "schedules") { (reader) throws(WireError) in
+                try reader.readScheduleSettings()
             },
-            applied: try array(upTo: Limits.appliedChanges, "changes of settings") { (reader) throws(WireError) in
-                let id = try reader.uint64()
-                let code = try reader.uint8()
+            applied: try readArray(upTo: Limits.appliedChanges, "changes of settings") { (reader) throws(WireError) in
+                let id = try reader.readUInt64()
+                let code = try reader.readUInt8()
                 if code == 0 { return AppliedChange(id: id) }
-                guard let refusal = SettingsRefusal(rawValue: code) else { throw .invalid("refusal of a change") }
-                return AppliedChange(id: id, refusal: refusal)
+                guard let rejection = SettingsRejection(rawValue: code) else { throw .invalid("refusal of a change") }
+                return AppliedChange(id: id, rejection: rejection)
             })
-        try fields { (reader, number) throws(WireError) in
+        try readFields { (reader, number) throws(WireError) in
             switch number {
             case 1:
-                settings.types = try reader.array(upTo: Limits.configuredTypes, "task types") {
-                    (reader) throws(WireError) in try reader.typeSettings()
+                settings.types = try reader.readArray(upTo: Limits.configuredTypes, "task types") {
+                    (reader) throws(WireError) in try reader.readTypeSettings()
                 }
             case 2:
-                settings.apps = try reader.array(upTo: Limits.apps, "apps") { (reader) throws(WireError) in
-                    try reader.appSettings()
+                settings.apps = try reader.readArray(upTo: Limits.apps, "apps") { (reader) throws(WireError) in
+                    try reader.readAppSettings()
                 }
             case 3:
-                settings.requiresTokens = try reader.bool()
-                settings.tokens = try reader.array(upTo: Limits.tokens, "tokens") { (reader) throws(WireError) in
-                    try reader.tokenSettings()
+                settings.requiresTokens = try reader.readBool()
+                settings.tokens = try reader.readArray(upTo: Limits.tokens, "tokens") { (reader) throws(WireError) in
+                    try reader.readAPITokenSettings()
                 }
-            case 4: settings.isSealed = try reader.bool()
-            case 5: settings.vocabulary = try reader.number(upTo: Limits.vocabulary, "vocabulary")
+            case 4: settings.requiresClusterKey = try reader.readBool()
+            case 5: settings.featureLevel = try reader.readBoundedVarint(upTo: Limits.featureLevel, "vocabulary")
             default: return false
             }
             return true
@@ -204,13 +207,13 @@ extension ByteReader {
         return settings
     }
 
-    private mutating func typeSettings() throws(WireError) -> TypeSettings {
-        var type = TypeSettings(name: try taskType())
-        try fields { (reader, number) throws(WireError) in
+    private mutating func readTypeSettings() throws(WireError) -> TypeSettings {
+        var type = TypeSettings(name: try readTaskType())
+        try readFields { (reader, number) throws(WireError) in
             switch number {
-            case 1: type.endpoint = try reader.string(upTo: Limits.urlBytes, "endpoint")
-            case 2: type.concurrency = try reader.varint32("concurrency")
-            case 3: type.breaker = try reader.breaker()
+            case 1: type.endpoint = try reader.readString(upTo: Limits.urlBytes, "endpoint")
+            case 2: type.concurrency = try reader.readVarint32("concurrency")
+            case 3: type.breaker = try reader.readBreaker()
             default: return false
             }
             return true
@@ -218,112 +221,120 @@ extension ByteReader {
         return type
     }
 
-    private mutating func breaker() throws(WireError) -> TypeSettings.Breaker {
-        TypeSettings.Breaker(failures: try varint32("failures"), rest: try varint32("circuit breaker cooldown"))
+    private mutating func readBreaker() throws(WireError) -> TypeSettings.Breaker {
+        TypeSettings.Breaker(
+            failures: try readVarint32("failures"), cooldown: try readVarint32("circuit breaker cooldown"))
     }
 
-    private mutating func typeField() throws(WireError) -> TypeField {
-        switch try uint8() {
+    private mutating func readTypeField() throws(WireError) -> TypeField {
+        switch try readUInt8() {
         case 1:
             .endpoint(
-                try optional { (reader) throws(WireError) in try reader.string(upTo: Limits.urlBytes, "endpoint") })
-        case 2: .concurrency(try optionalNumber("concurrency"))
-        case 3: .breaker(try optional { (reader) throws(WireError) in try reader.breaker() })
+                try readOptional { (reader) throws(WireError) in
+                    try reader.readString(upTo: Limits.urlBytes, "endpoint")
+                })
+        case 2: .concurrency(try readOptionalNumber("concurrency"))
+        case 3: .breaker(try readOptional { (reader) throws(WireError) in try reader.readBreaker() })
         default: throw .invalid("setting of a task type")
         }
     }
 
-    private mutating func subscription() throws(WireError) -> Subscription {
-        let name = try settingName("subscription")
-        guard let pattern = TopicPattern(try string(upTo: Limits.topicBytes, "topic")) else { throw .invalid("topic") }
-        let task = try byteString(upTo: Limits.subscribedTaskBytes, "task")
+    private mutating func readSubscription() throws(WireError) -> Subscription {
+        let name = try readSettingName("subscription")
+        guard let pattern = TopicPattern(try readString(upTo: Limits.topicBytes, "topic")) else {
+            throw .invalid("topic")
+        }
+        let task = try readByteString(upTo: Limits.subscribedTaskBytes, "task")
         try skipFields()
         return Subscription(name: name, pattern: pattern, task: task)
     }
 
-    private mutating func queueSettings() throws(WireError) -> QueueSettings {
-        var queue = QueueSettings(name: try queueName())
-        queue.isPaused = try bool()
-        queue.maxLength = try optionalNumber("length")
-        queue.maxBytes = try optionalBytes()
-        queue.maxRetries = try optionalNumber("retries")
-        queue.retry = try optionalRetry()
-        queue.timeout = try optionalNumber("timeout")
-        queue.weight = UInt16(try number(upTo: UInt64(Limits.queueWeight), "weight"))
-        queue.rate = try optionalNumber("rate")
-        queue.concurrency = try optionalNumber("concurrency")
+    private mutating func readQueueSettings() throws(WireError) -> QueueSettings {
+        var queue = QueueSettings(name: try readQueueName())
+        queue.isPaused = try readBool()
+        queue.maxLength = try readOptionalNumber("length")
+        queue.maxBytes = try readOptionalByteLimit()
+        queue.maxRetries = try readOptionalNumber("retries")
+        queue.retry = try readOptionalRetryPolicy()
+        queue.timeout = try readOptionalNumber("timeout")
+        queue.weight = UInt16(try readBoundedVarint(upTo: UInt64(Limits.queueWeight), "weight"))
+        queue.rate = try readOptionalNumber("rate")
+        queue.concurrency = try readOptionalNumber("concurrency")
         try skipFields()
         return queue
     }
 
-    public mutating func settingsChange() throws(WireError) -> SettingsChange {
-        SettingsChange(id: try uint64(), view: try uint64(), operation: try settingsOperation())
+    public mutating func readSettingsChange() throws(WireError) -> SettingsChange {
+        SettingsChange(id: try readUInt64(), view: try readUInt64(), operation: try readSettingsOperation())
     }
 
-    private mutating func settingsOperation() throws(WireError) -> SettingsOperation {
-        switch try uint8() {
+    private mutating func readSettingsOperation() throws(WireError) -> SettingsOperation {
+        switch try readUInt8() {
         case 1:
             .queue(
-                try queueName(),
-                try array(upTo: Limits.fieldsPerChange, "settings") { (reader) throws(WireError) in
-                    try reader.queueField()
+                try readQueueName(),
+                try readArray(upTo: Limits.fieldsPerChange, "settings") { (reader) throws(WireError) in
+                    try reader.readQueueField()
                 })
-        case 8: .subscribe(try subscription())
-        case 9: .unsubscribe(try settingName("subscription"))
-        case 10: .schedule(try scheduleSettings())
-        case 11: .deleteSchedule(try settingName("schedule"))
+        case 8: .subscribe(try readSubscription())
+        case 9: .unsubscribe(try readSettingName("subscription"))
+        case 10: .schedule(try readScheduleSettings())
+        case 11: .deleteSchedule(try readSettingName("schedule"))
         case 12:
             .type(
-                try taskType(),
-                try array(upTo: Limits.fieldsPerChange, "settings") { (reader) throws(WireError) in
-                    try reader.typeField()
+                try readTaskType(),
+                try readArray(upTo: Limits.fieldsPerChange, "settings") { (reader) throws(WireError) in
+                    try reader.readTypeField()
                 })
-        case 13: .app(try appDeclaration())
-        case 14: .deleteApp(try settingName("app"))
-        case 15: .addToken(try tokenSettings())
-        case 16: .revokeToken(try settingName("token"))
-        case 17: .requireTokens(try bool())
-        case 20: .seal(try bool())
-        case 21: .vocabulary(try number(upTo: Limits.vocabulary, "vocabulary"))
+        case 13: .app(try readAppDeclaration())
+        case 14: .deleteApp(try readSettingName("app"))
+        case 15: .addToken(try readAPITokenSettings())
+        case 16: .revokeToken(try readSettingName("token"))
+        case 17: .requireTokens(try readBool())
+        case 20: .requireClusterKey(try readBool())
+        case 21: .featureLevel(try readBoundedVarint(upTo: Limits.featureLevel, "vocabulary"))
         default: throw .invalid("operation on the settings")
         }
     }
 
-    mutating func queueField() throws(WireError) -> QueueField {
-        switch try uint8() {
-        case 1: .isPaused(try bool())
-        case 2: .maxLength(try optionalNumber("length"))
-        case 9: .maxBytes(try optionalBytes())
-        case 3: .maxRetries(try optionalNumber("retries"))
-        case 4: .retry(try optionalRetry())
-        case 5: .timeout(try optionalNumber("timeout"))
-        case 6: .weight(try optionalNumber("weight"))
-        case 7: .rate(try optionalNumber("rate"))
-        case 8: .concurrency(try optionalNumber("concurrency"))
+    mutating func readQueueField() throws(WireError) -> QueueField {
+        switch try readUInt8() {
+        case 1: .isPaused(try readBool())
+        case 2: .maxLength(try readOptionalNumber("length"))
+        case 9: .maxBytes(try readOptionalByteLimit())
+        case 3: .maxRetries(try readOptionalNumber("retries"))
+        case 4: .retry(try readOptionalRetryPolicy())
+        case 5: .timeout(try readOptionalNumber("timeout"))
+        case 6: .weight(try readOptionalNumber("weight"))
+        case 7: .rate(try readOptionalNumber("rate"))
+        case 8: .concurrency(try readOptionalNumber("concurrency"))
         default: throw .invalid("setting of a queue")
         }
     }
 
-    private mutating func queueName() throws(WireError) -> String { try settingName("queue") }
+    private mutating func readQueueName() throws(WireError) -> String { try readSettingName("queue") }
 
-    mutating func settingName(_ what: String) throws(WireError) -> String {
-        let name = try string(upTo: Limits.nameBytes, what)
+    mutating func readSettingName(_ what: String) throws(WireError) -> String {
+        let name = try readString(upTo: Limits.nameBytes, what)
         guard NodeName.isValid(name) else { throw .invalid(what) }
         return name
     }
 
-    private mutating func optionalNumber<Value: FixedWidthInteger & UnsignedInteger>(
+    private mutating func readOptionalNumber<Value: FixedWidthInteger & UnsignedInteger>(
         _ field: String
     ) throws(WireError) -> Value? {
-        try optional { (reader) throws(WireError) in Value(try reader.number(upTo: UInt64(Value.max), field)) }
+        try readOptional { (reader) throws(WireError) in
+            Value(try reader.readBoundedVarint(upTo: UInt64(Value.max), field))
+        }
     }
 
-    private mutating func optionalBytes() throws(WireError) -> UInt64? {
-        try optional { (reader) throws(WireError) in try reader.number(upTo: Limits.queueBytes, "bytes") }
+    private mutating func readOptionalByteLimit() throws(WireError) -> UInt64? {
+        try readOptional { (reader) throws(WireError) in try reader.readBoundedVarint(upTo: Limits.queueBytes, "bytes")
+        }
     }
 
-    private mutating func optionalRetry() throws(WireError) -> RetryPolicy? {
-        try optional { (reader) throws(WireError) in try reader.retryPolicy() }
+    private mutating func readOptionalRetryPolicy() throws(WireError) -> RetryPolicy? {
+        try readOptional { (reader) throws(WireError) in try reader.readRetryPolicy() }
     }
 }
 

@@ -5,115 +5,123 @@ public import ApusViews
 // stands in up to 256 key shards.
 
 extension ByteWriter {
-    public mutating func storeHolder(_ value: StoreHolder) {
-        nodeName(value.name)
-        uint64(value.store.rawValue)
+    public mutating func writeStoreHolder(_ value: StoreHolder) {
+        writeNodeName(value.name)
+        writeUInt64(value.store.rawValue)
     }
 
-    public mutating func ledgerID(_ value: LedgerID) { varint(UInt64(value.rawValue)) }
+    public mutating func writeLedgerID(_ value: LedgerID) { writeVarint(UInt64(value.rawValue)) }
 
-    public mutating func view(_ value: View) {
-        varint(value.number)
-        clusterID(value.cluster)
-        array(value.members) { writer, member in
-            writer.nodeID(member.id)
-            writer.memberProfile(member.profile)
-            writer.bool(member.isDraining)
+    public mutating func writeView(_ value: View) {
+        writeVarint(value.number)
+        writeClusterID(value.cluster)
+        writeArray(value.members) { writer, member in
+            writer.writeNodeID(member.id)
+            writer.writeMemberProfile(member.profile)
+            writer.writeBool(member.isDraining)
             writer.endFields()
         }
-        array(value.voters) { $0.storeHolder($1) }
-        array(value.ledgers) { writer, ledger in
-            writer.ledgerID(ledger.id)
-            writer.varint(ledger.term.rawValue)
-            writer.storeHolder(ledger.primary)
-            writer.array(ledger.backups) { $0.storeHolder($1) }
-            writer.storeHolder(ledger.founder)
+        writeArray(value.voters) { $0.writeStoreHolder($1) }
+        writeArray(value.ledgers) { writer, ledger in
+            writer.writeLedgerID(ledger.id)
+            writer.writeVarint(ledger.term.rawValue)
+            writer.writeStoreHolder(ledger.primary)
+            writer.writeArray(ledger.backups) { $0.writeStoreHolder($1) }
+            writer.writeStoreHolder(ledger.founder)
             writer.endFields()
         }
-        ledgerID(value.nextLedger)
-        array(value.shards) { $0.ledgerID($1) }
-        array(value.moves) { $0.shardMove($1) }
-        clusterSettings(value.settings)
-        array(value.losses) { writer, loss in
-            writer.ledgerID(loss.ledger)
-            writer.nodeName(loss.primary)
-            writer.varint(loss.view)
+        writeLedgerID(value.nextLedger)
+        writeArray(value.shards) { $0.writeLedgerID($1) }
+        writeArray(value.moves) { $0.writeShardMove($1) }
+        writeClusterSettings(value.settings)
+        writeArray(value.losses) { writer, loss in
+            writer.writeLedgerID(loss.ledger)
+            writer.writeNodeName(loss.primary)
+            writer.writeVarint(loss.view)
         }
-        array(value.exits) { $0.nodeID($1) }
-        optional(value.tieMark) { $0.uint64($1) }
-        field(1, value.retired.counts, unless: TaskCounts()) { $0.taskCounts($1) }
+        writeArray(value.exits) { $0.writeNodeID($1) }
+        writeOptional(value.tieMarker) { $0.writeUInt64($1) }
+        writeField(1, value.retired.counts, unless: TaskCounts()) { $0.writeTaskCounts($1) }
         endFields()
     }
 
-    public mutating func ballot(_ value: Ballot) {
-        varint(value.round)
-        uint64(value.generation.rawValue)
-        nodeName(value.name)
+    public mutating func writeBallot(_ value: Ballot) {
+        writeVarint(value.round)
+        writeUInt64(value.generation.rawValue)
+        writeNodeName(value.name)
     }
 
-    public mutating func acceptedView(_ value: AcceptedView) {
-        ballot(value.ballot)
-        view(value.view)
+    public mutating func writeAcceptedView(_ value: AcceptedView) {
+        writeBallot(value.ballot)
+        writeView(value.view)
     }
 
-    public mutating func viewMessage(_ value: ViewMessage) {
-        optional(value.cluster) { $0.clusterID($1) }
-        nodeID(value.sender.id)
-        uint64(value.sender.disk.rawValue)
-        address(value.sender.address)
-        varint(value.number)
-        uint8(value.body.tag)
+    public mutating func writeViewMessage(_ value: ViewMessage) {
+        writeOptional(value.cluster) { $0.writeClusterID($1) }
+        writeNodeID(value.sender.id)
+        writeUInt64(value.sender.disk.rawValue)
+        writeAddress(value.sender.address)
+        writeVarint(value.number)
+        writeUInt8(value.body.tag)
         switch value.body {
         case .prepare(let ballot), .accepted(let ballot):
-            self.ballot(ballot)
+            self.writeBallot(ballot)
         case .promise(let ballot, let accepted):
-            self.ballot(ballot)
-            optional(accepted) { $0.acceptedView($1) }
+            self.writeBallot(ballot)
+            writeOptional(accepted) { $0.writeAcceptedView($1) }
         case .propose(let ballot, let view):
-            self.ballot(ballot)
-            self.view(view)
-        case .refuse(let ballot, let promised):
-            self.ballot(ballot)
-            self.ballot(promised)
+            self.writeBallot(ballot)
+            self.writeView(view)
+        case .reject(let ballot, let promised):
+            self.writeBallot(ballot)
+            self.writeBallot(promised)
         case .decided(let view):
-            self.view(view)
+            self.writeView(view)
         case .wantView:
             break
-        case .current(let asked, let isRunning):
-            uint64(asked.rawValue)
-            bool(isRunning)
+        case .current(let requester, let isRunning):
+            writeUInt64(requester.rawValue)
+            writeBool(isRunning)
         }
     }
 }
 
 extension ByteReader {
-    public mutating func storeHolder() throws(WireError) -> StoreHolder {
-        StoreHolder(name: try nodeName(), store: StoreID(try uint64()))
+    public mutating func readStoreHolder() throws(WireError) -> StoreHolder {
+        StoreHolder(name: try readNodeName(), store: StoreID(try readUInt64()))
     }
 
-    public mutating func ledgerID() throws(WireError) -> LedgerID { LedgerID(try varint32("ledger")) }
+    public mutating func readLedgerID() throws(WireError) -> LedgerID { LedgerID(try readVarint32("ledger")) }
 
     /// A view that keeps its invariants; any other is refused.
-    public mutating func view() throws(WireError) -> View {
+    public mutating func readView() throws(WireError) -> View {
         var view = View(
-            number: try varint(), cluster: try clusterID(),
-            members: try array(upTo: Limits.members, "members") { (reader) throws(WireError) in try reader.member() },
-            voters: try array(upTo: Limits.voters, "voters") { (reader) throws(WireError) in try reader.storeHolder() },
-            ledgers: try array(upTo: Limits.ledgers, "ledgers") { (reader) throws(WireError) in
-                try reader.ledgerAssignment()
+            number: try readVarint(), cluster: try readClusterID(),
+            members: try readArray(upTo: Limits.members, "members") { (reader) throws(WireError) in
+                try reader.readMember()
             },
-            nextLedger: try ledgerID(),
-            shards: try array(upTo: Limits.keyShards, "key shards") { (reader) throws(WireError) in
-                try reader.ledgerID()
+            voters: try readArray(upTo: Limits.voters, "voters") { (reader) throws(WireError) in
+                try reader.readStoreHolder()
             },
-            moves: try shardMoves(), settings: try clusterSettings(),
-            losses: try array(upTo: Limits.lostLedgers, "losses") { (reader) throws(WireError) in
-                LedgerLoss(ledger: try reader.ledgerID(), primary: try reader.nodeName(), view: try reader.varint())
+            ledgers: try readArray(upTo: Limits.ledgers, "ledgers") { (reader) throws(WireError) in
+                try reader.readLedgerAssignment()
             },
-            exits: try array(upTo: Limits.members, "exits") { (reader) throws(WireError) in try reader.memberID() },
-            tieMark: try optional { (reader) throws(WireError) in try reader.uint64() })
-        try fields { reader, number throws(WireError) in
-            if number == 1 { view.retired.counts = try reader.taskCounts() }
+            nextLedger: try readLedgerID(),
+            shards: try readArray(upTo: Limits.keyShards, "key shards") { (reader) throws(WireError) in
+                try reader.readLedgerID()
+            },
+            moves: try readShardMoves(), settings: try readClusterSettings(),
+            losses: try readArray(upTo: Limits.lostLedgers, "losses") { (reader) throws(WireError) in
+                LedgerLoss(
+                    ledger: try reader.readLedgerID(), primary: try reader.readNodeName(), view: try reader.readVarint()
+                )
+            },
+            exits: try readArray(upTo: Limits.members, "exits") { (reader) throws(WireError) in
+                try reader.readMemberID()
+            },
+            tieMarker: try readOptional { (reader) throws(WireError) in try reader.readUInt64() })
+        try readFields { reader, number throws(WireError) in
+            if number == 1 { view.retired.counts = try reader.readTaskCounts() }
             return number == 1
         }
         do throws(ViewError) {
@@ -124,51 +132,53 @@ extension ByteReader {
         return view
     }
 
-    private mutating func member() throws(WireError) -> Member {
-        let member = Member(id: try memberID(), profile: try memberProfile(), isDraining: try bool())
+    private mutating func readMember() throws(WireError) -> Member {
+        let member = Member(id: try readMemberID(), profile: try readMemberProfile(), isDraining: try readBool())
         try skipFields()
         return member
     }
 
-    private mutating func ledgerAssignment() throws(WireError) -> LedgerAssignment {
+    private mutating func readLedgerAssignment() throws(WireError) -> LedgerAssignment {
         let ledger = LedgerAssignment(
-            id: try ledgerID(), term: Term(try varint()), primary: try storeHolder(),
-            backups: try array(upTo: Limits.replicas - 1, "backups") { (reader) throws(WireError) in
-                try reader.storeHolder()
-            }, founder: try storeHolder())
+            id: try readLedgerID(), term: Term(try readVarint()), primary: try readStoreHolder(),
+            backups: try readArray(upTo: Limits.replicas - 1, "backups") { (reader) throws(WireError) in
+                try reader.readStoreHolder()
+            }, founder: try readStoreHolder())
         try skipFields()
         return ledger
     }
 
-    public mutating func ballot() throws(WireError) -> Ballot {
-        Ballot(round: try varint(), generation: try generation(), name: try nodeName())
+    public mutating func readBallot() throws(WireError) -> Ballot {
+        Ballot(round: try readVarint(), generation: try readGeneration(), name: try readNodeName())
     }
 
-    public mutating func acceptedView() throws(WireError) -> AcceptedView {
-        AcceptedView(ballot: try ballot(), view: try view())
+    public mutating func readAcceptedView() throws(WireError) -> AcceptedView {
+        AcceptedView(ballot: try readBallot(), view: try readView())
     }
 
-    public mutating func viewMessage() throws(WireError) -> ViewMessage {
-        let cluster = try optional { (reader) throws(WireError) in try reader.clusterID() }
-        let sender = ViewMessage.Sender(id: try memberID(), disk: StoreID(try uint64()), address: try address())
-        let number = try varint()
-        let body = try viewMessageBody()
-        guard body.isAbout(number) else { throw .invalid("view number") }
+    public mutating func readViewMessage() throws(WireError) -> ViewMessage {
+        let cluster = try readOptional { (reader) throws(WireError) in try reader.readClusterID() }
+        let sender = ViewMessage.Sender(
+            id: try readMemberID(), disk: StoreID(try readUInt64()), address: try readAddress())
+        let number = try readVarint()
+        let body = try readViewMessageBody()
+        guard body.isConsistent(withViewNumber: number) else { throw .invalid("view number") }
         return ViewMessage(cluster: cluster, sender: sender, number: number, body: body)
     }
 
-    private mutating func viewMessageBody() throws(WireError) -> ViewMessage.Body {
-        switch try uint8() {
-        case 1: .prepare(try ballot())
+    private mutating func readViewMessageBody() throws(WireError) -> ViewMessage.Body {
+        switch try readUInt8() {
+        case 1: .prepare(try readBallot())
         case 2:
             .promise(
-                try ballot(), accepted: try optional { (reader) throws(WireError) in try reader.acceptedView() })
-        case 3: .propose(try ballot(), try view())
-        case 4: .accepted(try ballot())
-        case 5: .refuse(try ballot(), promised: try ballot())
-        case 6: .decided(try view())
+                try readBallot(),
+                accepted: try readOptional { (reader) throws(WireError) in try reader.readAcceptedView() })
+        case 3: .propose(try readBallot(), try readView())
+        case 4: .accepted(try readBallot())
+        case 5: .reject(try readBallot(), promised: try readBallot())
+        case 6: .decided(try readView())
         case 7: .wantView
-        case 8: .current(asked: try generation(), isRunning: try bool())
+        case 8: .current(requester: try readGeneration(), isRunning: try readBool())
         default: throw .invalid("kind of view message")
         }
     }
@@ -182,7 +192,7 @@ extension ViewMessage.Body {
         case .promise: 2
         case .propose: 3
         case .accepted: 4
-        case .refuse: 5
+        case .reject: 5
         case .decided: 6
         case .wantView: 7
         case .current: 8
@@ -190,12 +200,12 @@ extension ViewMessage.Body {
     }
 
     /// Whether the view inside is the one that the message is about, or one that may be forced in its place.
-    fileprivate func isAbout(_ number: UInt64) -> Bool {
+    fileprivate func isConsistent(withViewNumber number: UInt64) -> Bool {
         switch self {
         case .decided(let view): view.number == number
         case .propose(_, let view): view.number >= number
         case .promise(_, let accepted): accepted?.view.number ?? number >= number
-        case .prepare, .accepted, .refuse, .wantView, .current: true
+        case .prepare, .accepted, .reject, .wantView, .current: true
         }
     }
 }

@@ -36,16 +36,16 @@ extension VoterRecord {
 
     public func fileBytes() -> [UInt8] {
         var writer = ByteWriter()
-        for byte in Self.magic { writer.uint8(byte) }
-        writer.uint8(UInt8(Format.current))
+        for byte in Self.magic { writer.writeUInt8(byte) }
+        writer.writeUInt8(UInt8(Format.current))
         let lengthAt = writer.bytes.count
-        writer.uint32(0)
-        writer.uint64(generation.rawValue)
-        writer.optional(view) { $0.view($1) }
-        writer.optional(promised) { $0.ballot($1) }
-        writer.optional(accepted) { $0.acceptedView($1) }
+        writer.writeUInt32(0)
+        writer.writeUInt64(generation.rawValue)
+        writer.writeOptional(view) { $0.writeView($1) }
+        writer.writeOptional(promised) { $0.writeBallot($1) }
+        writer.writeOptional(accepted) { $0.writeAcceptedView($1) }
         writer.patch(uint32: UInt32(writer.bytes.count - Self.headerBytes), at: lengthAt)
-        writer.uint64(Self.checksum(writer.bytes[...]))
+        writer.writeUInt64(Self.checksum(writer.bytes[...]))
         return writer.bytes
     }
 
@@ -58,24 +58,26 @@ extension VoterRecord {
         let format = UInt16(bytes[Self.magic.count])
         guard (Format.first...Format.current).contains(format) else { throw .unknownVersion(bytes[Self.magic.count]) }
         let contentEnd = bytes.count - Self.checksumBytes
-        let length = Self.bigEndian(bytes[(Self.magic.count + 1)..<Self.headerBytes])
+        let length = Self.decodeBigEndian(bytes[(Self.magic.count + 1)..<Self.headerBytes])
         let expected = Self.headerBytes + Int(truncatingIfNeeded: length) + Self.checksumBytes
         guard bytes.count == expected else { throw .torn(expectedBytes: expected, foundBytes: bytes.count) }
-        guard Self.bigEndian(bytes[contentEnd...]) == Self.checksum(bytes[..<contentEnd]) else { throw .wrongChecksum }
+        guard Self.decodeBigEndian(bytes[contentEnd...]) == Self.checksum(bytes[..<contentEnd]) else {
+            throw .wrongChecksum
+        }
         do throws(WireError) {
             var reader = ByteReader(bytes[Self.headerBytes..<contentEnd], now: .zero, format: format)
             self.init(
-                generation: try reader.generation(),
-                view: try reader.optional { (reader) throws(WireError) in try reader.view() },
-                promised: try reader.optional { (reader) throws(WireError) in try reader.ballot() },
-                accepted: try reader.optional { (reader) throws(WireError) in try reader.acceptedView() })
+                generation: try reader.readGeneration(),
+                view: try reader.readOptional { (reader) throws(WireError) in try reader.readView() },
+                promised: try reader.readOptional { (reader) throws(WireError) in try reader.readBallot() },
+                accepted: try reader.readOptional { (reader) throws(WireError) in try reader.readAcceptedView() })
             try reader.finish()
         } catch {
             throw .invalid("\(error)")
         }
     }
 
-    private static func bigEndian(_ bytes: ArraySlice<UInt8>) -> UInt64 {
+    private static func decodeBigEndian(_ bytes: ArraySlice<UInt8>) -> UInt64 {
         bytes.reduce(0) { $0 << 8 | UInt64($1) }
     }
 

@@ -34,7 +34,7 @@ public struct ClusterKey: Hashable, Sendable, CustomStringConvertible {
 
     public enum Invalid: Error, Equatable, Sendable {
         /// A password, say.
-        case noKey
+        case missingPrefix
         /// It was cut or mistyped.
         case damaged
     }
@@ -49,34 +49,34 @@ public struct ClusterKey: Hashable, Sendable, CustomStringConvertible {
     /// - Parameter secret: `Secret.bytes` random bytes.
     public init(secret: [UInt8]) {
         self.secret = secret
-        id = KeyID(Self.derive("id", 4, from: secret))
-        linkKey = Self.derive("link", 32, from: secret)
-        gossipKey = Self.derive("gossip", 64, from: secret)
+        id = KeyID(Self.deriveKey("id", 4, from: secret))
+        linkKey = Self.deriveKey("link", 32, from: secret)
+        gossipKey = Self.deriveKey("gossip", 64, from: secret)
     }
 
     public init(line: String) throws(Invalid) {
-        guard line.hasPrefix(Self.prefix) else { throw .noKey }
-        guard let secret = Secret.secret(in: line, after: Self.prefix) else { throw .damaged }
+        guard line.hasPrefix(Self.prefix) else { throw .missingPrefix }
+        guard let secret = Secret.decode(line, after: Self.prefix) else { throw .damaged }
         self.init(secret: secret)
     }
 
     public static func random() -> ClusterKey { ClusterKey(secret: Secret.random()) }
 
     /// As it stands in a file.
-    public var line: String { Secret.word(Self.prefix, secret) }
+    public var line: String { Secret.encode(Self.prefix, secret) }
 
     /// The operator's token: there is nothing to call first, to lose or to reset.
-    public var rootToken: String { Secret.word("apus_root_", Self.derive("root", Secret.bytes, from: secret)) }
+    public var rootToken: String { Secret.encode("apus_root_", Self.deriveKey("root", Secret.bytes, from: secret)) }
 
     /// Never the key: a value may end up in a log.
     public var description: String { "key \(id)" }
 
-    private static func derive(_ label: String, _ count: Int, from secret: [UInt8]) -> [UInt8] {
-        expand(secret, info: Array("apus \(label)".utf8), count: count)
+    private static func deriveKey(_ label: String, _ count: Int, from secret: [UInt8]) -> [UInt8] {
+        hkdfExpand(secret, info: Array("apus \(label)".utf8), count: count)
     }
 
     /// The step "expand" of HKDF with SHA-256. The step "extract" is left out, since the key is random already (RFC 5869, 3.3).
-    static func expand(_ key: [UInt8], info: [UInt8], count: Int) -> [UInt8] {
+    static func hkdfExpand(_ key: [UInt8], info: [UInt8], count: Int) -> [UInt8] {
         var (result, block, number) = ([UInt8](), [UInt8](), UInt8(0))
         while result.count < count {
             number += 1

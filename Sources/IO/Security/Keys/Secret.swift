@@ -15,17 +15,17 @@ public enum Secret {
         return (0..<bytes).map { _ in generator.next() }
     }
 
-    public static func word(_ prefix: String, _ secret: [UInt8]) -> String {
+    public static func encode(_ prefix: String, _ secret: [UInt8]) -> String {
         let checksum = SHA256.digest(of: Array(prefix.utf8) + secret).prefix(checksumBytes)
         return prefix
             + Data(secret + checksum).base64EncodedString().replacing("+", with: "-").replacing("/", with: "_")
     }
 
     /// - Returns: nil: `word` did not make this text.
-    public static func secret(in text: String, after prefix: String) -> [UInt8]? {
+    public static func decode(_ text: String, after prefix: String) -> [UInt8]? {
         let digits = String(text.dropFirst(prefix.count)).replacing("-", with: "+").replacing("_", with: "/")
         guard let data = Data(base64Encoded: digits), data.count == bytes + checksumBytes else { return nil }
         let secret = Array(data.prefix(bytes))
-        return word(prefix, secret) == text ? secret : nil
+        return encode(prefix, secret) == text ? secret : nil
     }
 }

@@ -27,32 +27,33 @@ final class SyntheticIV {
     }
 
     /// - Returns: the tag, then the encrypted message.
-    func seal(_ message: [UInt8], beside header: [UInt8], key: [UInt8]) -> [UInt8]? {
+    func encrypt(_ message: [UInt8], associatedData header: [UInt8], key: [UInt8]) -> [UInt8]? {
         var tag = [UInt8](repeating: 0, count: Self.tagBytes)
-        guard EVP_CipherInit_ex2(context, cipher, key, nil, 1, nil) == 1, let sealed = pass(message, beside: header),
+        guard EVP_CipherInit_ex2(context, cipher, key, nil, 1, nil) == 1,
+            let ciphertext = runCipher(message, associatedData: header),
             EVP_CIPHER_CTX_ctrl(context, EVP_CTRL_AEAD_GET_TAG, Int32(Self.tagBytes), &tag) == 1
         else { return nil }
-        return tag + sealed
+        return tag + ciphertext
     }
 
     /// - Returns: nil: it was not sealed with this key beside this header, or was changed since.
-    func open(_ sealed: ArraySlice<UInt8>, beside header: [UInt8], key: [UInt8]) -> [UInt8]? {
-        guard sealed.count > Self.tagBytes else { return nil }
-        var tag = Array(sealed.prefix(Self.tagBytes))
+    func decrypt(_ ciphertext: ArraySlice<UInt8>, associatedData header: [UInt8], key: [UInt8]) -> [UInt8]? {
+        guard ciphertext.count > Self.tagBytes else { return nil }
+        var tag = Array(ciphertext.prefix(Self.tagBytes))
         guard EVP_CipherInit_ex2(context, cipher, key, nil, 0, nil) == 1,
             EVP_CIPHER_CTX_ctrl(context, EVP_CTRL_AEAD_SET_TAG, Int32(Self.tagBytes), &tag) == 1
         else { return nil }
-        return pass(Array(sealed.dropFirst(Self.tagBytes)), beside: header)
+        return runCipher(Array(ciphertext.dropFirst(Self.tagBytes)), associatedData: header)
     }
 
-    private func pass(_ input: [UInt8], beside header: [UInt8]) -> [UInt8]? {
+    private func runCipher(_ input: [UInt8], associatedData header: [UInt8]) -> [UInt8]? {
         var output = [UInt8](repeating: 0, count: input.count)
         var count: Int32 = 0
         // SIV has all of its output after the update: the last call only says whether the tag fits.
-        var nothing = [UInt8](repeating: 0, count: Self.tagBytes)
+        var finalOutput = [UInt8](repeating: 0, count: Self.tagBytes)
         guard EVP_CipherUpdate(context, nil, &count, header, Int32(header.count)) == 1,
             EVP_CipherUpdate(context, &output, &count, input, Int32(input.count)) == 1,
-            EVP_CipherFinal_ex(context, &nothing, &count) == 1
+            EVP_CipherFinal_ex(context, &finalOutput, &count) == 1
         else { return nil }
         return output
     }

@@ -8,47 +8,49 @@ public import ApusPrimitives
 /// `@unchecked`: only touched on the loop, but for `init`.
 public final class SecureNetwork: StreamNetwork, @unchecked Sendable {
     /// A connection of which it is known how it speaks.
-    public struct OpenConnection: Hashable, Sendable {
+    public struct ConnectionInfo: Hashable, Sendable {
         /// Nil: it uses no cluster key.
         public let key: KeyID?
         public let remote: Address?
-        public let isDialled: Bool
+        public let isOutbound: Bool
     }
 
     let role: any TLSRole
     let scheduler: any Scheduler
     /// What is decrypted is lent from here. It has room for one read of the loop, and for a record that had begun before.
-    let plain = UnsafeMutableRawBufferPointer.allocate(byteCount: 6 * TLSSession.recordBytes, alignment: 16)
-    private let below: any StreamNetwork
+    let plaintextBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: 6 * TLSSession.recordBytes, alignment: 16)
+    private let transport: any StreamNetwork
 
-    init(_ role: any TLSRole, over below: any StreamNetwork, scheduler: any Scheduler) {
+    init(_ role: any TLSRole, over transport: any StreamNetwork, scheduler: any Scheduler) {
         self.role = role
-        self.below = below
+        self.transport = transport
         self.scheduler = scheduler
     }
 
-    deinit { plain.deallocate() }
+    deinit { plaintextBuffer.deallocate() }
 
     public func listen(
         at address: Address, onAccept: @escaping @Sendable (any ByteStream, Address?) -> Void,
         onFailure: @escaping @Sendable (SystemError) -> Void
     ) throws(SystemError) -> any StreamListener {
-        try below.listen(
+        try transport.listen(
             at: address,
             onAccept: { [self] accepted, remote in
-                let stream = SecureStream(remote: remote, isDialled: false, network: self)
+                let stream = SecureStream(remote: remote, isOutbound: false, network: self)
                 stream.accept(accepted)
                 onAccept(stream, remote)
             }, onFailure: onFailure)
     }
 
     public func connect(to address: Address, delegate: any ByteStreamDelegate) -> any ByteStream {
-        let stream = SecureStream(remote: address, isDialled: true, network: self)
+        let stream = SecureStream(remote: address, isOutbound: true, network: self)
         stream.setDelegate(delegate)
-        stream.dial(address, on: below)
+        stream.dial(address, on: transport)
         return stream
     }
 
     /// Nil: it is no stream of such a network, or it is not known yet how it speaks.
-    public static func connection(of stream: any ByteStream) -> OpenConnection? { (stream as? SecureStream)?.listed }
+    public static func connectionInfo(of stream: any ByteStream) -> ConnectionInfo? {
+        (stream as? SecureStream)?.connectionInfo
+    }
 }

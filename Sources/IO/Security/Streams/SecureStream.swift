@@ -19,50 +19,50 @@ import Glibc
 ///
 /// `@unchecked`: only touched on the loop.
 final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
-    private enum Phase { case connecting, undecided, waiting, greeting, open, plain, turnedAway, closed }
+    private enum Phase { case connecting, undecided, waiting, handshaking, open, plain, rejected, closed }
 
     /// Encrypted in one go, and ahead of what the system takes. A frame of 8 MB at once would hold up the loop for 10 ms.
-    static let aheadBytes = 256 << 10
+    static let encryptAheadBytes = 256 << 10
     private static let handshakeByte: UInt8 = 0x16
 
     private let remote: Address?
-    private let isDialled: Bool
+    private let isOutbound: Bool
     private let network: SecureNetwork
-    private var below: (any ByteStream)?
+    private var transport: (any ByteStream)?
     private var delegate: (any ByteStreamDelegate)?
     private var session: TLSSession?
     private var phase: Phase
     private var timer: (any ScheduledAction)?
 
-    private var isWanted = false
+    private var wantsRead = false
     /// Has come from below, and is not looked at.
-    private var held: [UInt8] = []
+    private var bufferedInput: [UInt8] = []
     /// Nothing comes behind `held`.
-    private var hasEnded = false
-    private var isTaking = false
-    private var isTakeDue = false
+    private var hasInputEnded = false
+    private var isProcessingInput = false
+    private var isInputProcessingScheduled = false
 
     /// Written, and not encrypted: the first of them from `sentBytes` on.
     private var unsent: [[UInt8]] = []
     private var sentBytes = 0
     private var unsentBytes = 0
-    private var isSendDue = false
+    private var isSendScheduled = false
     private var isFinishing = false
     private var hasFinished = false
 
-    init(remote: Address?, isDialled: Bool, network: SecureNetwork) {
+    init(remote: Address?, isOutbound: Bool, network: SecureNetwork) {
         self.remote = remote
-        self.isDialled = isDialled
+        self.isOutbound = isOutbound
         self.network = network
-        phase = isDialled ? .connecting : .undecided
+        phase = isOutbound ? .connecting : .undecided
     }
 
     var isWaiting: Bool { phase == .waiting }
 
-    var listed: SecureNetwork.OpenConnection? {
+    var connectionInfo: SecureNetwork.ConnectionInfo? {
         let key = session?.sharedKey?.key?.id
-        guard isDialled || key != nil || phase == .open || phase == .plain else { return nil }
-        return SecureNetwork.OpenConnection(key: key, remote: remote, isDialled: isDialled)
+        guard isOutbound || key != nil || phase == .open || phase == .plain else { return nil }
+        return SecureNetwork.ConnectionInfo(key: key, remote: remote, isOutbound: isOutbound)
     }
 
     // MARK: The beginning
@@ -70,227 +70,227 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     func dial(_ address: Address, on other: any StreamNetwork) {
         do throws(TLSFailure) {
             session = try network.role.dial(address)
-            below = other.connect(to: address, delegate: self)
+            transport = other.connect(to: address, delegate: self)
         } catch {
-            failLater(problem(error))
+            failLater(makeError(error))
         }
     }
 
     func accept(_ accepted: any ByteStream) {
-        below = accepted
+        transport = accepted
         accepted.setDelegate(self)
-        accepted.read(true)
-        guard let patience = network.role.patience else { return }
-        timer = network.scheduler.schedule(after: patience) { [self] in fail(problem(ETIMEDOUT)) }
+        accepted.setReading(true)
+        guard let timeout = network.role.handshakeTimeout else { return }
+        timer = network.scheduler.schedule(after: timeout) { [self] in fail(makeError(ETIMEDOUT)) }
     }
 
-    func connected() {
+    func didConnect() {
         guard phase == .connecting else { return }
-        if session == nil { begin(.plain) } else { phase = .greeting }
-        takeHeld()
+        if session == nil { startDataPhase(.plain) } else { phase = .handshaking }
+        processBufferedInput()
     }
 
     /// Its handshake may begin.
-    func admit() {
+    func resumeHandshake() {
         guard phase == .waiting else { return }
         beginHandshake()
-        takeHeld()
+        processBufferedInput()
     }
 
-    private func decide(by first: UInt8) {
+    private func detectProtocol(firstByte first: UInt8) {
         guard first != Self.handshakeByte else {
             phase = .waiting
-            if network.role.admits(self) { beginHandshake() }
+            if network.role.admitHandshake(self) { beginHandshake() }
             return
         }
         switch network.role.acceptPlain(from: remote) {
-        case .taken: begin(.plain)
-        case .closed: fail(problem(TLSFailure("the client did not start a TLS handshake")))
-        case .answered(let answer):
+        case .accept: startDataPhase(.plain)
+        case .close: fail(makeError(TLSFailure("the client did not start a TLS handshake")))
+        case .respond(let response):
             // Closing at once would reset the connection if more comes, and the answer would be lost.
-            phase = .turnedAway
-            below?.write(answer)
-            below?.finish()
+            phase = .rejected
+            transport?.write(response)
+            transport?.finishWriting()
         }
     }
 
     private func beginHandshake() {
         do throws(TLSFailure) {
             session = try network.role.accept()
-            phase = .greeting
+            phase = .handshaking
         } catch {
-            fail(problem(error))
+            fail(makeError(error))
         }
     }
 
-    private func greet(_ bytes: inout UnsafeRawBufferPointer, _ session: TLSSession) {
+    private func continueHandshake(_ bytes: inout UnsafeRawBufferPointer, _ session: TLSSession) {
         do throws(TLSFailure) {
-            let isComplete = try session.greet(&bytes)
-            if isComplete { try session.sharedKey?.confirm(session) }
-            flush()
-            if isComplete { begin(.open) }
+            let isComplete = try session.continueHandshake(&bytes)
+            if isComplete { try session.sharedKey?.verifyKeyWasUsed(session) }
+            flushSessionOutput()
+            if isComplete { startDataPhase(.open) }
         } catch {
             // The alert tells the other side why.
-            flush()
-            network.role.handshakeFailed(session, with: remote, error)
-            fail(problem(error))
+            flushSessionOutput()
+            network.role.handleHandshakeFailure(session, with: remote, error)
+            fail(makeError(error))
         }
     }
 
-    private func begin(_ next: Phase) {
+    private func startDataPhase(_ next: Phase) {
         guard phase != .closed else { return }
         phase = next
         timer?.cancel()
         timer = nil
         let hadWaited = !unsent.isEmpty
-        send()
-        if isDialled, phase == next { delegate?.connected() }
-        if hadWaited { tellIfDrained() }
+        sendPendingBytes()
+        if isOutbound, phase == next { delegate?.didConnect() }
+        if hadWaited { notifyIfDrained() }
     }
 
     // MARK: Reading
 
     func setDelegate(_ delegate: any ByteStreamDelegate) { self.delegate = delegate }
 
-    func read(_ isWanted: Bool) {
-        guard isWanted != self.isWanted else { return }
-        self.isWanted = isWanted
-        steerReading()
+    func setReading(_ wantsRead: Bool) {
+        guard wantsRead != self.wantsRead else { return }
+        self.wantsRead = wantsRead
+        updateReading()
     }
 
-    func received(_ bytes: UnsafeRawBufferPointer) {
-        guard !held.isEmpty else { return take(bytes) }
-        held += bytes
-        takeHeld()
+    func didReceive(_ bytes: UnsafeRawBufferPointer) {
+        guard !bufferedInput.isEmpty else { return processInput(bytes) }
+        bufferedInput += bytes
+        processBufferedInput()
     }
 
-    func remoteFinished() {
+    func remoteDidFinish() {
         switch phase {
         case .open, .plain:
-            hasEnded = true
-            takeHeld()
-        case .connecting, .undecided, .waiting, .greeting, .turnedAway: failed(problem(ECONNRESET))
+            hasInputEnded = true
+            processBufferedInput()
+        case .connecting, .undecided, .waiting, .handshaking, .rejected: didFail(makeError(ECONNRESET))
         case .closed: break
         }
     }
 
-    private func takeHeld() { exchange(&held, with: []).withUnsafeBytes { take($0) } }
+    private func processBufferedInput() { exchange(&bufferedInput, with: []).withUnsafeBytes { processInput($0) } }
 
     /// Goes through as many phases as the bytes lead to, and holds what is left.
-    private func take(_ bytes: UnsafeRawBufferPointer) {
-        var rest = bytes
-        isTaking = true
-        if phase == .undecided, let first = rest.first { decide(by: first) }
-        if phase == .greeting, let session { greet(&rest, session) }
-        if phase == .open, let session { decrypt(&rest, session) }
-        if phase == .plain, isWanted, !rest.isEmpty {
-            delegate?.received(exchange(&rest, with: UnsafeRawBufferPointer(start: nil, count: 0)))
+    private func processInput(_ bytes: UnsafeRawBufferPointer) {
+        var remaining = bytes
+        isProcessingInput = true
+        if phase == .undecided, let first = remaining.first { detectProtocol(firstByte: first) }
+        if phase == .handshaking, let session { continueHandshake(&remaining, session) }
+        if phase == .open, let session { decrypt(&remaining, session) }
+        if phase == .plain, wantsRead, !remaining.isEmpty {
+            delegate?.didReceive(exchange(&remaining, with: UnsafeRawBufferPointer(start: nil, count: 0)))
         }
-        if hasEnded, rest.isEmpty, isWanted, phase != .closed {
-            isWanted = false
-            delegate?.remoteFinished()
+        if hasInputEnded, remaining.isEmpty, wantsRead, phase != .closed {
+            wantsRead = false
+            delegate?.remoteDidFinish()
         }
-        isTaking = false
-        guard phase != .closed, phase != .turnedAway else { return }
-        if !rest.isEmpty { held = Array(rest) }
-        steerReading()
+        isProcessingInput = false
+        guard phase != .closed, phase != .rejected else { return }
+        if !remaining.isEmpty { bufferedInput = Array(remaining) }
+        updateReading()
     }
 
     private func decrypt(_ bytes: inout UnsafeRawBufferPointer, _ session: TLSSession) {
-        while phase == .open, isWanted, !bytes.isEmpty {
-            let (count, stop) = session.read(&bytes, into: network.plain)
-            flush()
-            if count > 0 { delegate?.received(UnsafeRawBufferPointer(rebasing: network.plain[..<count])) }
+        while phase == .open, wantsRead, !bytes.isEmpty {
+            let (count, stop) = session.read(&bytes, into: network.plaintextBuffer)
+            flushSessionOutput()
+            if count > 0 { delegate?.didReceive(UnsafeRawBufferPointer(rebasing: network.plaintextBuffer[..<count])) }
             switch stop {
-            case .isFull: continue
+            case .bufferFull: continue
             case .needsInput: return
             case .ended:
-                hasEnded = true
+                hasInputEnded = true
                 bytes = UnsafeRawBufferPointer(start: nil, count: 0)
-            case .failed(let failure): return fail(problem(failure))
+            case .failed(let failure): return fail(makeError(failure))
             }
         }
     }
 
-    private func steerReading() {
-        guard !isTaking else { return }
+    private func updateReading() {
+        guard !isProcessingInput else { return }
         switch phase {
-        case .connecting, .turnedAway, .closed: break
-        case .undecided, .greeting: below?.read(true)
+        case .connecting, .rejected, .closed: break
+        case .undecided, .handshaking: transport?.setReading(true)
         // Reading shows when it leaves, so that no handshake is spent on it.
-        case .waiting: below?.read(held.count < TLSSession.recordBytes)
+        case .waiting: transport?.setReading(bufferedInput.count < TLSSession.recordBytes)
         case .open, .plain:
-            let hasBacklog = !held.isEmpty || hasEnded
-            below?.read(isWanted && !hasBacklog)
-            guard isWanted, hasBacklog, !isTakeDue else { return }
-            isTakeDue = true
+            let hasBacklog = !bufferedInput.isEmpty || hasInputEnded
+            transport?.setReading(wantsRead && !hasBacklog)
+            guard wantsRead, hasBacklog, !isInputProcessingScheduled else { return }
+            isInputProcessingScheduled = true
             network.scheduler.execute { [self] in
-                isTakeDue = false
-                if isWanted { takeHeld() }
+                isInputProcessingScheduled = false
+                if wantsRead { processBufferedInput() }
             }
         }
     }
 
     // MARK: Writing
 
-    var queuedBytes: Int { unsentBytes + (below?.queuedBytes ?? 0) }
+    var queuedBytes: Int { unsentBytes + (transport?.queuedBytes ?? 0) }
 
     func write(_ bytes: [UInt8]) {
         guard phase != .closed, !isFinishing, !bytes.isEmpty else { return }
-        if phase == .plain { return below?.write(bytes) ?? () }
+        if phase == .plain { return transport?.write(bytes) ?? () }
         unsent.append(bytes)
         unsentBytes += bytes.count
-        if !isSendDue { send() }
+        if !isSendScheduled { sendPendingBytes() }
     }
 
-    func finish() {
+    func finishWriting() {
         isFinishing = true
-        if !isSendDue { send() }
+        if !isSendScheduled { sendPendingBytes() }
     }
 
-    func drained() {
-        send()
-        tellIfDrained()
+    func didDrain() {
+        sendPendingBytes()
+        notifyIfDrained()
     }
 
-    func expectConfirmation(within limit: Duration) { below?.expectConfirmation(within: limit) }
+    func setAcknowledgementTimeout(_ limit: Duration) { transport?.setAcknowledgementTimeout(limit) }
 
-    private func send() {
-        guard phase == .open || phase == .plain, let below else { return }
+    private func sendPendingBytes() {
+        guard phase == .open || phase == .plain, let transport else { return }
         if let session {
             do throws(TLSFailure) {
-                try encrypt(upTo: Self.aheadBytes - below.queuedBytes, session)
+                try encrypt(upTo: Self.encryptAheadBytes - transport.queuedBytes, session)
             } catch {
-                return failLater(problem(error))
+                return failLater(makeError(error))
             }
         } else {
-            for bytes in exchange(&unsent, with: []) { below.write(bytes) }
+            for bytes in exchange(&unsent, with: []) { transport.write(bytes) }
             unsentBytes = 0
         }
         let finishes = unsent.isEmpty && isFinishing && !hasFinished
-        if finishes { session?.finish() }
-        flush()
+        if finishes { session?.sendCloseNotify() }
+        flushSessionOutput()
         if finishes {
             hasFinished = true
-            below.finish()
+            transport.finishWriting()
         }
         // While something waits below, `drained` will come.
-        guard !unsent.isEmpty, below.queuedBytes == 0, !isSendDue else { return }
-        isSendDue = true
+        guard !unsent.isEmpty, transport.queuedBytes == 0, !isSendScheduled else { return }
+        isSendScheduled = true
         network.scheduler.execute { [self] in
-            isSendDue = false
-            drained()
+            isSendScheduled = false
+            didDrain()
         }
     }
 
     private func encrypt(upTo limit: Int, _ session: TLSSession) throws(TLSFailure) {
-        var room = limit
-        while room > 0, let first = unsent.first {
-            let count = min(room, first.count - sentBytes)
+        var budget = limit
+        while budget > 0, let first = unsent.first {
+            let count = min(budget, first.count - sentBytes)
             try first[sentBytes..<sentBytes + count].withUnsafeBytes { part in
                 Result { () throws(TLSFailure) in try session.write(part) }
             }.get()
-            room -= count
+            budget -= count
             unsentBytes -= count
             sentBytes += count
             guard sentBytes == first.count else { continue }
@@ -299,52 +299,52 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         }
     }
 
-    private func flush() {
+    private func flushSessionOutput() {
         guard let bytes = session?.takeOutput(), !bytes.isEmpty else { return }
-        below?.write(bytes)
+        transport?.write(bytes)
     }
 
-    private func tellIfDrained() {
-        if phase == .open || phase == .plain, queuedBytes == 0 { delegate?.drained() }
+    private func notifyIfDrained() {
+        if phase == .open || phase == .plain, queuedBytes == 0 { delegate?.didDrain() }
     }
 
     // MARK: The end
 
-    func failed(_ error: SystemError) {
-        if phase == .greeting, let session, error.code == ECONNRESET || error.code == EPIPE {
-            network.role.handshakeFailed(session, with: remote, nil)
+    func didFail(_ error: SystemError) {
+        if phase == .handshaking, let session, error.code == ECONNRESET || error.code == EPIPE {
+            network.role.handleHandshakeFailure(session, with: remote, nil)
         }
         fail(error)
     }
 
     func close() {
         delegate = nil
-        shut()
+        tearDown()
     }
 
     private func fail(_ error: SystemError) {
-        shut()
-        exchange(&delegate, with: nil)?.failed(error)
+        tearDown()
+        exchange(&delegate, with: nil)?.didFail(error)
     }
 
     /// For failures within a call of the owner.
     private func failLater(_ error: SystemError) {
-        shut()
+        tearDown()
         network.scheduler.execute { [self] in fail(error) }
     }
 
-    private func shut() {
+    private func tearDown() {
         guard phase != .closed else { return }
         phase = .closed
         timer?.cancel()
         timer = nil
-        below?.close()
-        (below, session, held, unsent, unsentBytes) = (nil, nil, [], [], 0)
+        transport?.close()
+        (transport, session, bufferedInput, unsent, unsentBytes) = (nil, nil, [], [], 0)
     }
 
-    private func problem(_ failure: TLSFailure) -> SystemError { problem(EPROTO, failure.description) }
+    private func makeError(_ failure: TLSFailure) -> SystemError { makeError(EPROTO, failure.description) }
 
-    private func problem(_ code: Int32, _ advice: String = "") -> SystemError {
+    private func makeError(_ code: Int32, _ advice: String = "") -> SystemError {
         SystemError(operation: "use TLS with \(remote?.description ?? "a client")", code: code, advice: advice)
     }
 }

@@ -9,21 +9,22 @@ extension TLSContext {
     ///   - chain: PEM: the own certificate, then those that lead to its authority.
     ///   - key: PEM, not encrypted.
     /// - Returns: the validity of the own certificate, followed by that of its intermediate certificates.
-    func show(_ chain: [UInt8], key: [UInt8]) throws(TLSFailure) -> [CertificateValidity] {
+    func useCertificateChain(_ chain: [UInt8], key: [UInt8]) throws(TLSFailure) -> [CertificateValidity] {
         let certificates = try Certificates(chain, called: "the certificate file")
         defer { withExtendedLifetime(certificates) {} }
-        let own = certificates.all[0]
+        let leaf = certificates.all[0]
         // Without a callback OpenSSL would ask the terminal for a passphrase.
-        guard let secret = Self.reading(key, { PEM_read_bio_PrivateKey($0, nil, { _, _, _, _ in -1 }, nil) }) else {
+        guard let secret = Self.withMemoryBIO(key, { PEM_read_bio_PrivateKey($0, nil, { _, _, _, _ in -1 }, nil) })
+        else {
             ERR_clear_error()
             throw TLSFailure("the key file must contain a complete PEM private key without a passphrase")
         }
         defer { EVP_PKEY_free(secret) }
-        guard X509_check_private_key(own, secret) == 1 else {
+        guard X509_check_private_key(leaf, secret) == 1 else {
             ERR_clear_error()
             throw TLSFailure("the private key does not match the first certificate in the certificate file")
         }
-        try TLSFailure.check(SSL_CTX_use_certificate(pointer, own))
+        try TLSFailure.check(SSL_CTX_use_certificate(pointer, leaf))
         try TLSFailure.check(SSL_CTX_use_PrivateKey(pointer, secret))
         for other in certificates.all.dropFirst() { try TLSFailure.check(apus_tls_add_to_chain(pointer, other)) }
         var path: [CertificateValidity] = []
@@ -34,15 +35,15 @@ extension TLSContext {
                 CertificateValidity(
                     subject: String(
                         decoding: subject.prefix { $0 != 0 }.map(UInt8.init(truncatingIfNeeded:)), as: UTF8.self),
-                    begins: try Self.time(X509_get0_notBefore(certificate)),
-                    ends: try Self.time(X509_get0_notAfter(certificate))))
+                    notBefore: try Self.timestamp(from: X509_get0_notBefore(certificate)),
+                    notAfter: try Self.timestamp(from: X509_get0_notAfter(certificate))))
         }
         return path
     }
 
     /// Has connections accept only certificates of these authorities.
     /// - Parameter authorities: PEM; nil: those of the system.
-    func believe(_ authorities: [UInt8]?) throws(TLSFailure) {
+    func trustAuthorities(_ authorities: [UInt8]?) throws(TLSFailure) {
         SSL_CTX_set_verify(pointer, SSL_VERIFY_PEER, nil)
         guard let authorities else {
             try TLSFailure.check(SSL_CTX_set_default_verify_paths(pointer))
@@ -55,19 +56,19 @@ extension TLSContext {
         }
         let certificates = try Certificates(authorities, called: "the CA file")
         let store = SSL_CTX_get_cert_store(pointer)
-        for one in certificates.all { try TLSFailure.check(X509_STORE_add_cert(store, one)) }
+        for certificate in certificates.all { try TLSFailure.check(X509_STORE_add_cert(store, certificate)) }
         withExtendedLifetime(certificates) {}
         // Who is named is believed, also if he is no root.
         try TLSFailure.check(X509_STORE_set_flags(store, UInt(X509_V_FLAG_PARTIAL_CHAIN)))
     }
 
-    private static func time(_ time: UnsafePointer<ASN1_TIME>?) throws(TLSFailure) -> Timestamp {
+    private static func timestamp(from time: UnsafePointer<ASN1_TIME>?) throws(TLSFailure) -> Timestamp {
         var parts = tm()
         try TLSFailure.check(ASN1_TIME_to_tm(time, &parts))
         return Timestamp(milliseconds: Int64(timegm(&parts)) * 1000)
     }
 
-    fileprivate static func reading<Value>(_ text: [UInt8], _ read: (OpaquePointer) -> Value?) -> Value? {
+    fileprivate static func withMemoryBIO<Value>(_ text: [UInt8], _ read: (OpaquePointer) -> Value?) -> Value? {
         text.withUnsafeBytes { bytes in
             guard let bio = BIO_new_mem_buf(bytes.baseAddress, Int32(clamping: bytes.count)) else { return nil }
             defer { BIO_free(bio) }
@@ -83,7 +84,7 @@ private final class Certificates {
     init(_ text: [UInt8], called name: String) throws(TLSFailure) {
         ERR_clear_error()
         all =
-            TLSContext.reading(text) { bio in
+            TLSContext.withMemoryBIO(text) { bio in
                 Array(AnyIterator { PEM_read_bio_X509(bio, nil, { _, _, _, _ in -1 }, nil) })
             } ?? []
         // Reading ends with an error in any case: at the end of the text, with this one.
@@ -91,8 +92,8 @@ private final class Certificates {
         ERR_clear_error()
         // OpenSSL takes half of a first line for a comment.
         let last = text.split(separator: UInt8(ascii: "\n")).last ?? []
-        let isCut = last.starts(with: "-".utf8) && !last.starts(with: "-----END".utf8)
-        guard text.isEmpty || isAtEnd, !isCut else { throw TLSFailure("\(name) is truncated or damaged") }
+        let isTruncated = last.starts(with: "-".utf8) && !last.starts(with: "-----END".utf8)
+        guard text.isEmpty || isAtEnd, !isTruncated else { throw TLSFailure("\(name) is truncated or damaged") }
         guard !all.isEmpty else { throw TLSFailure("\(name) contains no PEM certificate") }
     }
 
@@ -112,5 +113,5 @@ private final class Certificates {
         return path
     }
 
-    deinit { for one in all { X509_free(one) } }
+    deinit { for certificate in all { X509_free(certificate) } }
 }

@@ -7,14 +7,14 @@ public struct TLSFailure: Error, Hashable, Sendable, CustomStringConvertible {
     init(_ description: String) { self.description = description }
 
     /// The first reason that OpenSSL has noted on this thread. The notes are cleared.
-    static func noted(or other: String = "unknown OpenSSL error") -> TLSFailure {
+    static func fromErrorQueue(or other: String = "unknown OpenSSL error") -> TLSFailure {
         defer { ERR_clear_error() }
         return TLSFailure(ERR_reason_error_string(ERR_peek_error()).map { String(cString: $0) } ?? other)
     }
 
     /// Throws unless a function of OpenSSL has returned 1.
     static func check(_ result: Int32) throws(TLSFailure) {
-        guard result == 1 else { throw .noted() }
+        guard result == 1 else { throw .fromErrorQueue() }
     }
 }
 
@@ -27,11 +27,11 @@ public struct TLSFailure: Error, Hashable, Sendable, CustomStringConvertible {
 final class TLSContext: @unchecked Sendable {
     let pointer: OpaquePointer
 
-    init(lowestVersion: Int32, groups: String) throws(TLSFailure) {
+    init(minimumVersion: Int32, groups: String) throws(TLSFailure) {
         ERR_clear_error()
-        guard let pointer = SSL_CTX_new(TLS_method()) else { throw .noted() }
+        guard let pointer = SSL_CTX_new(TLS_method()) else { throw .fromErrorQueue() }
         self.pointer = pointer
-        try TLSFailure.check(apus_tls_prepare(pointer, lowestVersion, groups))
+        try TLSFailure.check(apus_tls_prepare(pointer, minimumVersion, groups))
     }
 
     deinit { SSL_CTX_free(pointer) }

@@ -7,15 +7,15 @@ final class TLSSession {
     /// The most that one record carries.
     static let recordBytes = 16 << 10
     /// AES-GCM allows 2^24.5 records for a key (RFC 8446, 5.5), and OpenSSL does not count them.
-    static let recordsForKey = 1 << 22
+    static let recordsPerKey = 1 << 22
     /// OpenSSL takes any number of key updates, at 80 us each. So only this many may come without `bytesBetweenUpdates` of data.
-    static let updatesInARow = 16
+    static let maxConsecutiveKeyUpdates = 16
     static let bytesBetweenUpdates = 64 << 10
 
     /// Why reading has stopped.
-    enum Stop {
+    enum StopReason {
         case needsInput
-        case isFull
+        case bufferFull
         /// The other side has said that it sends no more.
         case ended
         case failed(TLSFailure)
@@ -24,18 +24,18 @@ final class TLSSession {
     let ssl: OpaquePointer
     /// What callbacks of the handshake need.
     var sharedKey: SharedKeyHandshake?
-    private let recordsForKey: Int
+    private let recordsPerKey: Int
     private var input = UnsafeRawBufferPointer(start: nil, count: 0)
     private var output: [UInt8] = []
     private var sentRecords = 0
     private var receivedUpdates = 0
     private var bytesSinceUpdates = 0
 
-    init(_ context: TLSContext, isDialler: Bool, recordsForKey: Int = TLSSession.recordsForKey) throws(TLSFailure) {
-        guard let ssl = SSL_new(context.pointer) else { throw .noted() }
+    init(_ context: TLSContext, isClient: Bool, recordsPerKey: Int = TLSSession.recordsPerKey) throws(TLSFailure) {
+        guard let ssl = SSL_new(context.pointer) else { throw .fromErrorQueue() }
         self.ssl = ssl
-        self.recordsForKey = recordsForKey
-        guard let bio = BIO_new(Self.method) else { throw .noted() }
+        self.recordsPerKey = recordsPerKey
+        guard let bio = BIO_new(Self.method) else { throw .fromErrorQueue() }
         let this = Unmanaged.passUnretained(self).toOpaque()
         BIO_set_data(bio, this)
         SSL_set_bio(ssl, bio, bio)
@@ -44,16 +44,16 @@ final class TLSSession {
             guard isSent == 0, kind == SSL3_RT_HANDSHAKE, count > 0,
                 message?.load(as: UInt8.self) == UInt8(SSL3_MT_KEY_UPDATE)
             else { return }
-            TLSSession.of(ssl)?.receivedUpdates += 1
+            TLSSession.fromSSL(ssl)?.receivedUpdates += 1
         }
-        if isDialler { SSL_set_connect_state(ssl) } else { SSL_set_accept_state(ssl) }
+        if isClient { SSL_set_connect_state(ssl) } else { SSL_set_accept_state(ssl) }
     }
 
     deinit { SSL_free(ssl) }
 
-    static func of(_ ssl: OpaquePointer?) -> TLSSession? { at(SSL_get_ex_data(ssl, 0)) }
+    static func fromSSL(_ ssl: OpaquePointer?) -> TLSSession? { fromPointer(SSL_get_ex_data(ssl, 0)) }
 
-    private static func at(_ pointer: UnsafeMutableRawPointer?) -> TLSSession? {
+    private static func fromPointer(_ pointer: UnsafeMutableRawPointer?) -> TLSSession? {
         pointer.map { Unmanaged<TLSSession>.fromOpaque($0).takeUnretainedValue() }
     }
 
@@ -62,14 +62,14 @@ final class TLSSession {
 
     /// Goes on with the handshake, and leaves in `bytes` what comes behind it.
     /// - Returns: whether it is complete.
-    func greet(_ bytes: inout UnsafeRawBufferPointer) throws(TLSFailure) -> Bool {
-        lend(bytes)
-        defer { bytes = takeBack() }
+    func continueHandshake(_ bytes: inout UnsafeRawBufferPointer) throws(TLSFailure) -> Bool {
+        setInput(bytes)
+        defer { bytes = takeUnreadInput() }
         let result = SSL_do_handshake(ssl)
         if result == 1 { return true }
         if SSL_get_error(ssl, result) == SSL_ERROR_WANT_READ { return false }
         let verdict = SSL_get_verify_result(ssl)
-        guard verdict != Int(X509_V_OK) else { throw .noted() }
+        guard verdict != Int(X509_V_OK) else { throw .fromErrorQueue() }
         ERR_clear_error()
         throw TLSFailure("certificate verification failed: " + String(cString: X509_verify_cert_error_string(verdict)))
     }
@@ -77,37 +77,39 @@ final class TLSSession {
     /// Decrypts whole records only, so that nothing readable stays inside of OpenSSL.
     func read(
         _ bytes: inout UnsafeRawBufferPointer, into plain: UnsafeMutableRawBufferPointer
-    ) -> (count: Int, stop: Stop) {
-        lend(bytes)
-        defer { bytes = takeBack() }
+    ) -> (count: Int, stop: StopReason) {
+        setInput(bytes)
+        defer { bytes = takeUnreadInput() }
         var count = 0
         while plain.count - count >= Self.recordBytes {
             guard !input.isEmpty else { return (count, .needsInput) }
             let result = SSL_read(ssl, plain.baseAddress?.advanced(by: count), Int32(Self.recordBytes))
-            guard receivedUpdates <= Self.updatesInARow else {
+            guard receivedUpdates <= Self.maxConsecutiveKeyUpdates else {
                 ERR_clear_error()
                 return (
                     count,
-                    .failed(TLSFailure("the peer sent more than \(Self.updatesInARow) consecutive TLS key updates"))
+                    .failed(
+                        TLSFailure(
+                            "the peer sent more than \(Self.maxConsecutiveKeyUpdates) consecutive TLS key updates"))
                 )
             }
             guard result > 0 else {
                 switch SSL_get_error(ssl, result) {
                 case SSL_ERROR_WANT_READ: return (count, .needsInput)
                 case SSL_ERROR_ZERO_RETURN: return (count, .ended)
-                default: return (count, .failed(.noted()))
+                default: return (count, .failed(.fromErrorQueue()))
                 }
             }
             count += Int(result)
             bytesSinceUpdates += Int(result)
             if bytesSinceUpdates >= Self.bytesBetweenUpdates { (receivedUpdates, bytesSinceUpdates) = (0, 0) }
         }
-        return (count, .isFull)
+        return (count, .bufferFull)
     }
 
     /// - Parameter plain: not empty.
     func write(_ plain: UnsafeRawBufferPointer) throws(TLSFailure) {
-        if sentRecords >= recordsForKey, SSL_version(ssl) == TLS1_3_VERSION {
+        if sentRecords >= recordsPerKey, SSL_version(ssl) == TLS1_3_VERSION {
             sentRecords = 0
             try TLSFailure.check(SSL_key_update(ssl, SSL_KEY_UPDATE_NOT_REQUESTED))
         }
@@ -120,30 +122,31 @@ final class TLSSession {
     }
 
     /// Says that we send no more. The other side may go on.
-    func finish() {
+    func sendCloseNotify() {
         // It fails only for a connection that has failed, which has been told.
         if SSL_shutdown(ssl) < 0 { ERR_clear_error() }
     }
 
-    private func lend(_ bytes: UnsafeRawBufferPointer) {
+    private func setInput(_ bytes: UnsafeRawBufferPointer) {
         // `SSL_get_error` takes any note on this thread for a failure, also one that a forged datagram has left.
         ERR_clear_error()
         input = bytes
     }
 
-    private func takeBack() -> UnsafeRawBufferPointer {
+    private func takeUnreadInput() -> UnsafeRawBufferPointer {
         exchange(&input, with: UnsafeRawBufferPointer(start: nil, count: 0))
     }
 
     /// `nonisolated(unsafe)`: it is never changed once it is made.
     nonisolated(unsafe) private static let method: OpaquePointer? = {
         guard let method = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "apus") else { return nil }
-        BIO_meth_set_read(method) { bio, target, room in
+        BIO_meth_set_read(method) { bio, target, capacity in
             BIO_clear_flags(bio, BIO_FLAGS_READ | BIO_FLAGS_SHOULD_RETRY)
             // One `SSL_read` goes through all key updates that it finds.
-            guard let session = TLSSession.at(BIO_get_data(bio)), session.receivedUpdates <= TLSSession.updatesInARow
+            guard let session = TLSSession.fromPointer(BIO_get_data(bio)),
+                session.receivedUpdates <= TLSSession.maxConsecutiveKeyUpdates
             else { return -1 }
-            let count = min(Int(room), session.input.count)
+            let count = min(Int(capacity), session.input.count)
             guard count > 0, let target, let source = session.input.baseAddress else {
                 BIO_set_flags(bio, BIO_FLAGS_READ | BIO_FLAGS_SHOULD_RETRY)
                 return -1
@@ -153,7 +156,8 @@ final class TLSSession {
             return Int32(count)
         }
         BIO_meth_set_write(method) { bio, source, count in
-            TLSSession.at(BIO_get_data(bio))?.output += UnsafeRawBufferPointer(start: source, count: Int(count))
+            TLSSession.fromPointer(BIO_get_data(bio))?.output += UnsafeRawBufferPointer(
+                start: source, count: Int(count))
             return count
         }
         BIO_meth_set_ctrl(method) { _, command, _, _ in command == BIO_CTRL_FLUSH ? 1 : 0 }

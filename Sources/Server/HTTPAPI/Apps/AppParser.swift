@@ -6,7 +6,7 @@ import ApusViews
 
 /// Reads the body of a PUT of an app: its types, queues and schedules by their names, each in the words of their own routes.
 struct AppParser {
-    static let names = ["types", "queues", "schedules"]
+    static let fieldNames = ["types", "queues", "schedules"]
 
     private let now: Timestamp
     private var reader: FieldReader
@@ -19,7 +19,7 @@ struct AppParser {
             now: now, reader: FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors),
             app: AppDraft(name: name))
         do {
-            try parser.read()
+            try parser.readBody()
             try parser.reader.parser.finish()
         } catch {
             throw Problem.malformed(error)
@@ -28,94 +28,97 @@ struct AppParser {
         return parser.app
     }
 
-    private mutating func read() throws(JSONError) {
-        guard try reader.next(isObjectNamed: "an object with any of \(Self.names.joined(separator: ", "))") else {
+    private mutating func readBody() throws(JSONError) {
+        guard
+            try reader.expectRootObject(describedAs: "an object with any of \(Self.fieldNames.joined(separator: ", "))")
+        else {
             return
         }
         try reader.parser.beginObject()
-        var members = FieldReader.Members(of: Self.names)
-        while let (key, place) = try reader.next(&members) {
-            try parts(of: place) { (parser, name, place, body) throws(JSONError) in
+        var members = FieldReader.Members(of: Self.fieldNames)
+        while let (key, fieldPointer) = try reader.nextMember(&members) {
+            try forEachEntry(at: fieldPointer) { (parser, name, fieldPointer, body) throws(JSONError) in
                 switch key {
-                case "types": try parser.readType(name, place, body)
-                case "queues": parser.readQueue(name, place, body)
-                default: parser.schedules.append((name, place, body))
+                case "types": try parser.readType(name, fieldPointer, body)
+                case "queues": parser.readQueue(name, fieldPointer, body)
+                default: parser.schedules.append((name, fieldPointer, body))
                 }
             }
         }
         let settings = ClusterSettings(apps: [
             AppSettings(name: app.name, types: app.types.sorted { $0.name < $1.name })
         ])
-        for (name, place, body) in schedules {
-            guard isName(name, place) else { continue }
+        for (name, fieldPointer, body) in schedules {
+            guard validateName(name, fieldPointer) else { continue }
             do throws(Problem) {
                 app.schedules.append(try ScheduleParser.parse(body, name: name, now: now, settings: settings))
             } catch {
-                report(error, place)
+                reportErrors(of: error, at: fieldPointer)
             }
         }
     }
 
     /// The members of an object, which have names of their own.
-    private mutating func parts(
-        of place: String, _ read: (inout AppParser, String, String, [UInt8]) throws(JSONError) -> Void
+    private mutating func forEachEntry(
+        at fieldPointer: String, _ read: (inout AppParser, String, String, [UInt8]) throws(JSONError) -> Void
     ) throws(JSONError) {
-        guard try reader.next(is: .object, place) else { return }
+        guard try reader.expectValue(of: .object, fieldPointer) else { return }
         try reader.parser.beginObject()
         var isFirst = true
-        var met: Set<String> = []  // Bound: `Limits.declaredParts`.
+        var seenNames: Set<String> = []  // Bound: `Limits.declaredParts`.
         while let name = try reader.parser.nextKey(isFirst: &isFirst) {
-            let part = place + pointer(to: name)
+            let entryPointer = fieldPointer + pointerSegment(for: name)
             let range = try reader.parser.skipValue()
-            guard met.count < Limits.declaredParts else {
-                reader.report(place, "must have at most \(Limits.declaredParts) entries")
+            guard seenNames.count < Limits.declaredParts else {
+                reader.reportError(fieldPointer, "must have at most \(Limits.declaredParts) entries")
                 continue
             }
-            guard met.insert(name).inserted else {
-                reader.report(part, "must not appear more than once")
+            guard seenNames.insert(name).inserted else {
+                reader.reportError(entryPointer, "must not appear more than once")
                 continue
             }
-            try read(&self, name, part, Array(reader.parser.bytes[range]))
+            try read(&self, name, entryPointer, Array(reader.parser.bytes[range]))
         }
     }
 
-    private mutating func isName(_ name: String, _ place: String) -> Bool {
+    private mutating func validateName(_ name: String, _ fieldPointer: String) -> Bool {
         if NodeName.isValid(name) { return true }
-        reader.report(place, "has an invalid name; a name \(nameRule)")
+        reader.reportError(fieldPointer, "has an invalid name; a name \(nameRule)")
         return false
     }
 
-    private mutating func readType(_ name: String, _ place: String, _ body: [UInt8]) throws(JSONError) {
-        guard (1...Limits.nameBytes).contains(name.utf8.count), !name.hasPrefix(TaskSpec.reservedTypes),
+    private mutating func readType(_ name: String, _ fieldPointer: String, _ body: [UInt8]) throws(JSONError) {
+        guard (1...Limits.nameBytes).contains(name.utf8.count), !name.hasPrefix(TaskSpec.reservedTypePrefix),
             !name.utf8.contains(where: { $0 < 0x20 || $0 == 0x7F })
         else {
-            return reader.report(
-                place,
+            return reader.reportError(
+                fieldPointer,
                 "must have a name of 1 to \(Limits.nameBytes) bytes, without control "
-                    + "characters or the reserved prefix \"\(TaskSpec.reservedTypes)\""
+                    + "characters or the reserved prefix \"\(TaskSpec.reservedTypePrefix)\""
             )
         }
         guard body.count <= Limits.typeDefaultsBytes else {
-            return reader.report(place, "must be at most \(Limits.typeDefaultsBytes) bytes, got \(body.count)")
+            return reader.reportError(
+                fieldPointer, "must be at most \(Limits.typeDefaultsBytes) bytes, got \(body.count)")
         }
         let errors = try SubmissionParser.errors(inDefaults: body, now: now)
-        for error in errors { reader.report(place + error.pointer, error.detail) }
+        for error in errors { reader.reportError(fieldPointer + error.pointer, error.detail) }
         if errors.isEmpty { app.types.append(AppSettings.TaskType(name: name, defaults: body)) }
     }
 
-    private mutating func readQueue(_ name: String, _ place: String, _ body: [UInt8]) {
-        guard isName(name, place) else { return }
+    private mutating func readQueue(_ name: String, _ fieldPointer: String, _ body: [UInt8]) {
+        guard validateName(name, fieldPointer) else { return }
         // A queue may be named without any setting.
         let isEmpty = body.filter { !" \t\r\n".utf8.contains($0) }.elementsEqual("{}".utf8)
         do throws(Problem) {
             let fields = isEmpty ? [] : try QueueChangeParser.parse(body)
             app.queues.append(AppSettings.Queue(name: name, fields: fields.filter { !$0.isReset }))
         } catch {
-            report(error, place)
+            reportErrors(of: error, at: fieldPointer)
         }
     }
 
-    private mutating func report(_ problem: Problem, _ place: String) {
-        for error in problem.document.errors { reader.report(place + error.pointer, error.detail) }
+    private mutating func reportErrors(of problem: Problem, at fieldPointer: String) {
+        for error in problem.document.errors { reader.reportError(fieldPointer + error.pointer, error.detail) }
     }
 }

@@ -17,15 +17,15 @@ extension Route {
                     .query("after", ["type": "string"], "The `after` value from the last line of the previous page."),
                     .flag("only_settings", "Export only the settings, in a single page."),
                 ],
-                answers: [
+                responses: [
                     .init(
                         status: 200,
                         description:
                             "One JSON object per line. The last line's `kind` is `more` if another page follows, and `end` otherwise.",
-                        schema: nil, mediaType: API.linesType)
+                        schema: nil, mediaType: API.ndjsonMediaType)
                 ],
                 problems: [.invalidInput, .olderMember, .unavailable]),
-            handler: { try await $0.export($1) }),
+            handler: { try await $0.handleExport($1) }),
         Route(
             method: .post, path: "/api/import", scope: .admin,
             operation: Operation(
@@ -37,10 +37,10 @@ extension Route {
                     .flag("keep_settings", "Keep the cluster's current settings, and skip those in the backup."),
                     .flag("foreign", "Also import tasks that came from this cluster and have since been deleted."),
                 ],
-                body: "BackupLine", isBodyOptional: true, takesLines: true,
-                answers: [.init(status: 200, description: "A summary of the import.", schema: "Restored")],
+                body: "BackupLine", isBodyOptional: true, acceptsNDJSON: true,
+                responses: [.init(status: 200, description: "A summary of the import.", schema: "Restored")],
                 problems: [.contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .unavailable]),
-            handler: { try await $0.restore($1) }),
+            handler: { try await $0.handleImport($1) }),
     ]
 }
 
@@ -51,42 +51,42 @@ extension Operation.Parameter {
 }
 
 extension API {
-    fileprivate static let linesType = "application/x-ndjson"
+    fileprivate static let ndjsonMediaType = "application/x-ndjson"
 
     /// `GET /api/export`
-    func export(_ request: APIRequest) async throws -> Response {
-        let query = try request.query(["after", "only_settings"])
-        let onlySettings = try flag("only_settings", query)
+    func handleExport(_ request: APIRequest) async throws -> Response {
+        let query = try request.parseQuery(allowing: ["after", "only_settings"])
+        let onlySettings = try parseFlag("only_settings", query)
         // A loop in a shell begins with an empty one.
         let after = query["after"].flatMap { $0.isEmpty ? nil : $0 }
         guard after == nil || !onlySettings else {
             throw Problem.invalid("?after", "cannot be combined with only_settings, which returns a single page")
         }
         do throws(BackupFailure) {
-            let page = try await service.export(after: after, onlySettings: onlySettings)
-            return Response(status: .ok, headers: [.contentType: Self.linesType], body: page.lines)
+            let page = try await service.exportBackup(after: after, onlySettings: onlySettings)
+            return Response(status: .ok, headers: [.contentType: Self.ndjsonMediaType], body: page.lines)
         } catch {
             throw Problem(error)
         }
     }
 
     /// `POST /api/import`
-    func restore(_ request: APIRequest) async throws -> Response {
-        let query = try request.query(["paused", "keep_settings", "foreign"])
-        _ = try BodyFormat.of(request.headers, allowsLines: true)
+    func handleImport(_ request: APIRequest) async throws -> Response {
+        let query = try request.parseQuery(allowing: ["paused", "keep_settings", "foreign"])
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: true)
         var options = RestoreOptions()
-        options.pauses = try flag("paused", query)
-        options.keepsSettings = try flag("keep_settings", query)
-        options.isForeign = try flag("foreign", query)
+        options.pausesQueues = try parseFlag("paused", query)
+        options.keepsSettings = try parseFlag("keep_settings", query)
+        options.isForeign = try parseFlag("foreign", query)
         do throws(BackupFailure) {
-            return json(RestoredDocument(report: try await service.restore(request.body, options)))
+            return jsonResponse(ImportSummaryDocument(report: try await service.restoreBackup(request.body, options)))
         } catch {
             throw Problem(error)
         }
     }
 }
 
-private struct RestoredDocument: JSONWritable {
+private struct ImportSummaryDocument: JSONWritable {
     private enum Key: String, CodingKey {
         case settings, keys, tasks, workflows, known, failed, paused, changed
         case stillPaused = "still_paused"
@@ -96,7 +96,7 @@ private struct RestoredDocument: JSONWritable {
     let report: RestoreReport
 
     func write(to json: inout JSONWriter) {
-        json.object(Key.self) {
+        json.writeObject(Key.self) {
             $0.put(.settings, report.settings)
             $0.put(.keys, report.keys)
             $0.put(.tasks, report.tasks)
@@ -114,16 +114,16 @@ private struct RestoredDocument: JSONWritable {
 extension Problem {
     fileprivate init(_ failure: BackupFailure) {
         switch failure {
-        case .invalid(let place, let reason): self = .invalid(place, reason)
-        case .tooOld(let node):
+        case .invalid(let location, let reason): self = .invalid(location, reason)
+        case .memberTooOld(let node):
             self.init(.olderMember, "\(node) runs an older version that does not support backups; upgrade it first")
-        case .refused(.tooManySchedules), .refused(.schedulesTooLarge):
+        case .rejected(.tooManySchedules), .rejected(.schedulesTooLarge):
             self.init(
                 .tooManySchedules,
                 "the backup's schedules would exceed the cluster's limit; delete other schedules first")
-        case .refused(.tooManyApps):
+        case .rejected(.tooManyApps):
             self.init(.tooManyApps, "the backup's apps would exceed the cluster's limit; delete other apps first")
-        case .refused(let refusal): self = .refused(refusal)
+        case .rejected(let rejection): self = .settingsRejected(rejection)
         case .full(let reason):
             self.init(
                 .full, "\(reason); send the same lines again when capacity is available", headers: [.retryAfter: "5"])
@@ -133,7 +133,7 @@ extension Problem {
 }
 
 extension Schemas {
-    static let ofBackups: [String: JSONValue] = [
+    static let backupSchemas: [String: JSONValue] = [
         "BackupLine": ["type": "object", "description": "One line of the output of GET /api/export."],
         "Restored": object([
             "settings": described(count, "The number of settings that changed."), "keys": count, "tasks": count,

@@ -1,7 +1,7 @@
 import ApusAPIModel
 
 extension Schemas {
-    static let ofCluster: [String: JSONValue] = [
+    static let clusterSchemas: [String: JSONValue] = [
         "Workers": workers, "Cluster": cluster, "Member": member, "Recovery": recovery, "Health": health,
         "Status": object(["status": string, "node": string]),
     ]
@@ -23,7 +23,7 @@ extension Schemas {
     private static let worker = object([
         "name": string,
         "state": described(
-            words(["alive", "stopping", "silent"]),
+            stringEnum(["alive", "stopping", "silent"]),
             "`stopping`: the worker is finishing its current tasks. `silent`: it has sent no request for 5 seconds."),
         "host": nullable(string), "pid": nullable(count), "app": nullable(string), "library": nullable(string),
         "task_types": array(string),
@@ -44,7 +44,7 @@ extension Schemas {
     ])
 
     private static let cluster = object([
-        "status": words(["healthy", "degraded"]), "name": string, "id": nullable(string), "answered_by": string,
+        "status": stringEnum(["healthy", "degraded"]), "name": string, "id": nullable(string), "answered_by": string,
         "view": object([
             "number": count, "digest": string, "agree": boolean, "voters": array(string), "copies": count,
         ]), "members": array(reference("Member")),
@@ -69,7 +69,7 @@ extension Schemas {
                 "left": described(nullable(count), "Tasks taken over in the failover that are still unfinished."),
             ])),
         "recovered": count, "lost": nullable(count),
-        "dead_letters": letters,
+        "dead_letters": deadLetterStats,
         "outcomes": described(
             object([
                 "count": count, "bytes": count,
@@ -81,17 +81,17 @@ extension Schemas {
             count, "Approximate size of unfinished tasks and of results not yet written to Redis."),
         "losses": array(object(["ledger": count, "primary": string, "view": count, "tasks": nullable(count)])),
         "warnings": array(string),
-        "tasks": described(nullable(taskSums), "Task counts. Null if a node runs an older version."),
+        "tasks": described(nullable(taskTotals), "Task counts. Null if a node runs an older version."),
         "notices": described(array(string), "Informational messages that do not affect `status`."),
     ])
 
-    static let letters = object([
+    static let deadLetterStats = object([
         "count": count, "bytes": count, "oldest": described(nullable(time), "When the oldest dead letter failed."),
         "dropped": described(count, "Dead letters evicted because of capacity limits, since the nodes started."),
     ])
 
     private static let member = object([
-        "name": string, "state": words(["alive", "suspect", "dead", "left", "joining", "absent"]), "since": time,
+        "name": string, "state": stringEnum(["alive", "suspect", "dead", "left", "joining", "absent"]), "since": time,
         "generation": count, "incarnation": count, "http": string, "peer": string, "gossip": string, "slots": count,
         "busy": nullable(count),
         "load": object([
@@ -154,7 +154,7 @@ extension Schemas {
     ])
 
     private static let health = object([
-        "status": words(["healthy", "degraded", "draining", "starting"]), "node": string, "members": count,
+        "status": stringEnum(["healthy", "degraded", "draining", "starting"]), "node": string, "members": count,
         "workers": count, "pending_tasks": count, "completed_tasks": count, "timestamp": time,
     ])
 }

@@ -8,27 +8,27 @@ enum LogLevelParser {
         var level: Logger.Level?
         var time: UInt64?
         do {
-            try read(&reader, &level, &time)
+            try readBody(&reader, &level, &time)
             try reader.parser.finish()
         } catch {
             throw Problem.malformed(error)
         }
-        if level == nil, reader.errors.isEmpty { reader.report("/level", "is required") }
+        if level == nil, reader.errors.isEmpty { reader.reportError("/level", "is required") }
         guard let level, reader.errors.isEmpty else { throw Problem.invalid(reader.errors, in: "log level") }
         return (level, time.map { .milliseconds(Int64($0)) })
     }
 
-    private static func read(
+    private static func readBody(
         _ reader: inout FieldReader, _ level: inout Logger.Level?, _ time: inout UInt64?
     ) throws(JSONError) {
-        guard try reader.next(isObjectNamed: "an object with \"level\"") else { return }
+        guard try reader.expectRootObject(describedAs: "an object with \"level\"") else { return }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: ["level", "for"])
-        while let (key, place) = try reader.next(&members) {
+        while let (key, fieldPointer) = try reader.nextMember(&members) {
             if key == "level" {
-                level = try reader.choice(place) { $0.rawValue }
+                level = try reader.readEnumCase(fieldPointer) { $0.rawValue }
             } else {
-                time = try reader.seconds(place, upTo: Limits.logSeconds, allowsZero: false)
+                time = try reader.readDuration(fieldPointer, upTo: Limits.logLevelOverrideSeconds, allowsZero: false)
             }
         }
     }
@@ -36,5 +36,5 @@ enum LogLevelParser {
 
 extension Limits {
     /// How long a log level may be set for (a week).
-    static let logSeconds = 7 * 86_400
+    static let logLevelOverrideSeconds = 7 * 86_400
 }

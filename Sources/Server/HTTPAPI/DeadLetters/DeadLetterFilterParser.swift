@@ -7,91 +7,95 @@ import ApusTaskLedger
 /// `group`, all of which must match.
 /// No body, none of them, or `all`: all dead letters.
 struct DeadLetterFilterParser {
-    enum Choice {
-        case these([TaskID])
-        case fitting(DeadLetterChange)
+    enum Selection {
+        case ids([TaskID])
+        case matching(DeadLetterChange)
     }
 
     private static let filters = ["queue", "task_type", "age", "since", "until", "error", "group"]
 
-    static func parse(_ body: [UInt8], isPurge: Bool) throws(Problem) -> Choice {
-        var sweep = DeadLetterChange(isPurge: isPurge)
+    static func parse(_ body: [UInt8], isPurge: Bool) throws(Problem) -> Selection {
+        var change = DeadLetterChange(isPurge: isPurge)
         var ids: [TaskID]?
-        guard !body.isEmpty else { return .fitting(sweep) }
+        guard !body.isEmpty else { return .matching(change) }
         var reader = FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors)
         do {
-            try read(&reader, into: &sweep, &ids)
+            try readBody(&reader, into: &change, &ids)
             try reader.parser.finish()
         } catch {
             throw Problem.malformed(error)
         }
         guard reader.errors.isEmpty else { throw Problem.invalid(reader.errors, in: "filter") }
-        return ids.map { .these($0) } ?? .fitting(sweep)
+        return ids.map { .ids($0) } ?? .matching(change)
     }
 
-    private static func read(
-        _ reader: inout FieldReader, into sweep: inout DeadLetterChange, _ ids: inout [TaskID]?
+    private static func readBody(
+        _ reader: inout FieldReader, into change: inout DeadLetterChange, _ ids: inout [TaskID]?
     ) throws(JSONError) {
         let names = ["ids"] + filters + ["all"]
-        guard try reader.next(isObjectNamed: "an object with any of \(names.joined(separator: ", "))") else { return }
+        guard try reader.expectRootObject(describedAs: "an object with any of \(names.joined(separator: ", "))") else {
+            return
+        }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: names)
         var isAll = false
-        while let (key, place) = try reader.next(&members) {
+        while let (key, fieldPointer) = try reader.nextMember(&members) {
             switch key {
-            case "ids": ids = try reader.taskIDs(place)
+            case "ids": ids = try reader.readTaskIDs(fieldPointer)
             case "all":
-                isAll = try reader.bool(place) ?? true
-                if !isAll { reader.report(place, "must be true or omitted") }
+                isAll = try reader.readBool(fieldPointer) ?? true
+                if !isAll { reader.reportError(fieldPointer, "must be true or omitted") }
             case "queue":
-                sweep.queue = try reader.string(place)
-                if let queue = sweep.queue, !NodeName.isValid(queue) {
-                    reader.report(place, "\(nameRule), got \(quoted(queue))")
+                change.queue = try reader.readString(fieldPointer)
+                if let queue = change.queue, !NodeName.isValid(queue) {
+                    reader.reportError(fieldPointer, "\(nameRule), got \(quoted(queue))")
                 }
             case "task_type":
-                sweep.taskType = try reader.string(place)
-                if let type = sweep.taskType, !(1...Limits.nameBytes).contains(type.utf8.count) {
-                    reader.report(place, "must be 1 to \(Limits.nameBytes) bytes long, got \(quoted(type))")
+                change.taskType = try reader.readString(fieldPointer)
+                if let type = change.taskType, !(1...Limits.nameBytes).contains(type.utf8.count) {
+                    reader.reportError(fieldPointer, "must be 1 to \(Limits.nameBytes) bytes long, got \(quoted(type))")
                 }
             case "group":
                 // Not null: answers have that where there is no group, and all dead letters would be meant.
-                guard let text = try reader.string(place, "an error group ID", orNull: false) else { break }
-                sweep.group = ErrorGroupID(text)
-                if sweep.group == nil {
-                    reader.report(
-                        place, "must be an error group ID (8 hexadecimal digits), got \(quoted(text))")
+                guard let text = try reader.readString(fieldPointer, "an error group ID", orNull: false) else { break }
+                change.group = ErrorGroupID(text)
+                if change.group == nil {
+                    reader.reportError(
+                        fieldPointer, "must be an error group ID (8 hexadecimal digits), got \(quoted(text))")
                 }
             case "since", "until":
                 // Null is rejected: an unset variable in a script must not widen a purge.
-                guard try reader.next(is: .string, place, "an RFC 3339 timestamp", orNull: false) else { break }
-                let time = try reader.timestamp(place)
-                if key == "since" { sweep.endedSince = time } else { sweep.endedBefore = time }
+                guard try reader.expectValue(of: .string, fieldPointer, "an RFC 3339 timestamp", orNull: false) else {
+                    break
+                }
+                let time = try reader.readTimestamp(fieldPointer)
+                if key == "since" { change.endedSince = time } else { change.endedBefore = time }
             case "age":
-                let age = try reader.seconds(place, upTo: Limits.horizonSeconds)
-                sweep.age = age.map { .milliseconds(Int64($0)) }
+                let age = try reader.readDuration(fieldPointer, upTo: Limits.horizonSeconds)
+                change.age = age.map { .milliseconds(Int64($0)) }
             default:
-                sweep.error = try reader.string(place)
-                if let error = sweep.error, error.utf8.count > Limits.errorFilterBytes {
-                    reader.report(place, "must be at most \(Limits.errorFilterBytes) bytes")
+                change.error = try reader.readString(fieldPointer)
+                if let error = change.error, error.utf8.count > Limits.errorFilterBytes {
+                    reader.reportError(fieldPointer, "must be at most \(Limits.errorFilterBytes) bytes")
                 }
             }
         }
-        if let since = sweep.endedSince, let until = sweep.endedBefore, until <= since {
-            reader.report("/until", "must be later than since (\(since.rfc3339))")
+        if let since = change.endedSince, let until = change.endedBefore, until <= since {
+            reader.reportError("/until", "must be later than since (\(since.rfc3339))")
         }
-        let isFiltered = sweep != DeadLetterChange(isPurge: sweep.isPurge)
-        if isAll, ids != nil || isFiltered { reader.report("/all", "cannot be combined with \"ids\" or a filter") }
+        let isFiltered = change != DeadLetterChange(isPurge: change.isPurge)
+        if isAll, ids != nil || isFiltered { reader.reportError("/all", "cannot be combined with \"ids\" or a filter") }
         if ids != nil, isFiltered {
-            reader.report("/ids", "cannot be combined with \(filters.joined(separator: ", "))")
+            reader.reportError("/ids", "cannot be combined with \(filters.joined(separator: ", "))")
         }
     }
 }
 
 extension FieldReader {
     /// Up to a page of them, each once.
-    fileprivate mutating func taskIDs(_ pointer: String) throws(JSONError) -> [TaskID]? {
+    fileprivate mutating func readTaskIDs(_ pointer: String) throws(JSONError) -> [TaskID]? {
         // Not even null: without ids all dead letters would be meant.
-        guard try next(is: .array, pointer, "an array of task IDs", orNull: false) else { return nil }
+        guard try expectValue(of: .array, pointer, "an array of task IDs", orNull: false) else { return nil }
         try parser.beginArray()
         var ids: [TaskID] = []
         var isFirst = true
@@ -100,14 +104,14 @@ extension FieldReader {
             defer { position += 1 }
             guard position < Limits.pageTasks else {
                 try parser.skipValue()
-                if position == Limits.pageTasks { report(pointer, "must list at most \(Limits.pageTasks) tasks") }
+                if position == Limits.pageTasks { reportError(pointer, "must list at most \(Limits.pageTasks) tasks") }
                 continue
             }
-            guard let text = try string("\(pointer)/\(position)", "a task ID", orNull: false) else { continue }
+            guard let text = try readString("\(pointer)/\(position)", "a task ID", orNull: false) else { continue }
             if let id = TaskID(text) {
                 if !ids.contains(id) { ids.append(id) }
             } else {
-                report("\(pointer)/\(position)", "must be a task ID (a UUID), got \(quoted(text))")
+                reportError("\(pointer)/\(position)", "must be a task ID (a UUID), got \(quoted(text))")
             }
         }
         return ids

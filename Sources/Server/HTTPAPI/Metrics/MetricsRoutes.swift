@@ -11,12 +11,12 @@ extension Route {
             method: .get, path: "/metrics", scope: .watch,
             operation: Operation(
                 id: "getMetrics", summary: "Get this node's Prometheus metrics.",
-                answers: [
+                responses: [
                     .init(
                         status: 200, description: "Metrics in the Prometheus text format.", schema: nil,
                         mediaType: "text/plain")
                 ]),
-            handler: { api, _ in await api.metrics() }),
+            handler: { api, _ in await api.handleGetMetrics() }),
         Route(
             method: .get, path: "/api/scaling", scope: .watch,
             operation: Operation(
@@ -28,44 +28,44 @@ extension Route {
                         "Lists only this queue, with zeros if it has never been used. The totals still cover all queues."
                     )
                 ],
-                answers: [
+                responses: [
                     .init(
                         status: 200,
                         description: "The required slots and nodes, estimated from the last minute's load.",
                         schema: "Scaling")
                 ],
                 problems: [.invalidInput, .unavailable]),
-            handler: { try await $0.scaling($1) }),
+            handler: { try await $0.handleGetScaling($1) }),
     ]
 }
 
 extension API {
     /// `GET /metrics`
-    func metrics() async -> Response {
-        let text = MetricsText(await (service.metrics() + requests.metrics).withDeprecatedNames)
-        return Response(status: .ok, headers: [.contentType: MetricsText.contentType], body: text.bytes)
+    func handleGetMetrics() async -> Response {
+        let text = PrometheusText(await (service.metrics() + requestMetrics.metrics).withDeprecatedNames)
+        return Response(status: .ok, headers: [.contentType: PrometheusText.contentType], body: text.bytes)
     }
 
     /// `GET /api/scaling`
-    func scaling(_ request: APIRequest) async throws(Problem) -> Response {
+    func handleGetScaling(_ request: APIRequest) async throws(Problem) -> Response {
         // Clients of earlier releases may send any other parameter.
-        let queue = try request.query(["queue"], andAnyAfter: "")["queue"]
+        let queue = try request.parseQuery(allowing: ["queue"], orPrefix: "")["queue"]
         if let queue, !NodeName.isValid(queue) {
             throw .invalid("?queue", "\(nameRule), got \(quoted(queue))")
         }
-        let report = await service.scaling(at: clock())
+        let report = await service.scalingReport(at: clock())
         // Whoever scales by it would take nodes away from those that are too busy to answer.
         guard report.missing.isEmpty else {
             let names = report.missing.map(\.rawValue).joined(separator: ", ")
             throw .unavailable(
                 "cannot estimate the load because \(names) did not respond; keep the current scale and try again")
         }
-        return json(ScalingDocument(report, only: queue))
+        return jsonResponse(ScalingDocument(report, only: queue))
     }
 }
 
 extension Schemas {
-    static let ofMetrics: [String: JSONValue] = ["Scaling": scaling]
+    static let metricsSchemas: [String: JSONValue] = ["Scaling": scaling]
 
     static let scaling = object([
         "slots": described(count, "Total slots on the nodes that responded."), "slots_wanted": count, "nodes": count,

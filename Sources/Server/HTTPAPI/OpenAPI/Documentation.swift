@@ -9,17 +9,18 @@ import HTTPTypes
 enum Documentation {
     static let response = Response(
         status: .ok,
-        headers: [.contentType: "text/html; charset=utf-8", .contentSecurityPolicy: policy], body: Array(page.utf8))
+        headers: [.contentType: "text/html; charset=utf-8", .contentSecurityPolicy: contentSecurityPolicy],
+        body: Array(page.utf8))
 
-    private static var policy: String {
+    private static var contentSecurityPolicy: String {
         let hash = Data(SHA256.digest(of: Array(DocumentationAssets.script.utf8))).base64EncodedString()
         return "default-src 'none'; style-src 'unsafe-inline'; script-src 'sha256-\(hash)'; frame-ancestors 'none'"
     }
 
     private static var page: String {
-        let sections = Route.Section.allCases.map(section) + [schemas, errors]
+        let sections = Route.Section.allCases.map(renderRouteSection) + [schemas, errors]
         let links = (Route.Section.allCases.map(\.rawValue) + ["Schemas", "Errors"]).map {
-            "<a href=\"#\(anchor($0))\">\($0)</a>"
+            "<a href=\"#\(anchorID(for: $0))\">\($0)</a>"
         }
         return """
             <!doctype html>
@@ -47,23 +48,25 @@ enum Documentation {
             """
     }
 
-    private static func anchor(_ title: String) -> String { String(title.lowercased().map { $0.isLetter ? $0 : "-" }) }
-
-    private static func section(_ title: String, summary: String, _ content: String) -> String {
-        "<section>\n<h2 id=\"\(anchor(title))\">\(title)</h2>\n<p>\(HTML.prose(summary))</p>\n\(content)</section>"
+    private static func anchorID(for title: String) -> String {
+        String(title.lowercased().map { $0.isLetter ? $0 : "-" })
     }
 
-    private static func section(_ section: Route.Section) -> String {
+    private static func renderSection(_ title: String, summary: String, _ content: String) -> String {
+        "<section>\n<h2 id=\"\(anchorID(for: title))\">\(title)</h2>\n<p>\(HTML.renderDescription(summary))</p>\n\(content)</section>"
+    }
+
+    private static func renderRouteSection(_ section: Route.Section) -> String {
         let routes = Route.all.filter { $0.section == section && $0.replacedBy == nil }
-        return self.section(section.rawValue, summary: section.summary, routes.map(entry).joined())
+        return self.renderSection(section.rawValue, summary: section.summary, routes.map(renderRoute).joined())
     }
 
     private static var schemas: String {
         let entries = Schemas.all.sorted { $0.key < $1.key }.map { name, schema in
             "<details class=\"entry\">\n<summary><code>\(name)</code></summary>\n"
-                + "<div id=\"schema-\(name)\">\(SchemaHTML.fields(of: schema))</div>\n</details>\n"
+                + "<div id=\"schema-\(name)\">\(SchemaHTML.fieldTable(of: schema))</div>\n</details>\n"
         }
-        return section("Schemas", summary: "The fields of request and response bodies.", entries.joined())
+        return renderSection("Schemas", summary: "The fields of request and response bodies.", entries.joined())
     }
 
     private static var errors: String {
@@ -71,16 +74,17 @@ enum Documentation {
             "<tr class=\"entry\" id=\"\(kind.rawValue)\"><td><code>\(kind.rawValue)</code></td>"
                 + "<td>\(kind.status.code)</td><td>\(HTML.escaped(kind.title))</td></tr>\n"
         }
-        return section(
+        return renderSection(
             "Errors",
             summary: "The `type` of an error response links to one of these rows, and its `detail` explains the cause.",
             "<table>\n\(rows.joined())</table>\n")
     }
 
-    private static func entry(_ route: Route) -> String {
+    private static func renderRoute(_ route: Route) -> String {
         let operation = route.operation
         var html = "<details class=\"entry\">\n<summary><b>\(route.method.rawValue)</b> "
-        html += "<code>\(HTML.escaped(route.path))</code> <span>\(HTML.prose(operation.summary))</span></summary>\n"
+        html +=
+            "<code>\(HTML.escaped(route.path))</code> <span>\(HTML.renderDescription(operation.summary))</span></summary>\n"
         // The ID is inside the element, because browsers open a `details` that contains the target of a link.
         html += "<pre id=\"operation-\(operation.id)\">\(HTML.escaped(curlCommand(for: route)))</pre>\n"
         html += "<p>\(notes(on: route).joined(separator: " "))</p>\n"
@@ -89,19 +93,20 @@ enum Documentation {
             html += HTML.table(
                 route.parameters.map {
                     [
-                        "<code>\($0.name)</code> <small>\($0.place)</small>", SchemaHTML.type(of: $0.schema),
-                        HTML.prose($0.description),
+                        "<code>\($0.name)</code> <small>\($0.location)</small>",
+                        SchemaHTML.typeDescription(of: $0.schema),
+                        HTML.renderDescription($0.description),
                     ]
                 })
         }
         if let body = operation.body, let schema = Schemas.all[body] {
             html += "<h3>Request body\(operation.isBodyOptional ? " (optional)" : "")</h3>\n"
-            html += SchemaHTML.fields(of: schema)
+            html += SchemaHTML.fieldTable(of: schema)
         }
-        let successes = operation.answers.map {
+        let successes = operation.responses.map {
             [
                 "\($0.status)", $0.schema.map(SchemaHTML.link) ?? ($0.status == 204 ? "" : $0.mediaType),
-                HTML.prose($0.description),
+                HTML.renderDescription($0.description),
             ]
         }
         let failures = operation.problems.sorted { $0.status.code < $1.status.code }.map {

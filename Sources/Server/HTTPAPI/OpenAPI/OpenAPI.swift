@@ -34,13 +34,13 @@ enum OpenAPI {
         var paths: [String: [String: JSONValue]] = [:]
         for route in Route.all {
             for path in [route.path] + route.aliases {
-                paths[path, default: [:]][route.method.rawValue.lowercased()] = operation(of: route, at: path)
+                paths[path, default: [:]][route.method.rawValue.lowercased()] = operationObject(for: route, at: path)
             }
         }
         return paths.mapValues { .object($0) }
     }()
 
-    private static func operation(of route: Route, at path: String) -> JSONValue {
+    private static func operationObject(for route: Route, at path: String) -> JSONValue {
         let operation = route.operation
         let isAlias = path != route.path
         var members: [String: JSONValue] = [
@@ -55,29 +55,29 @@ enum OpenAPI {
         }
         if route.scope != .none {
             // Any one of these is enough. The empty one stands for nodes that want no token.
-            let scopes: [JSONValue] = route.scope.holders.names.map { ["token": [.string($0)]] }
+            let scopes: [JSONValue] = route.scope.grantingScopes.names.map { ["token": [.string($0)]] }
             members["security"] = .array(scopes + [.object([:])])
         }
-        if !route.parameters.isEmpty { members["parameters"] = .array(route.parameters.map(parameter)) }
+        if !route.parameters.isEmpty { members["parameters"] = .array(route.parameters.map(parameterObject)) }
         if let body = operation.body {
             var content: [String: JSONValue] = ["application/json": ["schema": Schemas.reference(body)]]
-            if operation.takesLines {
+            if operation.acceptsNDJSON {
                 content["application/x-ndjson"] = [
                     "schema": ["type": "string", "description": "One JSON object per line."]
                 ]
             }
             members["requestBody"] = ["required": .bool(!operation.isBodyOptional), "content": .object(content)]
-        } else if operation.takesBytes {
+        } else if operation.acceptsRawBytes {
             let bytes: JSONValue = ["schema": ["type": "string", "format": "binary"]]
             members["requestBody"] = ["required": false, "content": ["application/octet-stream": bytes]]
         }
         return .object(members)
     }
 
-    private static func parameter(_ parameter: Operation.Parameter) -> JSONValue {
+    private static func parameterObject(_ parameter: Operation.Parameter) -> JSONValue {
         var members: [String: JSONValue] = [
-            "name": .string(parameter.name), "in": .string(parameter.place), "schema": parameter.schema,
-            "description": .string(parameter.description), "required": .bool(parameter.place == "path"),
+            "name": .string(parameter.name), "in": .string(parameter.location), "schema": parameter.schema,
+            "description": .string(parameter.description), "required": .bool(parameter.location == "path"),
         ]
         // Separated by commas.
         if parameter.schema["type"] == "array" { members["explode"] = false }
@@ -86,24 +86,26 @@ enum OpenAPI {
 
     private static func responses(of route: Route) -> [String: JSONValue] {
         let operation = route.operation
-        let refusals: [Problem.Kind] = route.scope == .none ? [] : [.unauthorized, .forbidden, .tooManyRequests]
+        let rejections: [Problem.Kind] = route.scope == .none ? [] : [.unauthorized, .forbidden, .tooManyRequests]
         var responses: [String: JSONValue] = [:]
-        for answer in operation.answers {
-            let other = answer.mediaType == "text/event-stream" ? Schemas.serverSentEvent : ["type": "string"]
-            let schema = answer.schema.map(Schemas.reference) ?? other
-            var response: [String: JSONValue] = ["description": .string(answer.description)]
-            if answer.status != 204, answer.status != 101 {
-                response["content"] = .object([answer.mediaType: ["schema": schema]])
+        for declared in operation.responses {
+            let other = declared.mediaType == "text/event-stream" ? Schemas.serverSentEvent : ["type": "string"]
+            let schema = declared.schema.map(Schemas.reference) ?? other
+            var response: [String: JSONValue] = ["description": .string(declared.description)]
+            if declared.status != 204, declared.status != 101 {
+                response["content"] = .object([declared.mediaType: ["schema": schema]])
             }
-            if route.isRead { response["headers"] = ["Server-Timing": timing] }
-            responses[String(answer.status)] = .object(response)
+            if route.isJSONRead { response["headers"] = ["Server-Timing": timing] }
+            responses[String(declared.status)] = .object(response)
         }
-        for kind in operation.problems + refusals { responses[String(kind.status.code)] = problem(kind.title) }
-        responses["default"] = problem("Any other error.")
+        for kind in operation.problems + rejections {
+            responses[String(kind.status.code)] = problemResponse(kind.title)
+        }
+        responses["default"] = problemResponse("Any other error.")
         return responses
     }
 
-    private static func problem(_ description: String) -> JSONValue {
+    private static func problemResponse(_ description: String) -> JSONValue {
         [
             "description": .string(description),
             "content": .object([Problem.contentType: ["schema": Schemas.reference("Problem")]]),
@@ -114,5 +116,5 @@ enum OpenAPI {
 extension API {
     private static let openAPIBytes = JSONWriter.bytes(of: OpenAPI.document, reserving: 64 << 10)
 
-    func openAPI() -> Response { json(RawJSON(Self.openAPIBytes), reserving: Self.openAPIBytes.count) }
+    func handleGetOpenAPI() -> Response { jsonResponse(RawJSON(Self.openAPIBytes), reserving: Self.openAPIBytes.count) }
 }

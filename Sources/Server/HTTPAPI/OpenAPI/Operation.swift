@@ -7,12 +7,12 @@ struct Operation: Sendable {
     struct Parameter: Sendable {
         let name: String
         /// `path`, `query` or `header`.
-        let place: String
+        let location: String
         let schema: JSONValue
         let description: String
     }
 
-    struct Answer: Sendable {
+    struct SuccessResponse: Sendable {
         let status: Int
         let description: String
         /// Name of a schema; nil for what is not JSON.
@@ -28,34 +28,34 @@ struct Operation: Sendable {
     var body: String?
     var isBodyOptional = false
     /// Also takes NDJSON.
-    var takesLines = false
+    var acceptsNDJSON = false
     /// Takes a body of any media type, and has no schema.
-    var takesBytes = false
-    let answers: [Answer]
+    var acceptsRawBytes = false
+    let responses: [SuccessResponse]
     /// Problems that it answers besides those of every request.
     var problems: [Problem.Kind] = []
 }
 
 extension Operation.Parameter {
     static let idempotencyKey = Self(
-        name: "Idempotency-Key", place: "header",
+        name: "Idempotency-Key", location: "header",
         schema: ["type": "string", "minLength": 1, "maxLength": .integer(Int64(Limits.keyBytes + 2))],
         description: "An idempotency key. Equivalent to `idempotency_key` in the body.")
     static let traceParent = Self(
-        name: "traceparent", place: "header", schema: ["type": "string"],
+        name: "traceparent", location: "header", schema: ["type": "string"],
         description:
             "A W3C Trace Context header. It is stored in the metadata of the submitted tasks, so that workers can continue the trace."
     )
     static let declared = Self(
-        name: "Apus-Declared", place: "header", schema: ["type": "string", "examples": ["resize, load"]],
+        name: "Apus-Declared", location: "header", schema: ["type": "string", "examples": ["resize, load"]],
         description:
             "Task types to accept even if no worker has registered them yet, as a comma-separated list (RFC 9651)."
     )
     static let id = Self(
-        name: "id", place: "path", schema: ["type": "string", "format": "uuid"], description: "The task ID.")
+        name: "id", location: "path", schema: ["type": "string", "format": "uuid"], description: "The task ID.")
 
     /// The pagination parameters of a list of `items`.
-    static func page(of items: String) -> [Self] {
+    static func pagination(of items: String) -> [Self] {
         [
             .query(
                 "limit", ["type": "integer", "minimum": 1, "maximum": 1000, "default": 50],
@@ -65,6 +65,6 @@ extension Operation.Parameter {
     }
 
     static func query(_ name: String, _ schema: JSONValue, _ description: String) -> Self {
-        Self(name: name, place: "query", schema: schema, description: description)
+        Self(name: name, location: "query", schema: schema, description: description)
     }
 }

@@ -4,9 +4,9 @@ import ApusPrimitives
 /// Renders JSON schemas for `/docs`.
 enum SchemaHTML {
     /// A table of the schema's fields, or its type if it has no fields.
-    static func fields(of schema: JSONValue) -> String {
+    static func fieldTable(of schema: JSONValue) -> String {
         let rows = rows(of: schema, prefix: "")
-        return rows.isEmpty ? "<p>\(type(of: schema))</p>\n" : HTML.table(rows)
+        return rows.isEmpty ? "<p>\(typeDescription(of: schema))</p>\n" : HTML.table(rows)
     }
 
     /// The fields of an inline object follow it, with dotted names. Named schemas are links, so the recursion ends.
@@ -19,40 +19,43 @@ enum SchemaHTML {
         let required: Set<JSONValue> = if case .array(let names) = schema["required"] { Set(names) } else { [] }
         let parent = prefix.isEmpty ? "" : "<small>\(HTML.escaped(prefix))</small><wbr>"
         return properties.sorted { $0.key < $1.key }.flatMap { name, property -> [[String]] in
-            let description = if case .string(let text) = property["description"] { HTML.prose(text) } else { "" }
+            let description =
+                if case .string(let text) = property["description"] { HTML.renderDescription(text) } else { "" }
             let mark = required.contains(.string(name)) ? " <small>required</small>" : ""
-            let row = ["\(parent)<code>\(HTML.escaped(name))</code>\(mark)", type(of: property), description]
+            let row = [
+                "\(parent)<code>\(HTML.escaped(name))</code>\(mark)", typeDescription(of: property), description,
+            ]
             return [row] + rows(of: property, prefix: "\(prefix)\(name).")
         }
     }
 
     /// For example, `integer, 1 to 10`.
-    static func type(of schema: JSONValue) -> String {
+    static func typeDescription(of schema: JSONValue) -> String {
         if case .string(let reference) = schema["$ref"] {
             return link(String(reference.split(separator: "/").last ?? ""))
         }
         for key in ["anyOf", "oneOf"] {
             if schema["type"] == nil, case .array(let choices) = schema[key] {
-                return choices.map(type).joined(separator: " or ")
+                return choices.map(typeDescription).joined(separator: " or ")
             }
         }
         if case .array(let values) = schema["enum"] {
-            return values.map { "<code>\(text($0))</code>" }.joined(separator: ", ")
+            return values.map { "<code>\(renderValue($0))</code>" }.joined(separator: ", ")
         }
-        if let items = schema["items"] { return "array of \(type(of: items))" }
-        var name = (schema["format"] ?? schema["type"]).map(text) ?? "any JSON"
+        if let items = schema["items"] { return "array of \(typeDescription(of: items))" }
+        var name = (schema["format"] ?? schema["type"]).map(renderValue) ?? "any JSON"
         if let minimum = schema["minimum"], let maximum = schema["maximum"] {
-            name += ", \(text(minimum)) to \(text(maximum))"
+            name += ", \(renderValue(minimum)) to \(renderValue(maximum))"
         }
-        return name + (schema["default"].map { ", default \(text($0))" } ?? "")
+        return name + (schema["default"].map { ", default \(renderValue($0))" } ?? "")
     }
 
     static func link(_ schema: String) -> String { "<a href=\"#schema-\(schema)\">\(schema)</a>" }
 
-    private static func text(_ value: JSONValue) -> String {
+    private static func renderValue(_ value: JSONValue) -> String {
         switch value {
         case .string(let text): HTML.escaped(text)
-        case .array(let values): values.map(text).joined(separator: " or ")
+        case .array(let values): values.map(renderValue).joined(separator: " or ")
         default: HTML.escaped(String(decoding: JSONWriter.bytes(of: value), as: UTF8.self))
         }
     }
@@ -65,7 +68,7 @@ enum HTML {
     }
 
     /// Escapes a description, and renders the text between backticks as code.
-    static func prose(_ text: String) -> String {
+    static func renderDescription(_ text: String) -> String {
         escaped(text).split(separator: "`", omittingEmptySubsequences: false).enumerated().map { index, part in
             index.isMultiple(of: 2) ? String(part) : "<code>\(part)</code>"
         }.joined()

@@ -5,11 +5,13 @@ import ApusTaskLedger
 /// The JSON Schemas of what goes in and out, by name.
 enum Schemas {
     /// Each subject names its own, beside its routes. No name may occur twice.
-    static let all = [String: JSONValue](uniqueKeysWithValues: subjects.joined().map { ($0.key, $0.value) })
+    static let all = [String: JSONValue](uniqueKeysWithValues: schemasByFeature.joined().map { ($0.key, $0.value) })
 
-    private static let subjects: [[String: JSONValue]] = [
-        ofTasks, ofAnswers, ofMending, ofDeadLetters, ofErrors, ofWorkflows, ofQueues, ofTopics, ofSchedules, ofApps,
-        ofLeases, ofTaskTypes, ofCluster, ofBackups, ofNodes, ofWatching, ofPast, ofMetrics, ofClusterKey, ofTokens,
+    private static let schemasByFeature: [[String: JSONValue]] = [
+        taskSchemas, externalCompletionSchemas, retrySchemas, deadLetterSchemas, errorSchemas, workflowSchemas,
+        queueSchemas, topicSchemas, scheduleSchemas, appSchemas,
+        leaseSchemas, taskTypeSchemas, clusterSchemas, backupSchemas, nodeSchemas, eventSchemas, historySchemas,
+        metricsSchemas, clusterKeySchemas, tokenSchemas,
         ["Problem": problem, "OpenAPI": ["type": "object"]],
     ]
 
@@ -23,14 +25,14 @@ enum Schemas {
     static let number: JSONValue = ["type": "number"]
     static let time: JSONValue = ["type": "string", "format": "date-time"]
     static let uuid: JSONValue = ["type": "string", "format": "uuid"]
-    static let status: JSONValue = words(TaskStatus.allCases.map(\.name))
+    static let status: JSONValue = stringEnum(TaskStatus.allCases.map(\.name))
     /// Of a task type. Its length is told in bytes, so the bound of the schema is not tight.
     static let name: JSONValue = [
         "type": "string", "minLength": 1, "maxLength": .integer(Int64(Limits.nameBytes)),
         "pattern": "^[^\\u0000-\\u001f\\u007f]+$",
     ]
 
-    static func words(_ words: [String]) -> JSONValue {
+    static func stringEnum(_ words: [String]) -> JSONValue {
         ["type": "string", "enum": .array(words.map { .string($0) })]
     }
 
@@ -72,7 +74,7 @@ enum Schemas {
     ]
 
     /// Its length is told in bytes, so the bound of the schema is not tight.
-    static func text(_ description: String, upTo limit: Int) -> JSONValue {
+    static func boundedString(_ description: String, upTo limit: Int) -> JSONValue {
         [
             "type": ["string", "null"], "minLength": 1, "maxLength": .integer(Int64(limit)),
             "description": .string("\(description) At most \(limit) bytes."),
@@ -82,7 +84,7 @@ enum Schemas {
     static let priority: JSONValue = [
         "description": "Priority from 1 (lowest) to 10 (highest), or a priority name.",
         "anyOf": [
-            ["type": "integer", "minimum": 1, "maximum": 10], words(["low", "normal", "high", "critical"]),
+            ["type": "integer", "minimum": 1, "maximum": 10], stringEnum(["low", "normal", "high", "critical"]),
             ["type": "null"],
         ],
     ]

@@ -5,10 +5,10 @@ import ApusPrimitives
 /// Numbers stay as they are written, since `1` and `1.0` are different values in many languages.
 enum CanonicalJSON {
     /// Nil: it is no JSON, or has a text whose meaning cannot be told.
-    static func of(_ json: [UInt8]) -> [UInt8]? {
+    static func canonicalize(_ json: [UInt8]) -> [UInt8]? {
         var parser = JSONPullParser(json)
         do {
-            let value = try value(&parser)
+            let value = try canonicalizeNextValue(&parser)
             try parser.finish()
             return value
         } catch {
@@ -16,37 +16,37 @@ enum CanonicalJSON {
         }
     }
 
-    private static func value(_ parser: inout JSONPullParser) throws(JSONError) -> [UInt8] {
+    private static func canonicalizeNextValue(_ parser: inout JSONPullParser) throws(JSONError) -> [UInt8] {
         var isFirst = true
         switch try parser.peek() {
-        case .string: return try text(try parser.string(), parser)
+        case .string: return try encodeString(try parser.readString(), parser)
         case .array:
             try parser.beginArray()
             var elements: [[UInt8]] = []
-            while try parser.nextElement(isFirst: &isFirst) { elements.append(try value(&parser)) }
-            return list("[", elements, "]")
+            while try parser.nextElement(isFirst: &isFirst) { elements.append(try canonicalizeNextValue(&parser)) }
+            return joinInBrackets("[", elements, "]")
         case .object:
             try parser.beginObject()
             var members: [(name: [UInt8], value: [UInt8])] = []
             while let name = try parser.nextKey(isFirst: &isFirst) {
-                members.append((try text(name, parser), try value(&parser)))
+                members.append((try encodeString(name, parser), try canonicalizeNextValue(&parser)))
             }
             // The sort is stable: of two members with one name, most readers take the last.
             members.sort { $0.name.lexicographicallyPrecedes($1.name) }
-            return list("{", members.map { $0.name + [UInt8(ascii: ":")] + $0.value }, "}")
+            return joinInBrackets("{", members.map { $0.name + [UInt8(ascii: ":")] + $0.value }, "}")
         default:
             let range = try parser.skipValue()
             return Array(parser.bytes[range])
         }
     }
 
-    private static func text(_ text: String, _ parser: JSONPullParser) throws(JSONError) -> [UInt8] {
+    private static func encodeString(_ text: String, _ parser: JSONPullParser) throws(JSONError) -> [UInt8] {
         // Every half of a surrogate pair is read as this character.
-        guard !text.unicodeScalars.contains("\u{FFFD}") else { throw parser.failure("a replacement character") }
+        guard !text.unicodeScalars.contains("\u{FFFD}") else { throw parser.syntaxError("a replacement character") }
         return JSONWriter.bytes(of: text, reserving: text.utf8.count + 2)
     }
 
-    private static func list(_ open: Unicode.Scalar, _ parts: [[UInt8]], _ close: Unicode.Scalar) -> [UInt8] {
+    private static func joinInBrackets(_ open: Unicode.Scalar, _ parts: [[UInt8]], _ close: Unicode.Scalar) -> [UInt8] {
         var bytes = [UInt8(ascii: open)]
         bytes += parts.joined(separator: [UInt8(ascii: ",")])
         bytes.append(UInt8(ascii: close))

@@ -27,37 +27,37 @@ struct StructuredField {
     }
 
     /// Of members with one name the last one counts.
-    static func dictionary(_ name: HTTPField.Name, of headers: HTTPFields) throws(Problem) -> [String: Value]? {
+    static func parseDictionary(_ name: HTTPField.Name, of headers: HTTPFields) throws(Problem) -> [String: Value]? {
         guard var field = StructuredField(name, of: headers) else { return nil }
         var members: [String: Value] = [:]  // Bound: the header's bytes.
-        try field.members { (field) throws(Problem) in
-            let key = try field.key()
-            members[key] = try field.take("=") ? field.value() : .flag(true)
+        try field.forEachMember { (field) throws(Problem) in
+            let key = try field.parseKey()
+            members[key] = try field.consumeIfNext("=") ? field.parseItemOrInnerList() : .flag(true)
             try field.skipParameters()
         }
         return members
     }
 
-    static func list(_ name: HTTPField.Name, of headers: HTTPFields) throws(Problem) -> [Value]? {
+    static func parseList(_ name: HTTPField.Name, of headers: HTTPFields) throws(Problem) -> [Value]? {
         guard var field = StructuredField(name, of: headers) else { return nil }
         var values: [Value] = []
-        try field.members { (field) throws(Problem) in
-            values.append(try field.value())
+        try field.forEachMember { (field) throws(Problem) in
+            values.append(try field.parseItemOrInnerList())
             try field.skipParameters()
         }
         return values
     }
 
-    private mutating func members(_ read: (inout StructuredField) throws(Problem) -> Void) throws(Problem) {
+    private mutating func forEachMember(_ read: (inout StructuredField) throws(Problem) -> Void) throws(Problem) {
         skip(" ")
         guard next != nil else { return }
         while true {
             try read(&self)
             skip(" \t")
             if next == nil { return }
-            guard take(",") else { throw wrong("a comma") }
+            guard consumeIfNext(",") else { throw syntaxError(expecting: "a comma") }
             skip(" \t")
-            if next == nil { throw wrong("a value after the last comma") }
+            if next == nil { throw syntaxError(expecting: "a value after the last comma") }
         }
     }
 
@@ -65,7 +65,7 @@ struct StructuredField {
 
     private var next: UInt8? { position < bytes.count ? bytes[position] : nil }
 
-    private mutating func take(_ character: Unicode.Scalar) -> Bool {
+    private mutating func consumeIfNext(_ character: Unicode.Scalar) -> Bool {
         guard next == UInt8(ascii: character) else { return false }
         position += 1
         return true
@@ -75,88 +75,93 @@ struct StructuredField {
         while let next, characters.utf8.contains(next) { position += 1 }
     }
 
-    private mutating func run(while isPart: (UInt8) -> Bool) -> String {
+    private mutating func scanCharacters(while isPart: (UInt8) -> Bool) -> String {
         let start = position
         while let next, isPart(next) { position += 1 }
         return String(decoding: bytes[start..<position], as: UTF8.self)
     }
 
-    private func wrong(_ expected: String) -> Problem {
+    private func syntaxError(expecting expected: String) -> Problem {
         let rest = String(decoding: bytes[position...], as: UTF8.self)
         return .malformedHeader(
             name, "expected \(expected), got \(rest.isEmpty ? "the end of the header" : quoted(rest))")
     }
 
-    private static func isLetter(_ byte: UInt8) -> Bool { (0x41...0x5A).contains(byte) || isSmall(byte) }
-    private static func isSmall(_ byte: UInt8) -> Bool { (0x61...0x7A).contains(byte) }
+    private static func isLetter(_ byte: UInt8) -> Bool { (0x41...0x5A).contains(byte) || isLowercase(byte) }
+    private static func isLowercase(_ byte: UInt8) -> Bool { (0x61...0x7A).contains(byte) }
     private static func isDigit(_ byte: UInt8) -> Bool { (0x30...0x39).contains(byte) }
 
     // MARK: Values
 
-    private mutating func key() throws(Problem) -> String {
-        guard let next, Self.isSmall(next) || next == UInt8(ascii: "*") else { throw wrong("a lowercase key") }
-        return run { Self.isSmall($0) || Self.isDigit($0) || "_-.*".utf8.contains($0) }
+    private mutating func parseKey() throws(Problem) -> String {
+        guard let next, Self.isLowercase(next) || next == UInt8(ascii: "*") else {
+            throw syntaxError(expecting: "a lowercase key")
+        }
+        return scanCharacters { Self.isLowercase($0) || Self.isDigit($0) || "_-.*".utf8.contains($0) }
     }
 
     private mutating func skipParameters() throws(Problem) {
-        while take(";") {
+        while consumeIfNext(";") {
             skip(" ")
-            _ = try key()
-            if take("=") { _ = try item() }
+            _ = try parseKey()
+            if consumeIfNext("=") { _ = try parseItem() }
         }
     }
 
-    private mutating func value() throws(Problem) -> Value {
-        guard take("(") else { return try item() }
+    private mutating func parseItemOrInnerList() throws(Problem) -> Value {
+        guard consumeIfNext("(") else { return try parseItem() }
         var values: [Value] = []
         while true {
             skip(" ")
-            if take(")") { return .list(values) }
-            values.append(try item())
+            if consumeIfNext(")") { return .list(values) }
+            values.append(try parseItem())
             try skipParameters()
-            guard next == UInt8(ascii: " ") || next == UInt8(ascii: ")") else { throw wrong("a space or )") }
+            guard next == UInt8(ascii: " ") || next == UInt8(ascii: ")") else {
+                throw syntaxError(expecting: "a space or )")
+            }
         }
     }
 
-    private mutating func item() throws(Problem) -> Value {
-        guard let next else { throw wrong("a value") }
+    private mutating func parseItem() throws(Problem) -> Value {
+        guard let next else { throw syntaxError(expecting: "a value") }
         switch next {
-        case UInt8(ascii: "\""): return .text(try string())
-        case UInt8(ascii: "%"): return .text(try displayString())
+        case UInt8(ascii: "\""): return .text(try parseString())
+        case UInt8(ascii: "%"): return .text(try parseDisplayString())
         case UInt8(ascii: "?"):
             position += 1
-            if take("1") { return .flag(true) }
-            if take("0") { return .flag(false) }
-            throw wrong("1 or 0")
+            if consumeIfNext("1") { return .flag(true) }
+            if consumeIfNext("0") { return .flag(false) }
+            throw syntaxError(expecting: "1 or 0")
         case UInt8(ascii: ":"):
             position += 1
-            _ = run { Self.isLetter($0) || Self.isDigit($0) || "+/=".utf8.contains($0) }
-            guard take(":") else { throw wrong("a colon after the Base64 data") }
+            _ = scanCharacters { Self.isLetter($0) || Self.isDigit($0) || "+/=".utf8.contains($0) }
+            guard consumeIfNext(":") else { throw syntaxError(expecting: "a colon after the Base64 data") }
             return .bytes
         case UInt8(ascii: "@"):
             position += 1
-            return try number()
+            return try parseNumber()
         case UInt8(ascii: "*"),
             _ where Self.isLetter(next):
-            return .text(run { Self.isLetter($0) || Self.isDigit($0) || "!#$%&'*+-.^_`|~:/".utf8.contains($0) })
-        default: return try number()
+            return .text(
+                scanCharacters { Self.isLetter($0) || Self.isDigit($0) || "!#$%&'*+-.^_`|~:/".utf8.contains($0) })
+        default: return try parseNumber()
         }
     }
 
-    private mutating func number() throws(Problem) -> Value {
+    private mutating func parseNumber() throws(Problem) -> Value {
         let start = position
-        let text = run { Self.isDigit($0) || $0 == UInt8(ascii: "-") || $0 == UInt8(ascii: ".") }
+        let text = scanCharacters { Self.isDigit($0) || $0 == UInt8(ascii: "-") || $0 == UInt8(ascii: ".") }
         let digits = text.drop { $0 == "-" }
         guard text.count - digits.count <= 1, digits.count <= 16, digits.first != ".", digits.last != ".",
             let number = Double(text)
         else {
             position = start
-            throw wrong("a number, a token or a quoted string")
+            throw syntaxError(expecting: "a number, a token or a quoted string")
         }
         return .number(number)
     }
 
-    private mutating func string() throws(Problem) -> String {
+    private mutating func parseString() throws(Problem) -> String {
         let start = position
         position += 1
         var text: [UInt8] = []
@@ -170,31 +175,33 @@ struct StructuredField {
                 text.append(next)
                 continue
             }
-            guard let escaped = self.next, "\"\\".utf8.contains(escaped) else { throw wrong("\" or \\ after \\") }
+            guard let escaped = self.next, "\"\\".utf8.contains(escaped) else {
+                throw syntaxError(expecting: "\" or \\ after \\")
+            }
             position += 1
             text.append(escaped)
         }
-        guard take("\"") else {
+        guard consumeIfNext("\"") else {
             position = start
-            throw wrong("a closing quotation mark")
+            throw syntaxError(expecting: "a closing quotation mark")
         }
         return String(decoding: text, as: UTF8.self)
     }
 
     /// `%"f%c3%bcr"`: UTF-8, of which all but printable ASCII is escaped.
-    private mutating func displayString() throws(Problem) -> String {
+    private mutating func parseDisplayString() throws(Problem) -> String {
         let start = position
         position += 1
-        guard take("\"") else { throw wrong("a quotation mark after %") }
+        guard consumeIfNext("\"") else { throw syntaxError(expecting: "a quotation mark after %") }
         // There is no backslash that escapes.
-        let escaped = run { (0x20..<0x7F).contains($0) && $0 != UInt8(ascii: "\"") }
-        guard take("\"") else { throw wrong("a closing quotation mark") }
+        let escaped = scanCharacters { (0x20..<0x7F).contains($0) && $0 != UInt8(ascii: "\"") }
+        guard consumeIfNext("\"") else { throw syntaxError(expecting: "a closing quotation mark") }
         // Control characters would move the cursor of those who read it in a terminal.
         guard let text = escaped.removingPercentEncoding,
             !text.unicodeScalars.contains(where: { $0.properties.generalCategory == .control })
         else {
             position = start
-            throw wrong("UTF-8 text without control characters")
+            throw syntaxError(expecting: "UTF-8 text without control characters")
         }
         return text
     }

@@ -29,13 +29,15 @@ struct TraceParent {
             && (parts.count == 4 || !parts[0].elementsEqual("00".utf8))
     }
 
-    func mark(_ draft: inout WorkflowDraft) { for step in draft.steps.indices { mark(&draft.steps[step].spec) } }
+    func addToMetadata(of draft: inout WorkflowDraft) {
+        for step in draft.steps.indices { addToMetadata(of: &draft.steps[step].spec) }
+    }
 
     /// What the client has set stays as it is.
     ///
     /// - Parameter others: how many entries come to the metadata later.
-    func mark(_ spec: inout TaskSpec, before others: Int = 0) {
-        guard spec.metadata.count + others < Limits.metadataEntries,
+    func addToMetadata(of spec: inout TaskSpec, reserving reservedEntries: Int = 0) {
+        guard spec.metadata.count + reservedEntries < Limits.metadataEntries,
             !spec.metadata.contains(where: { $0.key == Self.name })
         else { return }
         spec.metadata.append(TaskSpec.Label(key: Self.name, value: value))

@@ -4,7 +4,7 @@ import ApusViews
 
 /// Reads the body of a PATCH of a queue: the settings to change, at least one; null takes a setting back.
 struct QueueChangeParser {
-    static let names = [
+    static let fieldNames = [
         "paused", "max_length", "max_bytes", "max_retries", "retry", "timeout", "weight", "rate_limit", "concurrency",
     ]
 
@@ -14,7 +14,7 @@ struct QueueChangeParser {
     static func parse(_ body: [UInt8]) throws(Problem) -> [QueueField] {
         var parser = QueueChangeParser(reader: FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors))
         do {
-            try parser.read()
+            try parser.readBody()
             try parser.reader.parser.finish()
         } catch {
             throw Problem.malformed(error)
@@ -23,20 +23,22 @@ struct QueueChangeParser {
         return parser.fields
     }
 
-    private mutating func read() throws(JSONError) {
-        let list = Self.names.joined(separator: ", ")
-        guard try reader.next(isObjectNamed: "an object with any of \(list)") else { return }
+    private mutating func readBody() throws(JSONError) {
+        let list = Self.fieldNames.joined(separator: ", ")
+        guard try reader.expectRootObject(describedAs: "an object with any of \(list)") else { return }
         try reader.parser.beginObject()
-        var members = FieldReader.Members(of: Self.names)
-        while let (key, place) = try reader.next(&members) {
+        var members = FieldReader.Members(of: Self.fieldNames)
+        while let (key, fieldPointer) = try reader.nextMember(&members) {
             let isReset = try reader.parser.peek() == .null
             if isReset { try reader.parser.skipValue() }
-            if let field = isReset ? Self.reset(key) : try value(of: key, place) { fields.append(field) }
+            if let field = isReset ? Self.resetField(named: key) : try readField(named: key, fieldPointer) {
+                fields.append(field)
+            }
         }
-        if members.met.isEmpty, reader.errors.isEmpty { reader.report("", "must set at least one of \(list)") }
+        if members.seen.isEmpty, reader.errors.isEmpty { reader.reportError("", "must set at least one of \(list)") }
     }
 
-    private static func reset(_ key: String) -> QueueField? {
+    private static func resetField(named key: String) -> QueueField? {
         switch key {
         case "paused": .isPaused(false)
         case "max_length": .maxLength(nil)
@@ -51,56 +53,63 @@ struct QueueChangeParser {
         }
     }
 
-    private mutating func value(of key: String, _ place: String) throws(JSONError) -> QueueField? {
+    private mutating func readField(named key: String, _ fieldPointer: String) throws(JSONError) -> QueueField? {
         switch key {
-        case "paused": try reader.bool(place).map { .isPaused($0) }
-        case "max_length": try reader.whole(place, in: 0...Int(UInt32.max)).map { .maxLength(UInt32($0)) }
-        case "max_bytes": try reader.whole(place, in: 0...Int(Limits.queueBytes)).map { .maxBytes(UInt64($0)) }
-        case "max_retries": try reader.whole(place, in: 0...Limits.retries).map { .maxRetries(UInt16($0)) }
+        case "paused": try reader.readBool(fieldPointer).map { .isPaused($0) }
+        case "max_length": try reader.readInteger(fieldPointer, in: 0...Int(UInt32.max)).map { .maxLength(UInt32($0)) }
+        case "max_bytes":
+            try reader.readInteger(fieldPointer, in: 0...Int(Limits.queueBytes)).map { .maxBytes(UInt64($0)) }
+        case "max_retries": try reader.readInteger(fieldPointer, in: 0...Limits.retries).map { .maxRetries(UInt16($0)) }
         case "retry":
             try reader.parser.peek() == .object
-                ? .retry(try reader.retry(place, RetryPolicy(maxRetries: 0))) : try refuse(place)
+                ? .retry(try reader.readRetryPolicy(fieldPointer, RetryPolicy(maxRetries: 0)))
+                : try rejectNonObject(fieldPointer)
         case "timeout":
-            try reader.seconds(place, upTo: Limits.timeoutSeconds, allowsZero: false).map { .timeout(UInt32($0)) }
-        case "weight": try reader.whole(place, in: 1...Int(Limits.queueWeight)).map { .weight(UInt16($0)) }
+            try reader.readDuration(fieldPointer, upTo: Limits.timeoutSeconds, allowsZero: false).map {
+                .timeout(UInt32($0))
+            }
+        case "weight": try reader.readInteger(fieldPointer, in: 1...Int(Limits.queueWeight)).map { .weight(UInt16($0)) }
         case "rate_limit":
-            try reader.fraction(place, in: 0.001...Double(Limits.queueRate / 1000)).map {
+            try reader.readNumber(fieldPointer, in: 0.001...Double(Limits.queueRate / 1000)).map {
                 .rate(UInt32(($0 * 1000).rounded()))
             }
-        case "concurrency": try reader.whole(place, in: 1...Int(UInt32.max)).map { .concurrency(UInt32($0)) }
+        case "concurrency":
+            try reader.readInteger(fieldPointer, in: 1...Int(UInt32.max)).map { .concurrency(UInt32($0)) }
         default: nil
         }
     }
 
-    private mutating func refuse(_ place: String) throws(JSONError) -> QueueField? {
-        _ = try reader.next(is: .object, place)
+    private mutating func rejectNonObject(_ fieldPointer: String) throws(JSONError) -> QueueField? {
+        _ = try reader.expectValue(of: .object, fieldPointer)
         return nil
     }
 }
 
 extension FieldReader {
-    mutating func bool(_ pointer: String) throws(JSONError) -> Bool? {
-        guard try next(is: .boolean, pointer, "true or false") else { return nil }
+    mutating func readBool(_ pointer: String) throws(JSONError) -> Bool? {
+        guard try expectValue(of: .boolean, pointer, "true or false") else { return nil }
         let range = try parser.skipValue()
         return parser.bytes[range.lowerBound] == UInt8(ascii: "t")
     }
 
     /// An object with some of `backoff`, `base`, `max` and `jitter`; the others as in `policy`.
-    mutating func retry(_ pointer: String, _ policy: RetryPolicy) throws(JSONError) -> RetryPolicy {
+    mutating func readRetryPolicy(_ pointer: String, _ policy: RetryPolicy) throws(JSONError) -> RetryPolicy {
         var policy = policy
-        guard try next(is: .object, pointer) else { return policy }
+        guard try expectValue(of: .object, pointer) else { return policy }
         try parser.beginObject()
         var members = Members(of: ["backoff", "base", "max", "jitter"], at: pointer)
-        while let (key, pointer) = try next(&members) {
+        while let (key, pointer) = try nextMember(&members) {
             switch key {
-            case "backoff": policy.backoff = try choice(pointer, \.name) ?? policy.backoff
+            case "backoff": policy.backoff = try readEnumCase(pointer, \.name) ?? policy.backoff
             case "base":
-                if let base = try seconds(pointer, upTo: APILimits.retryRestSeconds) { policy.base = UInt32(base) }
+                if let base = try readDuration(pointer, upTo: APILimits.retryDelaySeconds) {
+                    policy.base = UInt32(base)
+                }
             case "max":
-                let maximum = try seconds(pointer, upTo: APILimits.retryRestSeconds)
+                let maximum = try readDuration(pointer, upTo: APILimits.retryDelaySeconds)
                 if let maximum { policy.maximum = UInt32(maximum) }
             default:
-                if let jitter = try fraction(pointer, in: 0...1) { policy.jitter = UInt16((jitter * 1000).rounded()) }
+                if let jitter = try readNumber(pointer, in: 0...1) { policy.jitter = UInt16((jitter * 1000).rounded()) }
             }
         }
         return policy

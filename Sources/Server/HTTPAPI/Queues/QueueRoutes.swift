@@ -12,14 +12,14 @@ extension Route {
             method: .get, path: "/api/queues", aliases: ["/queues"], scope: .watch,
             operation: Operation(
                 id: "listQueues", summary: "List all queues that have tasks or settings, with cluster-wide statistics.",
-                answers: [.init(status: 200, description: "The queues.", schema: "Queues")]),
-            handler: { try await $0.queues($1) }),
+                responses: [.init(status: 200, description: "The queues.", schema: "Queues")]),
+            handler: { try await $0.handleListQueues($1) }),
         Route(
             method: .get, path: "/api/queues/{queue}", aliases: ["/queues/{queue}"], scope: .watch,
             operation: Operation(
                 id: "getQueue", summary: "Get a queue's cluster-wide statistics and settings.", parameters: [.queue],
-                answers: [.init(status: 200, description: "The queue.", schema: "Queue")], problems: [.notFound]),
-            handler: { try await $0.queue($1) }),
+                responses: [.init(status: 200, description: "The queue.", schema: "Queue")], problems: [.notFound]),
+            handler: { try await $0.handleGetQueue($1) }),
         Route(
             method: .patch, path: "/api/queues/{queue}", aliases: ["/queues/{queue}"], scope: .admin,
             operation: Operation(
@@ -27,7 +27,7 @@ extension Route {
                 summary:
                     "Change a queue's settings for the whole cluster. Omitted fields are unchanged, and null resets a field.",
                 parameters: [.queue], body: "QueueChange",
-                answers: [
+                responses: [
                     .init(
                         status: 200,
                         description:
@@ -38,45 +38,47 @@ extension Route {
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManyQueues,
                     .unavailable,
                 ]),
-            handler: { try await $0.changeQueue($1) }),
+            handler: { try await $0.handleChangeQueue($1) }),
     ]
 }
 
 extension Operation.Parameter {
     fileprivate static let queue = Self(
-        name: "queue", place: "path", schema: ["type": "string"], description: "The queue name.")
+        name: "queue", location: "path", schema: ["type": "string"], description: "The queue name.")
 }
 
 extension API {
     /// `GET /api/queues`
-    func queues(_ request: APIRequest) async throws -> Response { json(QueuesDocument(await service.queues())) }
+    func handleListQueues(_ request: APIRequest) async throws -> Response {
+        jsonResponse(QueuesDocument(await service.queueSummaries()))
+    }
 
     /// `GET /api/queues/{queue}`
-    func queue(_ request: APIRequest) async throws -> Response {
-        guard let queue = await service.queues().first(where: { $0.name == request.parameter }) else {
+    func handleGetQueue(_ request: APIRequest) async throws -> Response {
+        guard let queue = await service.queueSummaries().first(where: { $0.name == request.pathParameter }) else {
             throw Problem(
                 .notFound,
-                "queue \(quoted(request.parameter)) not found; a queue exists once it has tasks or settings")
+                "queue \(quoted(request.pathParameter)) not found; a queue exists once it has tasks or settings")
         }
-        return json(QueueDocument(queue))
+        return jsonResponse(QueueDocument(queue))
     }
 
     /// `PATCH /api/queues/{queue}`
-    func changeQueue(_ request: APIRequest) async throws -> Response {
-        let name = request.parameter
-        _ = try request.query([])
-        _ = try BodyFormat.of(request.headers, allowsLines: false)
+    func handleChangeQueue(_ request: APIRequest) async throws -> Response {
+        let name = request.pathParameter
+        _ = try request.parseQuery(allowing: [])
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         guard NodeName.isValid(name) else {
             throw Problem.invalid("queue", "\(nameRule), got \(quoted(name))")
         }
         let fields = try QueueChangeParser.parse(request.body)
         let settings = try await changeSettings(.queue(name, fields))
-        return json(QueueSettingsDocument(settings.queue(name)))
+        return jsonResponse(QueueSettingsDocument(settings.queue(name)))
     }
 }
 
 extension Schemas {
-    static let ofQueues: [String: JSONValue] = [
+    static let queueSchemas: [String: JSONValue] = [
         "Queue": queue, "Queues": queues, "QueueChange": queueChange, "QueueSettings": object(queueSettings),
     ]
 
@@ -84,13 +86,13 @@ extension Schemas {
         "type": ["object", "null"], "additionalProperties": false,
         "properties": [
             "backoff": described(
-                nullable(words(RetryPolicy.Backoff.allCases.map(\.name))),
+                nullable(stringEnum(RetryPolicy.Backoff.allCases.map(\.name))),
                 "How the delay grows. `exponential` (default) doubles it, `linear` adds `base`, `fixed` always waits `base`, and `none` retries immediately."
             ),
             "base": seconds(
-                "Delay before the first retry, in seconds. Defaults to 1.", upTo: APILimits.retryRestSeconds),
+                "Delay before the first retry, in seconds. Defaults to 1.", upTo: APILimits.retryDelaySeconds),
             "max": seconds(
-                "Maximum delay between retries, in seconds. Defaults to 3600.", upTo: APILimits.retryRestSeconds),
+                "Maximum delay between retries, in seconds. Defaults to 3600.", upTo: APILimits.retryDelaySeconds),
             "jitter": [
                 "type": ["number", "null"], "minimum": 0, "maximum": 1,
                 "description": "The fraction by which each delay varies at random. Defaults to 0.2.",
@@ -98,7 +100,7 @@ extension Schemas {
         ],
     ]
 
-    private static func whole(_ range: ClosedRange<Int>, _ description: String) -> JSONValue {
+    private static func boundedInteger(_ range: ClosedRange<Int>, _ description: String) -> JSONValue {
         [
             "type": ["integer", "null"], "minimum": .integer(Int64(range.lowerBound)),
             "maximum": .integer(Int64(range.upperBound)), "description": .string(description),
@@ -110,17 +112,17 @@ extension Schemas {
         "description": "Omitted fields are unchanged, and null resets a field.",
         "properties": [
             "paused": described(nullable(boolean), "If true, no task in the queue starts. Running tasks continue."),
-            "max_length": whole(
+            "max_length": boundedInteger(
                 0...Int(UInt32.max),
                 "Maximum number of unfinished tasks, divided evenly among the nodes. Further submissions are rejected."),
-            "max_bytes": whole(
+            "max_bytes": boundedInteger(
                 0...Int(Limits.queueBytes),
                 "Approximate size limit for unfinished tasks, divided evenly among the nodes. At least one task is always accepted."
             ),
-            "max_retries": whole(0...Limits.retries, "Default for tasks that do not set `max_retries`."),
+            "max_retries": boundedInteger(0...Limits.retries, "Default for tasks that do not set `max_retries`."),
             "retry": described(retry, "Default for tasks that do not set `retry`."),
             "timeout": seconds("Default for tasks that do not set `timeout`, in seconds.", upTo: Limits.timeoutSeconds),
-            "weight": whole(
+            "weight": boundedInteger(
                 1...Int(Limits.queueWeight),
                 "The queue's share of task starts, relative to other queues with ready tasks of the same priority."),
             "rate_limit": [
@@ -129,11 +131,11 @@ extension Schemas {
                 "description":
                     "Maximum task starts per second across the cluster. Up to a tenth of this number can start in one burst.",
             ],
-            "concurrency": whole(1...Int(UInt32.max), "Maximum number of running tasks across the cluster."),
+            "concurrency": boundedInteger(1...Int(UInt32.max), "Maximum number of running tasks across the cluster."),
         ],
     ]
 
-    static let times = object([
+    static let durationStats = object([
         "p50": nullable(number), "p95": nullable(number), "p99": nullable(number), "mean": nullable(number),
     ])
 
@@ -162,8 +164,8 @@ extension Schemas {
                 object([
                     "seconds": described(number, "Length of the measurement window, in seconds."),
                     "arrival_rate": described(number, "Tasks submitted per second."), "completion_rate": number,
-                    "wait": described(times, "Seconds that tasks waited for their first attempt."),
-                    "run": described(times, "Run time of completed and failed attempts, in seconds."),
+                    "wait": described(durationStats, "Seconds that tasks waited for their first attempt."),
+                    "run": described(durationStats, "Run time of completed and failed attempts, in seconds."),
                 ]), "Statistics for the last minute. Durations are accurate to 6.3%."),
             "waiting": described(
                 nullable(waitReasons), "Waiting tasks, counted by reason. Null if a node runs an older version."),

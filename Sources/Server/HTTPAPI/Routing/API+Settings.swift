@@ -13,24 +13,24 @@ extension API {
 
     /// - Returns: the settings as they are now.
     func changeSettings(_ operation: SettingsOperation) async throws(Problem) -> ClusterSettings {
-        switch await service.change(operation) {
-        case .done(let settings): return settings
-        case .refused(let refusal): throw .refused(refusal)
-        case .unavailable(let reason): throw .unchanged(reason)
-        case .unconfirmed(let reason): throw .perhapsChanged(reason)
+        switch await service.changeSettings(operation) {
+        case .applied(let settings): return settings
+        case .rejected(let rejection): throw .settingsRejected(rejection)
+        case .unavailable(let reason): throw .changeNotApplied(reason)
+        case .unconfirmed(let reason): throw .changeUnconfirmed(reason)
         }
     }
 }
 
 extension Problem {
-    static func unchanged(_ reason: String) -> Problem { .unavailable("\(reason); nothing was changed") }
+    static func changeNotApplied(_ reason: String) -> Problem { .unavailable("\(reason); nothing was changed") }
 
-    static func perhapsChanged(_ reason: String) -> Problem {
+    static func changeUnconfirmed(_ reason: String) -> Problem {
         .unavailable("\(reason); the change may still take effect", retryAfter: 2)
     }
 
-    static func refused(_ refusal: SettingsRefusal) -> Problem {
-        switch refusal {
+    static func settingsRejected(_ rejection: SettingsRejection) -> Problem {
+        switch rejection {
         case .tooManyQueues:
             Problem(
                 .tooManyQueues,

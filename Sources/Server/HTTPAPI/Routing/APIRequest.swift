@@ -7,33 +7,33 @@ import HTTPTypes
 struct APIRequest: Sendable {
     let request: Request
     /// What stands in the path for the route's parameter; empty if it has none.
-    var parameter = ""
-    var page = PageGuard.Page.own
+    var pathParameter = ""
+    var requestOrigin = OriginGuard.RequestOrigin.sameOrigin
 
     var headers: HTTPFields { request.headers }
     var body: [UInt8] { request.body }
     var client: ClientPresence { request.client }
 
     /// The route may take long: `response` is what the answer begins with then. See `ClientPresence.mayBegin`.
-    func mayBegin(with response: Response, afterQuietTimes quietTimes: Int = 1) {
-        var response = response.finished(for: page)
+    func allowEarlyResponse(with response: Response, afterKeepAliveIntervals intervals: Int = 1) {
+        var response = response.withCacheAndCORSHeaders(for: requestOrigin)
         response.headers[.accelBuffering] = "no"
-        client.mayBegin(with: response, afterQuietTimes: quietTimes)
+        client.allowEarlyResponse(with: response, afterKeepAliveIntervals: intervals)
     }
 
     /// The parameters of the query, each at most once, all of `known`, or with any name after `prefix`.
-    func query(_ known: [String], andAnyAfter prefix: String? = nil) throws(Problem) -> [String: String] {
+    func parseQuery(allowing known: [String], orPrefix prefix: String? = nil) throws(Problem) -> [String: String] {
         guard let query = request.head.query else { return [:] }
         var parameters: [String: String] = [:]
         for part in query.split(separator: "&") {
-            let written = part.prefix { $0 != "=" }
-            let value = part.dropFirst(written.count + 1)
-            let name = Self.decoded(written)
+            let encodedName = part.prefix { $0 != "=" }
+            let value = part.dropFirst(encodedName.count + 1)
+            let name = Self.formDecoded(encodedName)
             guard known.contains(name) || prefix.map({ name.hasPrefix($0) }) ?? false else {
                 let nearest = nearestName(to: name, among: known).map { "; did you mean \"\($0)\"?" }
-                throw Problem.invalid("?" + quotedParameter(name), "is not a known query parameter" + (nearest ?? ""))
+                throw Problem.invalid("?" + truncatedName(name), "is not a known query parameter" + (nearest ?? ""))
             }
-            guard parameters.updateValue(Self.decoded(value), forKey: name) == nil else {
+            guard parameters.updateValue(Self.formDecoded(value), forKey: name) == nil else {
                 throw Problem.invalid("?\(name)", "must not appear more than once")
             }
         }
@@ -41,42 +41,43 @@ struct APIRequest: Sendable {
     }
 
     /// As forms write it, which most libraries do: a plus sign is a space.
-    private static func decoded(_ text: Substring) -> String {
+    private static func formDecoded(_ text: Substring) -> String {
         let text = text.utf8.contains(UInt8(ascii: "+")) ? text.replacing("+", with: " ")[...] : text
         return text.removingPercentEncoding ?? String(text)
     }
 
-    private func quotedParameter(_ name: String) -> String {
+    private func truncatedName(_ name: String) -> String {
         String(decoding: name.utf8.prefix(APILimits.quotedBytes), as: UTF8.self)
     }
 }
 
 /// How long a client wants to wait for the end of a task.
-struct Wait: Hashable {
+struct RequestedWait: Hashable {
     var duration: Duration
     /// Asked for by `Prefer`, so that the answer has to say what was applied.
-    var isPreference: Bool
+    var isFromPreferHeader: Bool
 
     /// `?wait=` in seconds, which may be fractional and has to be valid; else `Prefer: wait=` (RFC 7240) in whole seconds,
     /// which is shortened if it is too long, and ignored if it is not valid, as the RFC wants it.
-    static func parse(query: String?, prefer: [String]) throws(Problem) -> Wait? {
+    static func parse(query: String?, prefer: [String]) throws(Problem) -> RequestedWait? {
         if let query {
             guard let seconds = Double(query), (0...Double(Limits.waitSeconds)).contains(seconds) else {
                 throw Problem.invalid("?wait", "must be from 0 to \(Limits.waitSeconds) seconds, got \(quoted(query))")
             }
-            return seconds > 0 ? Wait(duration: .milliseconds(Int64(seconds * 1000)), isPreference: false) : nil
+            return seconds > 0
+                ? RequestedWait(duration: .milliseconds(Int64(seconds * 1000)), isFromPreferHeader: false) : nil
         }
         for preference in prefer.flatMap({ $0.split(separator: ",") }) {
             let token = preference.prefix(while: { $0 != ";" }).filter { $0 != " " && $0 != "\t" }.lowercased()
             guard token.hasPrefix("wait="), let seconds = UInt32(token.dropFirst(5)), seconds > 0 else { continue }
-            return Wait(duration: .seconds(min(Int(seconds), Limits.waitSeconds)), isPreference: true)
+            return RequestedWait(duration: .seconds(min(Int(seconds), Limits.waitSeconds)), isFromPreferHeader: true)
         }
         return nil
     }
 
     /// The header that says what was applied.
-    func apply(to headers: inout HTTPFields) {
-        if isPreference { headers[.preferenceApplied] = "wait=\(duration.milliseconds / 1000)" }
+    func addPreferenceApplied(to headers: inout HTTPFields) {
+        if isFromPreferHeader { headers[.preferenceApplied] = "wait=\(duration.milliseconds / 1000)" }
     }
 }
 

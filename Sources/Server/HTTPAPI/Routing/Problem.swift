@@ -39,7 +39,7 @@ struct Problem: Error {
         case tooManyApps = "too-many-apps"
         case olderMember = "older-member"
         case leaseLost = "lease-lost"
-        case foreignPage = "foreign-page"
+        case crossOrigin = "foreign-page"
         case readOnly = "read-only"
         case misdirected
         case upgradeRequired = "upgrade-required"
@@ -70,7 +70,7 @@ struct Problem: Error {
             case .unavailable, .full, .tooManyConnections: .serviceUnavailable
             case .unconfirmed: .gatewayTimeout
             case .unauthorized: .unauthorized
-            case .foreignPage, .readOnly, .forbidden: .forbidden
+            case .crossOrigin, .readOnly, .forbidden: .forbidden
             case .tooManyRequests: .tooManyRequests
             case .misdirected: .misdirectedRequest
             case .upgradeRequired: .init(code: 426, reasonPhrase: "Upgrade Required")
@@ -111,7 +111,7 @@ struct Problem: Error {
             case .tooManyApps: "Too many apps"
             case .olderMember: "Node upgrade required"
             case .leaseLost: "Lease lost"
-            case .foreignPage: "Cross-origin request rejected"
+            case .crossOrigin: "Cross-origin request rejected"
             case .readOnly: "Read-only address"
             case .misdirected: "Host not allowed"
             case .upgradeRequired: "WebSocket upgrade required"
@@ -144,7 +144,7 @@ struct Problem: Error {
     static func unknownTaskType(_ type: String, nearest: String?, at pointer: String) -> Problem {
         Problem(
             .unknownTaskType,
-            unknownTypes([type], nearest: nearest),
+            unknownTypesMessage([type], nearest: nearest),
             errors: [ProblemDocument.Item(pointer: pointer, detail: "names an unknown task type")])
     }
 
@@ -178,10 +178,10 @@ struct Problem: Error {
     }
 
     static func invalid(
-        _ errors: [ProblemDocument.Item], in what: String, effect: String = "nothing was changed"
+        _ errors: [ProblemDocument.Item], in subject: String, effect: String = "nothing was changed"
     ) -> Problem {
         let count = errors.count == 1 ? "1 error" : "\(errors.count) errors"
-        return Problem(.invalidInput, "\(count) in the \(what); \(effect)", errors: errors)
+        return Problem(.invalidInput, "\(count) in the \(subject); \(effect)", errors: errors)
     }
 
     static func malformed(_ error: JSONError) -> Problem {
@@ -213,8 +213,9 @@ struct Problem: Error {
                 "the request headers must be at most \(limits.headerBytes) bytes and \(limits.headerFields) fields")
         case .targetTooLong: self.init(.uriTooLong, "the URI must be at most \(limits.targetBytes) bytes")
         case .bodyTooLarge: self = .contentTooLarge(limit: limits.bodyBytes)
-        case .noRoomForBody: self = .unavailable("this node is receiving too many large request bodies; try again")
-        case .noRoomForAnswer:
+        case .bodyBudgetExhausted:
+            self = .unavailable("this node is receiving too many large request bodies; try again")
+        case .responseBudgetExhausted:
             self = .unavailable("this node is buffering too many large responses for slow clients; try again")
         case .slowHead: self.init(.requestTimeout, "the request headers did not arrive within \(settings.headTimeout)")
         case .slowBody: self.init(.requestTimeout, "the request body arrived too slowly")
@@ -222,7 +223,7 @@ struct Problem: Error {
             self.init(
                 .tooManyConnections,
                 "this node has reached its limit of \(settings.connections) connections; try again or use another node"
-                    + (settings.connections < ServerSettings().connections ? "; \(OpenFiles.advice)" : ""),
+                    + (settings.connections < ServerSettings().connections ? "; \(OpenFileLimit.advice)" : ""),
                 headers: [.retryAfter: "1"])
         }
     }

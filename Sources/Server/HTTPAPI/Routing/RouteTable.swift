@@ -11,7 +11,7 @@ struct Route: Sendable {
     var aliases: [String] = []
     /// It has no default, so that nobody forgets to think of it.
     let scope: Scope
-    var patterns = PatternCheck.refusal
+    var patternCheck = PatternCheck.reject
     /// If set, this route is deprecated in favor of that path. It keeps working and stays in the OpenAPI document,
     /// because generated clients depend on its operation ID.
     var replacedBy: String?
@@ -38,7 +38,7 @@ struct RouteTable: Sendable {
     let routes: [Route]
     private var exact: [String: Endpoint] = [:]  // Bound: routes.
     /// Paths with a parameter, by what is before and after it.
-    private var patterns: [(prefix: String, suffix: String, endpoint: Endpoint)] = []
+    private var parameterizedPaths: [(prefix: String, suffix: String, endpoint: Endpoint)] = []
 
     init(_ routes: [Route]) {
         self.routes = routes
@@ -53,21 +53,21 @@ struct RouteTable: Sendable {
             return
         }
         let (prefix, suffix) = (String(path[..<open]), String(path[path.index(after: close)...]))
-        if let index = patterns.firstIndex(where: { $0.prefix == prefix && $0.suffix == suffix }) {
-            patterns[index].endpoint.routes.append(route)
+        if let index = parameterizedPaths.firstIndex(where: { $0.prefix == prefix && $0.suffix == suffix }) {
+            parameterizedPaths[index].endpoint.routes.append(route)
         } else {
-            patterns.append((prefix, suffix, Endpoint(routes: [route])))
+            parameterizedPaths.append((prefix, suffix, Endpoint(routes: [route])))
         }
     }
 
-    func find(_ path: String) -> (Endpoint, parameter: String)? {
-        if let found = findExactly(path) { return found }
-        return path.utf8.count > 1 && path.hasSuffix("/") ? findExactly(String(path.dropLast())) : nil
+    func findEndpoint(for path: String) -> (Endpoint, parameter: String)? {
+        if let found = matchPath(path) { return found }
+        return path.utf8.count > 1 && path.hasSuffix("/") ? matchPath(String(path.dropLast())) : nil
     }
 
-    private func findExactly(_ path: String) -> (Endpoint, parameter: String)? {
+    private func matchPath(_ path: String) -> (Endpoint, parameter: String)? {
         if let endpoint = exact[path] { return (endpoint, "") }
-        for (prefix, suffix, endpoint) in patterns where path.hasPrefix(prefix) && path.hasSuffix(suffix) {
+        for (prefix, suffix, endpoint) in parameterizedPaths where path.hasPrefix(prefix) && path.hasSuffix(suffix) {
             let parameter = path.dropFirst(prefix.count).dropLast(suffix.count)
             if !parameter.isEmpty, !parameter.utf8.contains(UInt8(ascii: "/")) {
                 return (endpoint, parameter.removingPercentEncoding ?? String(parameter))

@@ -12,22 +12,23 @@ extension Route {
             method: .get, path: "/api/schedules", scope: .read,
             operation: Operation(
                 id: "listSchedules", summary: "List schedules.",
-                answers: [.init(status: 200, description: "The schedules, sorted by name.", schema: "Schedules")]),
-            handler: { try await $0.schedules($1) }),
+                responses: [.init(status: 200, description: "The schedules, sorted by name.", schema: "Schedules")]),
+            handler: { try await $0.handleListSchedules($1) }),
         Route(
             method: .get, path: "/api/schedules/{schedule}", scope: .read,
             operation: Operation(
                 id: "getSchedule", summary: "Get a schedule, with its upcoming and recent runs.",
                 parameters: [.schedule],
-                answers: [.init(status: 200, description: "The schedule.", schema: "Schedule")], problems: [.notFound]),
-            handler: { try await $0.schedule($1) }),
+                responses: [.init(status: 200, description: "The schedule.", schema: "Schedule")], problems: [.notFound]
+            ),
+            handler: { try await $0.handleGetSchedule($1) }),
         Route(
             method: .put, path: "/api/schedules/{schedule}", scope: .admin,
             operation: Operation(
                 id: "putSchedule",
                 summary: "Create or replace a schedule. Omitted fields are set to their defaults.",
                 parameters: [.schedule, .declared], body: "ScheduleDraft",
-                answers: [
+                responses: [
                     .init(status: 201, description: "The schedule was created.", schema: "Schedule"),
                     .init(status: 200, description: "The schedule was updated.", schema: "Schedule"),
                 ],
@@ -35,86 +36,88 @@ extension Route {
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManySchedules,
                     .malformedHeader, .tooManyTaskTypes, .olderMember, .unavailable,
                 ]),
-            handler: { try await $0.putSchedule($1) }),
+            handler: { try await $0.handlePutSchedule($1) }),
         Route(
             method: .delete, path: "/api/schedules/{schedule}", scope: .admin,
             operation: Operation(
                 id: "deleteSchedule", summary: "Delete a schedule. Tasks that it already submitted are not affected.",
                 parameters: [.schedule],
-                answers: [.init(status: 204, description: "The schedule was deleted.", schema: nil)],
+                responses: [.init(status: 204, description: "The schedule was deleted.", schema: nil)],
                 problems: [.notFound, .unavailable]),
-            handler: { try await $0.deleteSchedule($1) }),
+            handler: { try await $0.handleDeleteSchedule($1) }),
     ]
 }
 
 extension Operation.Parameter {
     fileprivate static let schedule = Self(
-        name: "schedule", place: "path", schema: ["type": "string"], description: "The schedule name.")
+        name: "schedule", location: "path", schema: ["type": "string"], description: "The schedule name.")
 }
 
 extension API {
     /// `GET /api/schedules`
-    func schedules(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        let reports = await service.schedules(nil)
-        return json(SchedulesDocument(reports), reserving: 256 + 1024 * reports.count)
+    func handleListSchedules(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        let reports = await service.schedules(named: nil)
+        return jsonResponse(SchedulesDocument(reports), reserving: 256 + 1024 * reports.count)
     }
 
     /// `GET /api/schedules/{schedule}`
-    func schedule(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        guard NodeName.isValid(request.parameter), let report = await service.schedules(request.parameter).first else {
-            throw unknownSchedule(request)
+    func handleGetSchedule(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        guard NodeName.isValid(request.pathParameter),
+            let report = await service.schedules(named: request.pathParameter).first
+        else {
+            throw scheduleNotFoundProblem(for: request)
         }
-        return json(ScheduleDocument(report), reserving: 2048)
+        return jsonResponse(ScheduleDocument(report), reserving: 2048)
     }
 
     /// `PUT /api/schedules/{schedule}`
-    func putSchedule(_ request: APIRequest) async throws -> Response {
-        let name = request.parameter
-        _ = try request.query([])
-        _ = try BodyFormat.of(request.headers, allowsLines: false)
+    func handlePutSchedule(_ request: APIRequest) async throws -> Response {
+        let name = request.pathParameter
+        _ = try request.parseQuery(allowing: [])
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         guard NodeName.isValid(name) else {
             throw Problem.invalid("schedule", "\(nameRule), got \(quoted(name))")
         }
         let now = clock()
         let draft = try ScheduleParser.parse(request.body, name: name, now: now, settings: service.settings)
         try await declareTypes(of: request)
-        if draft.task.needsNewWords { try await requireNewWords() }
+        if draft.task.needsNewFeatureLevel { try await requireCurrentFeatureLevel() }
         switch await service.setSchedule(draft) {
-        case .made(let report):
-            return json(
+        case .created(let report):
+            return jsonResponse(
                 ScheduleDocument(report), status: .created, headers: [.location: "/api/schedules/\(name)"],
                 reserving: 2048)
-        case .changed(let report): return json(ScheduleDocument(report), reserving: 2048)
+        case .changed(let report): return jsonResponse(ScheduleDocument(report), reserving: 2048)
         case .unknownTimeZone(let reason): throw Problem.invalid("/time_zone", reason)
         case .callbackUnsigned: throw Problem.callbackUnsigned
         case .unknownNestedType(let type, let nearest):
             throw Problem.unknownTaskType(type, nearest: nearest, at: "/task/payload")
         case .unknownTaskType(let nearest):
             throw Problem.unknownTaskType(draft.task.type, nearest: nearest, at: "/task/task_type")
-        case .refused(let refusal): throw problem(of: refusal, request)
-        case .unavailable(let reason): throw Problem.unchanged(reason)
-        case .unconfirmed(let reason): throw Problem.perhapsChanged(reason)
+        case .rejected(let rejection): throw scheduleProblem(for: rejection, request)
+        case .unavailable(let reason): throw Problem.changeNotApplied(reason)
+        case .unconfirmed(let reason): throw Problem.changeUnconfirmed(reason)
         }
     }
 
     /// `DELETE /api/schedules/{schedule}`
-    func deleteSchedule(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        guard NodeName.isValid(request.parameter) else { throw unknownSchedule(request) }
-        switch await service.change(.deleteSchedule(request.parameter)) {
-        case .done: return Response(status: .noContent)
-        case .refused(let refusal): throw problem(of: refusal, request)
-        case .unavailable(let reason): throw Problem.unchanged(reason)
+    func handleDeleteSchedule(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        guard NodeName.isValid(request.pathParameter) else { throw scheduleNotFoundProblem(for: request) }
+        switch await service.changeSettings(.deleteSchedule(request.pathParameter)) {
+        case .applied: return Response(status: .noContent)
+        case .rejected(let rejection): throw scheduleProblem(for: rejection, request)
+        case .unavailable(let reason): throw Problem.changeNotApplied(reason)
         case .unconfirmed(let reason):
             throw Problem.unavailable("\(reason); the deletion of the schedule may still take effect", retryAfter: 2)
         }
     }
 
-    private func problem(of refusal: SettingsRefusal, _ request: APIRequest) -> Problem {
-        switch refusal {
-        case .unknownSchedule: unknownSchedule(request)
+    private func scheduleProblem(for rejection: SettingsRejection, _ request: APIRequest) -> Problem {
+        switch rejection {
+        case .unknownSchedule: scheduleNotFoundProblem(for: request)
         case .tooManySchedules:
             Problem(
                 .tooManySchedules,
@@ -129,13 +132,13 @@ extension API {
         }
     }
 
-    private func unknownSchedule(_ request: APIRequest) -> Problem {
-        Problem(.notFound, "schedule \(quoted(request.parameter)) not found")
+    private func scheduleNotFoundProblem(for request: APIRequest) -> Problem {
+        Problem(.notFound, "schedule \(quoted(request.pathParameter)) not found")
     }
 }
 
 extension Schemas {
-    static let ofSchedules: [String: JSONValue] = [
+    static let scheduleSchemas: [String: JSONValue] = [
         "Schedule": schedule, "ScheduleDraft": scheduleDraft,
         "Schedules": object(["schedules": array(reference("Schedule"))]),
     ]
@@ -165,14 +168,14 @@ extension Schemas {
                 "Delay each run by a pseudorandom time of up to this many seconds.",
                 upTo: Int(Limits.scheduleJitter / 1000)),
             "overlap": described(
-                nullable(words(OverlapPolicy.allCases.map(\.name))),
+                nullable(stringEnum(OverlapPolicy.allCases.map(\.name))),
                 "What happens if the previous run's task is unfinished. `skip` (default) skips "
                     + "the new run, `queue` makes it wait, and `replace` cancels the previous task."),
             "catch_up": described(
-                nullable(words(CatchUpPolicy.allCases.map(\.name))),
+                nullable(stringEnum(CatchUpPolicy.allCases.map(\.name))),
                 "Which runs to make up if an outage delays them by more than \(Limits.scheduleGrace / 1000) "
                     + "seconds: none (default), the last one, or all. Catch-up is limited "
-                    + "to \(Limits.caughtUpFirings) runs and \(Limits.scheduleMemory / 86_400_000) days."),
+                    + "to \(Limits.caughtUpFirings) runs and \(Limits.catchUpWindow / 86_400_000) days."),
             "paused": described(
                 nullable(boolean), "If true, the schedule does not run. Runs missed while it is paused are not made up."
             ),
@@ -182,10 +185,10 @@ extension Schemas {
 
     static let schedule = object([
         "name": string, "cron": nullable(string), "time_zone": nullable(string), "interval": nullable(number),
-        "jitter": number, "overlap": words(OverlapPolicy.allCases.map(\.name)),
-        "catch_up": words(CatchUpPolicy.allCases.map(\.name)), "paused": boolean,
+        "jitter": number, "overlap": stringEnum(OverlapPolicy.allCases.map(\.name)),
+        "catch_up": stringEnum(CatchUpPolicy.allCases.map(\.name)), "paused": boolean,
         "task": object(
-            told.merging([
+            echoedFields.merging([
                 "payload": [:],
                 "max_retries": described(
                     nullable(count),
@@ -203,7 +206,7 @@ extension Schemas {
         "recent": described(
             array(
                 object([
-                    "time": time, "outcome": words(["fired", "left_out"]),
+                    "time": time, "outcome": stringEnum(["fired", "left_out"]),
                     "task_id": described(
                         uuid,
                         "The task submitted by this run or, for a skipped run, the task that was still unfinished."),

@@ -9,5 +9,5 @@ enum APILimits {
     /// Text of a client that an error message repeats.
     static let quotedBytes = 64
     /// `retry.base` and `retry.max`, in seconds (30 days).
-    static let retryRestSeconds = 2_592_000
+    static let retryDelaySeconds = 2_592_000
 }

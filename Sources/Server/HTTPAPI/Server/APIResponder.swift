@@ -11,10 +11,10 @@ struct APIResponder: Sendable {
     let routes: RouteTable
 
     func respond(to request: Request) async -> Response {
-        guard api.logger.logLevel <= .debug else { return await answer(request) }
+        guard api.logger.logLevel <= .debug else { return await checkOriginAndRespond(to: request) }
         let clock = ContinuousClock()
         let start = clock.now
-        let response = await answer(request)
+        let response = await checkOriginAndRespond(to: request)
         api.logger.debug(
             "handled request",
             metadata: [
@@ -25,23 +25,27 @@ struct APIResponder: Sendable {
         return response
     }
 
-    private func answer(_ request: Request) async -> Response {
-        let page: PageGuard.Page
+    private func checkOriginAndRespond(to request: Request) async -> Response {
+        let requestOrigin: OriginGuard.RequestOrigin
         do {
-            page = try await api.pages.check(request.head) { await api.service.clientAddresses() }
+            requestOrigin = try await api.originGuard.checkOrigin(of: request.head) {
+                await api.service.clientAddresses()
+            }
         } catch {
-            return error.response.finished(for: .foreign)
+            return error.response.withCacheAndCORSHeaders(for: .untrusted)
         }
-        let response = await answerAllowed(request, page)
-        if case .member = page, request.method == .options, request.headers[.accessControlRequestMethod] != nil {
-            return Response.preflight(response.headers[.allow] ?? "GET").finished(for: page)
+        let response = await routeAndMapErrors(request, requestOrigin)
+        if case .trusted = requestOrigin, request.method == .options,
+            request.headers[.accessControlRequestMethod] != nil
+        {
+            return Response.preflight(response.headers[.allow] ?? "GET").withCacheAndCORSHeaders(for: requestOrigin)
         }
-        return response.finished(for: page)
+        return response.withCacheAndCORSHeaders(for: requestOrigin)
     }
 
-    private func answerAllowed(_ request: Request, _ page: PageGuard.Page) async -> Response {
+    private func routeAndMapErrors(_ request: Request, _ requestOrigin: OriginGuard.RequestOrigin) async -> Response {
         do {
-            return try await route(request, page)
+            return try await routeRequest(request, requestOrigin)
         } catch let problem as Problem {
             return problem.response
         } catch {
@@ -50,9 +54,9 @@ struct APIResponder: Sendable {
         }
     }
 
-    private func route(_ request: Request, _ page: PageGuard.Page) async throws -> Response {
+    private func routeRequest(_ request: Request, _ requestOrigin: OriginGuard.RequestOrigin) async throws -> Response {
         let path = request.head.path
-        guard let (endpoint, parameter) = routes.find(path) else {
+        guard let (endpoint, parameter) = routes.findEndpoint(for: path) else {
             if path == "*", request.method == .options { return Response(status: .noContent) }
             throw Problem(.notFound, "no route matches \(quoted(path)); see /docs for the available routes")
         }
@@ -64,7 +68,8 @@ struct APIResponder: Sendable {
                     "this address of \(api.service.nodeName) is read-only; send changes to the node's main HTTP address"
                 )
             }
-            return try await api.answer(APIRequest(request: request, parameter: parameter, page: page), by: route)
+            return try await api.authorizeAndDispatch(
+                APIRequest(request: request, pathParameter: parameter, requestOrigin: requestOrigin), to: route)
         }
         if method == .options { return Response(status: .noContent, headers: [.allow: endpoint.allow]) }
         throw Problem(

@@ -8,12 +8,12 @@ public import Logging
 /// The HTTP server of a node, on the node's loop.
 public struct APIServer: Sendable {
     /// What is parsed on the loop: more would hold it up.
-    private static let quickBytes = 16 << 10
+    private static let inlineBodyBytes = 16 << 10
 
     private let address: Address
     private let server: HTTPServer
     private let logger: Logger
-    private let requests: RequestMeter
+    private let requestMetrics: RequestMetrics
 
     /// - Parameters:
     ///   - address: where to listen; port 0 lets the system choose.
@@ -24,27 +24,28 @@ public struct APIServer: Sendable {
     ///   - sibling: another address of the same node. Their requests are counted together.
     public init(
         service: any ClusterService, address: Address, on network: any StreamNetwork, scheduler: any Scheduler,
-        settings: ServerSettings = ServerSettings(), sites: [WebSite] = [], isReadOnly: Bool = false,
-        isSecure: Bool = false, gate: TokenGate? = nil, sibling: APIServer? = nil, logger: Logger
+        settings: ServerSettings = ServerSettings(), publicOrigins: [WebOrigin] = [], isReadOnly: Bool = false,
+        isSecure: Bool = false, authenticator: TokenAuthenticator? = nil, sibling: APIServer? = nil, logger: Logger
     ) {
         var api = API(service: service, clock: wallClock, logger: logger)
-        api.pages = PageGuard(listeningOn: address, sites: sites)
-        api.gate = gate ?? TokenGate(service, addresses: [address])
+        api.originGuard = OriginGuard(listeningOn: address, publicOrigins: publicOrigins)
+        api.authenticator = authenticator ?? TokenAuthenticator(service, addresses: [address])
         api.isReadOnly = isReadOnly
-        api.quietTime = settings.quietTime
+        api.keepAliveInterval = settings.keepAliveInterval
         api.isSecure = isSecure
-        if let sibling { api.requests = sibling.requests }
-        requests = api.requests
+        if let sibling { api.requestMetrics = sibling.requestMetrics }
+        requestMetrics = api.requestMetrics
         api.events = EventHub(
-            service, isReadOnly: isReadOnly, isSecure: isSecure, quietTime: settings.quietTime, on: scheduler)
+            service, isReadOnly: isReadOnly, isSecure: isSecure, keepAliveInterval: settings.keepAliveInterval,
+            on: scheduler)
         let responder = APIResponder(api: api, routes: RouteTable(Route.all))
         self.address = address
         self.logger = logger
         server = HTTPServer(
             on: network, scheduler: scheduler, settings: settings,
             // A submission costs less than the way to another thread and back. What is asked for may be long.
-            isQuick: { $0.method == .post && $0.body.count <= Self.quickBytes },
-            describe: { Problem($0, settings: settings).response.finished(for: .foreign) },
+            runsInline: { $0.method == .post && $0.body.count <= Self.inlineBodyBytes },
+            faultResponse: { Problem($0, settings: settings).response.withCacheAndCORSHeaders(for: .untrusted) },
             handler: { await responder.respond(to: $0) })
     }
 
@@ -56,7 +57,7 @@ public struct APIServer: Sendable {
     }
 
     /// The number of successful requests so far, except probes and monitoring.
-    public var servedRequests: UInt64 { UInt64(requests.served.total) }
+    public var servedRequests: UInt64 { UInt64(requestMetrics.served.total) }
 
     /// Stops accepting, answers what it has begun (long polls at once, with what is known then), and closes the connections.
     public func shutdown() async { await server.shutdown() }

@@ -27,11 +27,12 @@ public struct DirectAPI: Sendable {
     /// A copy that authenticates requests as a server does, for tests.
     package var requiringTokens: DirectAPI {
         var copy = self
-        copy.api.gate = TokenGate(api.service, addresses: [], isAlwaysRequired: true, clock: api.clock)
+        copy.api.authenticator = TokenAuthenticator(
+            api.service, addresses: [], isAlwaysRequired: true, clock: api.clock)
         return copy
     }
 
-    public func answer(
+    public func sendRequest(
         _ method: String, _ path: String, _ body: [UInt8], headers given: [String: String] = [:]
     ) async -> (status: Int, body: [UInt8]) {
         guard let method = HTTPRequest.Method(rawValue: method) else { return (405, []) }

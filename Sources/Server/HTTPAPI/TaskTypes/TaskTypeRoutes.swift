@@ -15,21 +15,21 @@ extension Route {
                 summary:
                     "Change a task type's settings for the whole cluster. Omitted fields are unchanged, and null resets a field.",
                 parameters: [.taskType], body: "TaskTypeChange",
-                answers: [
+                responses: [
                     .init(status: 200, description: "The new settings apply on every node.", schema: "TaskTypeSettings")
                 ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManyTaskTypes,
                     .unavailable,
                 ]),
-            handler: { try await $0.changeTaskType($1) }),
+            handler: { try await $0.handleChangeTaskType($1) }),
         Route(
             method: .get, path: "/api/task-types", scope: .read,
             operation: Operation(
                 id: "listTaskTypes",
                 summary: "List the task types that can be submitted, with their settings and statistics.",
-                answers: [.init(status: 200, description: "The task types, sorted by name.", schema: "TaskTypes")]),
-            handler: { try await $0.taskTypes($1) }),
+                responses: [.init(status: 200, description: "The task types, sorted by name.", schema: "TaskTypes")]),
+            handler: { try await $0.handleListTaskTypes($1) }),
         Route(
             method: .delete, path: "/api/task-types/{type}", scope: .admin,
             operation: Operation(
@@ -37,60 +37,60 @@ extension Route {
                 summary:
                     "Remove a task type registered by workers. New tasks of this type are rejected until a worker serves it again.",
                 parameters: [.taskType],
-                answers: [
+                responses: [
                     .init(
                         status: 204, description: "The task type was removed. Its waiting tasks are kept.", schema: nil)
                 ],
                 problems: [.notFound]),
-            handler: { try await $0.forgetTaskType($1) }),
+            handler: { try await $0.handleRemoveTaskType($1) }),
     ]
 }
 
 extension Operation.Parameter {
     fileprivate static let taskType = Self(
-        name: "type", place: "path", schema: ["type": "string"], description: "The task type.")
+        name: "type", location: "path", schema: ["type": "string"], description: "The task type.")
 }
 
 extension API {
     /// `GET /api/task-types`
-    func taskTypes(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
+    func handleListTaskTypes(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
         let reports = await service.taskTypeReports()
-        return json(TaskTypesDocument(reports), reserving: 128 * (reports.count + 1))
+        return jsonResponse(TaskTypesDocument(reports), reserving: 128 * (reports.count + 1))
     }
 
     /// `PATCH /api/task-types/{type}`
-    func changeTaskType(_ request: APIRequest) async throws -> Response {
-        let name = request.parameter
-        _ = try request.query([])
-        _ = try BodyFormat.of(request.headers, allowsLines: false)
-        guard (1...Limits.nameBytes).contains(name.utf8.count), !name.hasPrefix(TaskSpec.reservedTypes) else {
+    func handleChangeTaskType(_ request: APIRequest) async throws -> Response {
+        let name = request.pathParameter
+        _ = try request.parseQuery(allowing: [])
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
+        guard (1...Limits.nameBytes).contains(name.utf8.count), !name.hasPrefix(TaskSpec.reservedTypePrefix) else {
             throw Problem.invalid(
                 "type",
-                "must be 1 to \(Limits.nameBytes) bytes long and must not start with the reserved prefix \"\(TaskSpec.reservedTypes)\""
+                "must be 1 to \(Limits.nameBytes) bytes long and must not start with the reserved prefix \"\(TaskSpec.reservedTypePrefix)\""
             )
         }
-        let fields = try TypeChangeParser.parse(request.body)
+        let fields = try TaskTypeChangeParser.parse(request.body)
         guard service.signsCallbacks || !fields.contains(where: { if case .endpoint(_?) = $0 { true } else { false } })
         else {
             throw Problem.endpointUnsigned
         }
         let settings = try await changeSettings(.type(name, fields))
-        return json(TypeSettingsDocument(settings.type(name)))
+        return jsonResponse(TypeSettingsDocument(settings.type(name)))
     }
 
     /// `DELETE /api/task-types/{type}`
-    func forgetTaskType(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        guard await service.forgetTaskType(request.parameter) else {
-            throw Problem(.notFound, "task type \(quoted(request.parameter)) is not registered by any worker")
+    func handleRemoveTaskType(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        guard await service.deleteTaskType(request.pathParameter) else {
+            throw Problem(.notFound, "task type \(quoted(request.pathParameter)) is not registered by any worker")
         }
         return Response(status: .noContent)
     }
 }
 
 extension Schemas {
-    static let ofTaskTypes: [String: JSONValue] = [
+    static let taskTypeSchemas: [String: JSONValue] = [
         "TaskTypes": taskTypes, "TaskTypeChange": taskTypeChange, "TaskTypeSettings": taskTypeSettings,
     ]
 
@@ -104,19 +104,20 @@ extension Schemas {
                     nullable(time), "When a client declared this type. Null once a worker has served it."),
                 "settings": reference("TaskTypeSettings"),
                 "breakers": described(
-                    array(object(["node": string, "state": words(["open", "half_open"]), "until": nullable(time)])),
+                    array(
+                        object(["node": string, "state": stringEnum(["open", "half_open"]), "until": nullable(time)])),
                     "The nodes whose circuit breaker for this type is open or half-open."),
                 "running": described(count, "Attempts currently running on nodes and workers."),
                 "recent": described(
-                    nullable(recentOfType), "Statistics for the last minute. Null if there was no activity."),
+                    nullable(recentTypeStats), "Statistics for the last minute. Null if there was no activity."),
             ]))
     ])
 
-    private static let recentOfType = object([
+    private static let recentTypeStats = object([
         "seconds": described(number, "Length of the measurement window, in seconds."),
         "completion_rate": described(number, "Attempts completed per second."), "failure_rate": number,
-        "wait": described(times, "Seconds that tasks waited for their first attempt."),
-        "run": described(times, "Run time of completed and failed attempts, in seconds."),
+        "wait": described(durationStats, "Seconds that tasks waited for their first attempt."),
+        "run": described(durationStats, "Run time of completed and failed attempts, in seconds."),
     ])
 
     private static let endpoint = "If set, nodes run tasks of this type by sending them to this URL in a POST request."
@@ -142,7 +143,7 @@ extension Schemas {
                         "type": ["integer", "null"], "minimum": 1, "maximum": .integer(Int64(Limits.breakerFailures)),
                     ],
                     "rest": seconds(
-                        "Seconds that the circuit breaker stays open.", upTo: Int(Limits.breakerRest / 1000)),
+                        "Seconds that the circuit breaker stays open.", upTo: Int(Limits.breakerCooldown / 1000)),
                 ],
             ],
         ],

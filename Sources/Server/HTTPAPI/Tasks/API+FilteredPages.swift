@@ -7,12 +7,14 @@ import ApusTaskLedger
 extension API {
     /// Reads the results of `query` until `keep` has let a full page through, the list ends, or the scan reaches its limit.
     /// In the last case the page is short, and its cursor continues the scan.
-    func page(of query: TaskQuery, keeping keep: ([TaskSnapshot]) async -> [TaskSnapshot]) async -> TaskPage {
+    func fetchFilteredPage(of query: TaskQuery, keeping keep: ([TaskSnapshot]) async -> [TaskSnapshot]) async
+        -> TaskPage
+    {
         var scan = query
         scan.limit = max(query.limit, APILimits.scannedPageSize)
         var page = TaskPage(tasks: [], next: nil, missing: [])
         for _ in 0..<APILimits.scannedPages {
-            let part = await service.tasks(scan)
+            let part = await service.tasks(matching: scan)
             page.tasks += await keep(part.tasks)
             page.missing = Set(page.missing + part.missing).sorted()
             page.next = part.next
@@ -37,14 +39,14 @@ extension API {
         var query = query
         query.taskType = TaskSpec.waitType
         query.statuses = [.blocked]
-        return await page(of: query) { $0.filter(\.isAwaitingApproval) }
+        return await fetchFilteredPage(of: query) { $0.filter(\.isAwaitingApproval) }
     }
 }
 
 extension TaskSnapshot {
     /// Signals, files and the marker of an incomplete workflow are `apus.wait` tasks too, but nobody approves them.
     fileprivate var isAwaitingApproval: Bool {
-        guard status == .blocked, spec.isWait, !spec.storesValue, !spec.isGate else { return false }
+        guard status == .blocked, spec.isExternalWait, !spec.storesValue, !spec.isGate else { return false }
         let needed = min(Int(spec.dependencies.needed ?? .max), parents.count)
         let completed = parents.count { $0?.end == .completed }
         return completed >= needed || spec.dependencies.onFailure == .run && parents.allSatisfy { $0 != nil }

@@ -4,21 +4,21 @@ import ApusService
 import ApusTaskLedger
 
 extension Schemas {
-    static let ofTasks: [String: JSONValue] = [
+    static let taskSchemas: [String: JSONValue] = [
         "Submission": submission(),
         "Batch": ["type": "array", "maxItems": .integer(Int64(Limits.batchTasks)), "items": reference("Submission")],
         "Accepted": accepted, "Submitted": ["anyOf": [reference("Accepted"), reference("Task")]],
         "BatchResult": batchResult, "Task": task, "TaskSummary": taskSummary, "TaskList": taskList, "Change": change,
-        "Events": events, "Why": why, "Cancelled": cancelled,
+        "Events": events, "Why": explanation, "Cancelled": cancelled,
     ]
 
     /// A task, but for what it cannot have in `place`; nil: by itself.
-    static func submission(in place: TaskField.Place? = nil, with members: [String: JSONValue] = [:]) -> JSONValue {
+    static func submission(in context: TaskField.Context? = nil, with members: [String: JSONValue] = [:]) -> JSONValue {
         var properties: [String: JSONValue] = [:]
-        for field in TaskField.allCases where place.map(field.isAllowed) ?? true {
-            properties[field.rawValue] = sent(field)
+        for field in TaskField.allCases where context.map(field.isAllowed) ?? true {
+            properties[field.rawValue] = requestSchema(for: field)
             for name in field.names.dropFirst() {
-                properties[name] = described(sent(field), "Alias of `\(field.rawValue)`.")
+                properties[name] = described(requestSchema(for: field), "Alias of `\(field.rawValue)`.")
             }
         }
         return [
@@ -34,7 +34,7 @@ extension Schemas {
             "node": described(string, "The node that owns the task."),
             "durability": object([
                 "level": described(
-                    words(["replicated", "degraded", "local"]),
+                    stringEnum(["replicated", "degraded", "local"]),
                     "`replicated` if all replicas were written, `degraded` if fewer were, or `local` if the cluster is configured for one replica."
                 ),
                 "holders": described(array(string), "The nodes that store the task, starting with the owner."),
@@ -46,7 +46,7 @@ extension Schemas {
     private static let batchResult = object([
         "accepted": count, "rejected": count,
         "durability": described(
-            nullable(words(["replicated", "degraded", "local"])),
+            nullable(stringEnum(["replicated", "degraded", "local"])),
             "The lowest durability level among the accepted tasks."),
         "results": array([
             "oneOf": [object(["id": uuid]), object(["error": reference("Problem")])],
@@ -56,7 +56,7 @@ extension Schemas {
 
     static let retryPolicy = object(["backoff": string, "base": number, "max": number, "jitter": number])
 
-    private static let taskProperties: [String: JSONValue] = told.merging([
+    private static let taskProperties: [String: JSONValue] = echoedFields.merging([
         "id": uuid, "status": status, "node": described(nullable(string), "The node that owns the task."),
         "attempt": described(count, "The number of attempts started in the current run."),
         "run": described(count, "The run number, starting at 1. Each manual retry starts a new run."),
@@ -83,7 +83,7 @@ extension Schemas {
                     "at": described(time, "When the progress was reported."),
                 ])), "Progress reported by the running attempt, or null if there is none."),
         "depends_on": array(uuid),
-        "on_dependency_failure": nullable(words(TaskDependencies.FailurePolicy.allCases.map(\.name))),
+        "on_dependency_failure": nullable(stringEnum(TaskDependencies.FailurePolicy.allCases.map(\.name))),
         "parents": described(
             array(parent),
             "The state of each task in `depends_on`. `status` is null until the dependency finishes. A result that is too large "
@@ -103,28 +103,28 @@ extension Schemas {
         "group": string, "after_group": string,
     ]) { $1 }
 
-    private static let seldom: Set<String> = ["unique", "awaited", "group", "after_group"]
+    private static let optionalTaskFields: Set<String> = ["unique", "awaited", "group", "after_group"]
 
     static let parent = object(
         [
-            "id": uuid, "status": nullable(words(ParentOutcome.End.allCases.map(\.name))), "result_bytes": count,
+            "id": uuid, "status": nullable(stringEnum(ParentOutcome.End.allCases.map(\.name))), "result_bytes": count,
             "result": [:], "error": nullable(failure), "signal": string, "ref": string,
         ], optional: ["result", "signal", "ref"])
 
-    private static let anything: JSONValue = [:]
+    private static let anyJSON: JSONValue = [:]
 
     private static let taskSummary = object(
         taskProperties.merging([
             "waiting": described(nullable(waitReason), "Why the task is waiting, or null if it is not.")
         ]) { $1 },
-        optional: seldom)
+        optional: optionalTaskFields)
 
     private static let task = object(
         taskProperties.merging([
-            "payload": anything,
-            "checkpoint": described(anything, "State that an attempt saved for the next attempt."),
+            "payload": anyJSON,
+            "checkpoint": described(anyJSON, "State that an attempt saved for the next attempt."),
             "result": described(
-                anything,
+                anyJSON,
                 "The task's result. If it is null while `result_bytes` is not, the nodes in `result_holders` are unreachable; if "
                     + "`result_holders` is empty, the result was lost with their disks."
             ),
@@ -132,7 +132,7 @@ extension Schemas {
             "result_holders": described(
                 array(string),
                 "The nodes that store a large result. Empty if the result is stored with the task or was lost."),
-        ]) { $1 }, optional: seldom)
+        ]) { $1 }, optional: optionalTaskFields)
 
     private static let taskList = object([
         "tasks": array(reference("TaskSummary")), "next_cursor": nullable(uuid),
@@ -155,7 +155,7 @@ extension Schemas {
         "id": uuid, "status": status,
         "events": array(
             object([
-                "at": time, "event": words(TaskTransition.Kind.allCases.map(\.rawValue)),
+                "at": time, "event": stringEnum(TaskTransition.Kind.allCases.map(\.rawValue)),
                 "node": described(
                     nullable(string), "The node or worker involved, or null if the task's owner acted on its own."),
                 "run": count,
@@ -177,7 +177,7 @@ extension Schemas {
 
     private static let blocker = object(
         [
-            "kind": words(Blocker.Kind.allCases.map(\.rawValue)),
+            "kind": stringEnum(Blocker.Kind.allCases.map(\.rawValue)),
             "id": described(uuid, "The blocking task, or the task that represents the signal."),
             "name": described(
                 string,
@@ -192,13 +192,13 @@ extension Schemas {
             "value": described(number, "The limit, in tasks per second, concurrent tasks or consecutive failures."),
         ], optional: ["id", "name", "task_type", "queue", "status", "error", "run_at", "value"])
 
-    static let why = object([
+    static let explanation = object([
         "id": uuid,
         "status": described(
             nullable(status),
             "The task's status. Null if the node that owns the task is unreachable or no longer stores it."),
         "node": nullable(string),
-        "reason": words(Explanation.Reason.allCases.map(\.rawValue)),
+        "reason": stringEnum(Explanation.Reason.allCases.map(\.rawValue)),
         "detail": described(string, "A human-readable explanation. Its wording can change between releases."),
         "ahead": described(nullable(count), "The number of tasks that run before this one."),
         "until": described(nullable(time), "When the wait ends, if that is known."),

@@ -17,7 +17,7 @@ enum Scope: String, CaseIterable, Sendable {
     case contribute
 
     /// A token needs one of these.
-    var holders: TokenScopes {
+    var grantingScopes: TokenScopes {
         switch self {
         case .none, .any: .all
         case .submit: .submit
@@ -31,13 +31,13 @@ enum Scope: String, CaseIterable, Sendable {
     }
 
     /// As a sentence has it.
-    var text: String { holders.names.joined(separator: " or ") }
+    var text: String { grantingScopes.names.joined(separator: " or ") }
 }
 
 /// How a route keeps a token within its patterns for queues and types.
 enum PatternCheck: Sendable {
     /// Such a token is refused. So it is with every route that says nothing else, but for those that tell only numbers.
-    case refusal
+    case reject
     /// The path names a task, which has to be within them.
     case task
     /// The path names a lease, whose task has to be within them.
@@ -45,5 +45,5 @@ enum PatternCheck: Sendable {
     /// The query has to name a queue and a type within them.
     case filter
     /// The route looks for itself.
-    case own
+    case inHandler
 }

@@ -13,16 +13,16 @@ extension Route {
             operation: Operation(
                 id: "listTokens",
                 summary: "List API tokens, without their secrets, and show whether the cluster requires them.",
-                answers: [.init(status: 200, description: "The tokens, sorted by name.", schema: "Tokens")],
+                responses: [.init(status: 200, description: "The tokens, sorted by name.", schema: "Tokens")],
                 problems: [.invalidInput, .unavailable]),
-            handler: { try await $0.tokens($1) }),
+            handler: { try await $0.handleListTokens($1) }),
         Route(
             method: .post, path: "/api/tokens/{name}", scope: .admin,
             operation: Operation(
                 id: "addToken",
                 summary: "Create an API token. It is valid on every node by the time the response is sent.",
                 parameters: [.name], body: "TokenDraft",
-                answers: [
+                responses: [
                     .init(status: 201, description: "The new token. Its secret is shown only once.", schema: "NewToken")
                 ],
                 problems: [
@@ -30,79 +30,81 @@ extension Route {
                     .tokenExists,
                     .olderMember, .unavailable,
                 ]),
-            handler: { try await $0.addToken($1) }),
+            handler: { try await $0.handleCreateToken($1) }),
         Route(
             method: .delete, path: "/api/tokens/{name}", scope: .admin,
             operation: Operation(
                 id: "revokeToken", summary: "Revoke an API token. No node accepts it after the response is sent.",
-                parameters: [.name], answers: [.init(status: 204, description: "The token was revoked.", schema: nil)],
+                parameters: [.name],
+                responses: [.init(status: 204, description: "The token was revoked.", schema: nil)],
                 problems: [.invalidInput, .notFound, .notPossible, .unavailable]),
-            handler: { try await $0.revokeToken($1) }),
+            handler: { try await $0.handleRevokeToken($1) }),
         Route(
             method: .get, path: "/api/access", scope: .admin,
             operation: Operation(
                 id: "getAccess", summary: "List clients that sent requests without a token in the last hour.",
-                answers: [.init(status: 200, description: "The clients' addresses.", schema: "Access")],
+                responses: [.init(status: 200, description: "The clients' addresses.", schema: "Access")],
                 problems: [.invalidInput, .unavailable]),
-            handler: { try await $0.access($1) }),
+            handler: { try await $0.handleGetAccess($1) }),
         Route(
             method: .post, path: "/api/access/require", scope: .admin,
             operation: Operation(
                 id: "requireTokens",
                 summary: "Require an API token on every node that listens on a non-loopback address.",
-                answers: [.init(status: 200, description: "Tokens are now required.", schema: "Tokens")],
+                responses: [.init(status: 200, description: "Tokens are now required.", schema: "Tokens")],
                 problems: [.invalidInput, .notPossible, .olderMember, .unavailable]),
-            handler: { try await $0.requireTokens(true, $1) }),
+            handler: { try await $0.setTokensRequired(true, $1) }),
         Route(
             method: .post, path: "/api/access/relax", scope: .admin,
             operation: Operation(
                 id: "relaxTokens", summary: "Allow unauthenticated requests again. Existing tokens are kept.",
-                answers: [.init(status: 200, description: "Tokens are no longer required.", schema: "Tokens")],
+                responses: [.init(status: 200, description: "Tokens are no longer required.", schema: "Tokens")],
                 problems: [.invalidInput, .unavailable]),
-            handler: { try await $0.requireTokens(false, $1) }),
+            handler: { try await $0.setTokensRequired(false, $1) }),
         Route(
             method: .get, path: "/api/whoami", scope: .any,
             operation: Operation(
                 id: "getCaller", summary: "Get the permissions of the token used for this request.",
-                answers: [
+                responses: [
                     .init(status: 200, description: "The token's name, scopes and restrictions.", schema: "Caller")
                 ]),
-            handler: { api, _ in api.json(CallerDocument(api.caller?.token)) }),
+            handler: { api, _ in api.jsonResponse(CallerDocument(api.caller?.token)) }),
     ]
 }
 
 extension Operation.Parameter {
     fileprivate static let name = Self(
-        name: "name", place: "path", schema: ["type": "string"], description: "The token name.")
+        name: "name", location: "path", schema: ["type": "string"], description: "The token name.")
 }
 
 extension API {
     /// `GET /api/tokens`
-    func tokens(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        return json(TokensDocument(try currentSettings()))
+    func handleListTokens(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        return jsonResponse(TokensDocument(try currentSettings()))
     }
 
     /// `POST /api/tokens/{name}`
-    func addToken(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        _ = try BodyFormat.of(request.headers, allowsLines: false)
-        let name = try tokenName(request)
+    func handleCreateToken(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
+        let name = try tokenName(from: request)
         let secret = Caller.newToken(named: name)
         let token = try TokenParser.parse(
             request.body,
-            into: TokenSettings(name: name, digest: Caller.digest(of: secret), scopes: [], createdAt: clock()))
-        try await requireMembersThatKnowTokens()
+            into: APITokenSettings(name: name, digest: Caller.digest(of: secret), scopes: [], createdAt: clock()))
+        try await requireClusterTokenSupport()
         _ = try await changeSettings(.addToken(token))
-        return json(NewTokenDocument(secret, token), status: .created)
+        return jsonResponse(NewTokenDocument(secret, token), status: .created)
     }
 
     /// `DELETE /api/tokens/{name}`
-    func revokeToken(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        let name = try tokenName(request)
+    func handleRevokeToken(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        let name = try tokenName(from: request)
         let before = try currentSettings()
-        if before.requiresTokens || gate?.isAlwaysRequired == true, gate?.hasRoot != true, admins(in: before) == [name]
+        if before.requiresTokens || authenticator?.isAlwaysRequired == true, authenticator?.hasRootToken != true,
+            adminTokenNames(in: before) == [name]
         {
             throw Problem(
                 .notPossible,
@@ -110,7 +112,7 @@ extension API {
                     + "lock out all administrators; first run `apus tokens create NAME --scopes admin`; nothing was changed"
             )
         }
-        try await requireMembersThatKnowTokens()
+        try await requireClusterTokenSupport()
         // Also if it is gone here: an earlier revocation may not hold everywhere yet.
         _ = try await changeSettings(.revokeToken(name))
         guard before.token(name) != nil else {
@@ -121,8 +123,8 @@ extension API {
         return Response(status: .noContent)
     }
 
-    private func tokenName(_ request: APIRequest) throws(Problem) -> String {
-        let name = request.parameter
+    private func tokenName(from request: APIRequest) throws(Problem) -> String {
+        let name = request.pathParameter
         guard !name.hasPrefix(Caller.prefix) else {
             throw .invalid("name", "must be the token's name, not its secret; for apus_mailer_..., use mailer")
         }
@@ -137,52 +139,52 @@ extension API {
     }
 
     /// `GET /api/access`
-    func access(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
+    func handleGetAccess(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
         let isRequired = try currentSettings().requiresTokens
-        try await requireMembersThatKnowTokens()
-        let report = await service.tokenless()
-        return json(
+        try await requireClusterTokenSupport()
+        let report = await service.unauthenticatedClients()
+        return jsonResponse(
             AccessDocument(required: isRequired, withoutToken: report.hosts, missing: report.missing.map(\.rawValue)))
     }
 
     /// `POST /api/access/require` and `relax`
-    func requireTokens(_ isRequired: Bool, _ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        let hasAdmin = !admins(in: try currentSettings()).isEmpty
-        guard !isRequired || hasAdmin || gate?.hasRoot == true else {
+    func setTokensRequired(_ isRequired: Bool, _ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        let hasAdmin = !adminTokenNames(in: try currentSettings()).isEmpty
+        guard !isRequired || hasAdmin || authenticator?.hasRootToken == true else {
             throw Problem(
                 .notPossible,
                 "there is no admin token and \(service.nodeName) has no cluster key, so requiring tokens would lock "
                     + "out all administrators; first run `apus tokens create operator --scopes admin`; nothing was changed"
             )
         }
-        try await requireMembersThatKnowTokens()
-        return json(TokensDocument(try await changeSettings(.requireTokens(isRequired))))
+        try await requireClusterTokenSupport()
+        return jsonResponse(TokensDocument(try await changeSettings(.requireTokens(isRequired))))
     }
 
     /// The names of the unexpired tokens with the scope `admin`.
-    private func admins(in settings: ClusterSettings) -> [String] {
+    private func adminTokenNames(in settings: ClusterSettings) -> [String] {
         let now = clock()
         return settings.tokens.filter { $0.scopes.contains(.admin) && !$0.hasExpired(at: now) }.map(\.name)
     }
 
     /// A member of an earlier version would let everybody in, and could not read the view.
-    private func requireMembersThatKnowTokens() async throws(Problem) {
-        switch await service.hindranceToTokens() {
+    private func requireClusterTokenSupport() async throws(Problem) {
+        switch await service.upgradeBlockerForTokens() {
         case nil: break
-        case .tooOld(let node):
+        case .memberTooOld(let node):
             throw Problem(
                 .olderMember,
                 "\(node) runs an older version that does not support API tokens; upgrade it first; nothing was changed")
-        case .silent(let node):
-            throw .unchanged("cannot check whether \(node) supports API tokens, because it is not responding")
+        case .unresponsive(let node):
+            throw .changeNotApplied("cannot check whether \(node) supports API tokens, because it is not responding")
         }
     }
 }
 
 extension Schemas {
-    static let ofTokens: [String: JSONValue] = [
+    static let tokenSchemas: [String: JSONValue] = [
         "TokenDraft": tokenDraft, "Token": token,
         "NewToken": object([
             "token": described(string, "The secret. Send it as `Authorization: Bearer TOKEN`."),
@@ -203,17 +205,17 @@ extension Schemas {
         ]),
     ]
 
-    private static let scope = words(TokenScopes.all.names)
+    private static let scope = stringEnum(TokenScopes.all.names)
     private static let tokensRequired = described(
         boolean, "Whether nodes that listen on a non-loopback address require a token.")
-    private static let mostEntries = JSONValue.integer(Int64(Limits.tokenPatterns))
+    private static let maxEntries = JSONValue.integer(Int64(Limits.tokenPatterns))
 
-    private static func patterns(_ things: String) -> JSONValue {
+    private static func patternListSchema(_ subject: String) -> JSONValue {
         [
-            "type": ["array", "null"], "maxItems": mostEntries,
+            "type": ["array", "null"], "maxItems": maxEntries,
             "items": ["type": "string", "minLength": 1, "maxLength": .integer(Int64(Limits.nameBytes))],
             "description": .string(
-                "Restricts the token to these \(things). Each entry is a name, or a prefix followed by *. Defaults to all."
+                "Restricts the token to these \(subject). Each entry is a name, or a prefix followed by *. Defaults to all."
             ),
         ]
     }
@@ -221,13 +223,13 @@ extension Schemas {
     private static let tokenDraft: JSONValue = [
         "type": "object", "additionalProperties": false, "required": ["scopes"],
         "properties": [
-            "scopes": array(scope).with("minItems", 1).with("maxItems", mostEntries),
-            "queues": patterns("queues"), "types": patterns("task types"),
+            "scopes": array(scope).with("minItems", 1).with("maxItems", maxEntries),
+            "queues": patternListSchema("queues"), "types": patternListSchema("task types"),
             "rate": [
                 "type": ["integer", "null"], "minimum": 1, "maximum": .integer(Int64(Limits.tokenRate)),
                 "description": "Maximum requests per second on each node.",
             ],
-            "expires_in": seconds("Seconds until the token expires.", upTo: Limits.tokenSeconds),
+            "expires_in": seconds("Seconds until the token expires.", upTo: Limits.tokenLifetimeSeconds),
         ],
     ]
 

@@ -15,7 +15,7 @@ extension Route {
                 id: "publish",
                 summary: "Publish a message. One task is submitted for each matching subscription, all or none.",
                 parameters: [.topic, .idempotencyKey, .traceParent], body: "Message",
-                answers: [
+                responses: [
                     .init(
                         status: 202,
                         description: "The message was accepted. The Location header has the URL of its workflow.",
@@ -31,30 +31,30 @@ extension Route {
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .unavailable, .unconfirmed,
                     .diskFull, .keyConflict, .keyPending, .resultExpired,
                 ]),
-            handler: { try await $0.publish($1) }),
+            handler: { try await $0.handlePublish($1) }),
         Route(
             method: .get, path: "/api/subscriptions", scope: .read,
             operation: Operation(
                 id: "listSubscriptions", summary: "List subscriptions.",
-                answers: [
+                responses: [
                     .init(status: 200, description: "The subscriptions, sorted by name.", schema: "Subscriptions")
                 ],
                 problems: [.unavailable]),
-            handler: { try await $0.subscriptions($1) }),
+            handler: { try await $0.handleListSubscriptions($1) }),
         Route(
             method: .get, path: "/api/subscriptions/{subscription}", scope: .read,
             operation: Operation(
                 id: "getSubscription", summary: "Get a subscription.", parameters: [.subscription],
-                answers: [.init(status: 200, description: "The subscription.", schema: "Subscription")],
+                responses: [.init(status: 200, description: "The subscription.", schema: "Subscription")],
                 problems: [.notFound, .unavailable]),
-            handler: { try await $0.subscription($1) }),
+            handler: { try await $0.handleGetSubscription($1) }),
         Route(
             method: .put, path: "/api/subscriptions/{subscription}", scope: .admin,
             operation: Operation(
                 id: "subscribe",
                 summary: "Create or replace a subscription. It applies to messages published from now on.",
                 parameters: [.subscription, .declared], body: "NewSubscription",
-                answers: [
+                responses: [
                     .init(status: 201, description: "The subscription was created.", schema: "Subscription"),
                     .init(status: 200, description: "The subscription was updated.", schema: "Subscription"),
                 ],
@@ -62,36 +62,36 @@ extension Route {
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
                     .tooManySubscriptions, .tooManyTaskTypes, .olderMember, .unavailable,
                 ]),
-            handler: { try await $0.subscribe($1) }),
+            handler: { try await $0.handleSubscribe($1) }),
         Route(
             method: .delete, path: "/api/subscriptions/{subscription}", scope: .admin,
             operation: Operation(
                 id: "unsubscribe", summary: "Delete a subscription. Existing tasks are not affected.",
                 parameters: [.subscription],
-                answers: [.init(status: 204, description: "The subscription was deleted.", schema: nil)],
+                responses: [.init(status: 204, description: "The subscription was deleted.", schema: nil)],
                 problems: [.notFound, .unavailable]),
-            handler: { try await $0.unsubscribe($1) }),
+            handler: { try await $0.handleUnsubscribe($1) }),
     ]
 }
 
 extension API {
     /// `POST /api/topics/{topic}`
-    func publish(_ request: APIRequest) async throws -> Response {
-        let topic = request.parameter
-        _ = try request.query([])
-        let key = try idempotencyKey(request)
-        _ = try BodyFormat.of(request.headers, allowsLines: false)
+    func handlePublish(_ request: APIRequest) async throws -> Response {
+        let topic = request.pathParameter
+        _ = try request.parseQuery(allowing: [])
+        let key = try idempotencyKey(from: request)
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         guard TopicPattern.isTopic(topic) else {
             throw Problem.invalid("topic", "\(TopicParser.topicRule), got \(quoted(topic))")
         }
-        var message = try TopicParser.message(topic, request.body, key: key)
-        caller?.claim(&message.idempotency)
+        var message = try TopicParser.parseMessage(topic, request.body, key: key)
+        caller?.bindIdempotencyToToken(&message.idempotency)
         let now = clock()
         let trace = TraceParent(of: request.headers)
         let task = { @Sendable (subscription: Subscription, settings: ClusterSettings) -> TaskSpec? in
-            guard var spec = TopicParser.task(of: subscription, now: now, settings: settings) else { return nil }
+            guard var spec = TopicParser.parseTask(of: subscription, now: now, settings: settings) else { return nil }
             // The topic and the subscription come to it.
-            trace?.mark(&spec, before: 2)
+            trace?.addToMetadata(of: &spec, reserving: 2)
             return spec
         }
         switch await service.publish(message, reading: task) {
@@ -102,11 +102,11 @@ extension API {
                     "an internal error occurred, and the message may have been published; check the workflow list before publishing it again"
                 )
             }
-            return json(
+            return jsonResponse(
                 document, status: .accepted, headers: [.location: "/api/workflows/\(id)"],
                 reserving: 256 + 128 * draft.steps.count)
-        case .repeated(let id): return try await published(id, on: topic)
-        case .unwanted: return json(PublishedDocument(topic: topic))
+        case .repeated(let id): return try await replayedPublishResponse(id, on: topic)
+        case .noSubscribers: return jsonResponse(PublishedDocument(topic: topic))
         case .unreadable(let subscription):
             throw Problem(
                 .internalError,
@@ -122,7 +122,7 @@ extension API {
                 "/payload",
                 "would produce about \(bytes) bytes of tasks for \(tasks) subscriptions; the limit is \(Limits.workflowBytes) bytes"
             )
-        case .refused(let refusal): throw problem(of: refusal, taskType: "")
+        case .rejected(let rejection): throw submissionProblem(for: rejection, taskType: "")
         case .unknownTaskTypes(let types, let subscriptions):
             let typeNames = types.map { quoted($0) }.joined(separator: ", ")
             let names = subscriptions.prefix(10).map { quoted($0) }.joined(separator: ", ")
@@ -133,23 +133,23 @@ extension API {
                     + "start a worker, or change or delete the \(noun); nothing was published")
         case .unavailable:
             throw Problem.unavailable(
-                await service.unreadiness()
+                await service.notReadyReason()
                     ?? "\(service.nodeName) could not verify that its subscriptions are up to date; try again")
         }
     }
 
     /// The message that was published by the same request before.
-    private func published(_ id: TaskID, on topic: String) async throws -> Response {
+    private func replayedPublishResponse(_ id: TaskID, on topic: String) async throws -> Response {
         let headers: HTTPFields = [.location: "/api/workflows/\(id)", .idempotentReplayed: "true"]
         do {
             let workflow = try await service.workflow(id)
-            return json(PublishedDocument(topic: topic, WorkflowDocument(workflow)), headers: headers)
+            return jsonResponse(PublishedDocument(topic: topic, WorkflowDocument(workflow)), headers: headers)
         } catch .archived(let bytes) {
             // Dropped: the client is told that it is damaged.
             guard let document = try? JSONDecoder().decode(WorkflowDocument.self, from: Data(bytes)) else {
                 throw Problem(.internalError, "the record of message \(id) in Redis is corrupt", id: id)
             }
-            return json(PublishedDocument(topic: topic, document), headers: headers)
+            return jsonResponse(PublishedDocument(topic: topic, document), headers: headers)
         } catch .expired {
             throw Problem(
                 .resultExpired,
@@ -165,18 +165,18 @@ extension API {
     // MARK: Subscriptions
 
     /// `GET /api/subscriptions`
-    func subscriptions(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        return json(SubscriptionsDocument(try currentSettings().subscriptions))
+    func handleListSubscriptions(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        return jsonResponse(SubscriptionsDocument(try currentSettings().subscriptions))
     }
 
     /// `GET /api/subscriptions/{subscription}`
-    func subscription(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        return json(SubscriptionDocument(try find(request.parameter)))
+    func handleGetSubscription(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        return jsonResponse(SubscriptionDocument(try findSubscription(named: request.pathParameter)))
     }
 
-    private func find(_ name: String) throws(Problem) -> Subscription {
+    private func findSubscription(named name: String) throws(Problem) -> Subscription {
         let all = try currentSettings().subscriptions
         guard let found = all.first(where: { $0.name == name }) else {
             throw Problem(
@@ -188,52 +188,52 @@ extension API {
     }
 
     /// `PUT /api/subscriptions/{subscription}`
-    func subscribe(_ request: APIRequest) async throws -> Response {
-        let name = request.parameter
-        _ = try request.query([])
-        _ = try BodyFormat.of(request.headers, allowsLines: false)
+    func handleSubscribe(_ request: APIRequest) async throws -> Response {
+        let name = request.pathParameter
+        _ = try request.parseQuery(allowing: [])
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         guard NodeName.isValid(name) else {
             throw Problem.invalid("subscription", "\(nameRule), got \(quoted(name))")
         }
-        let (subscription, task) = try TopicParser.subscription(name, request.body, now: clock())
+        let (subscription, task) = try TopicParser.parseSubscription(name, request.body, now: clock())
         try await declareTypes(of: request)
         // Else every message that fits would be refused, for all its subscribers.
         let types = service.taskTypes
         if let type = task.requiredTypes.first(where: {
-            !types.contains($0) && $0 != TaskSpec.nestedType && ($0 != TaskSpec.waitType || task.isWait)
+            !types.contains($0) && $0 != TaskSpec.nestedType && ($0 != TaskSpec.waitType || task.isExternalWait)
         }) {
             throw Problem.unknownTaskType(
                 type, nearest: nearestName(to: type, among: types),
                 at: type == task.type ? "/task/task_type" : "/task/payload")
         }
         guard task.callbackURL == nil || service.signsCallbacks else { throw Problem.callbackUnsigned }
-        if task.needsNewWords { try await requireNewWords() }
+        if task.needsNewFeatureLevel { try await requireCurrentFeatureLevel() }
         let isNew = try !currentSettings().subscriptions.contains { $0.name == name }
         _ = try await changeSettings(.subscribe(subscription))
-        return json(
+        return jsonResponse(
             SubscriptionDocument(subscription), status: isNew ? .created : .ok,
             headers: isNew ? [.location: "/api/subscriptions/\(name)"] : [:])
     }
 
     /// `DELETE /api/subscriptions/{subscription}`
-    func unsubscribe(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        _ = try find(request.parameter)
-        _ = try await changeSettings(.unsubscribe(request.parameter))
+    func handleUnsubscribe(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        _ = try findSubscription(named: request.pathParameter)
+        _ = try await changeSettings(.unsubscribe(request.pathParameter))
         return Response(status: .noContent)
     }
 }
 
 extension Operation.Parameter {
     static let topic = Self(
-        name: "topic", place: "path", schema: ["type": "string"],
+        name: "topic", location: "path", schema: ["type": "string"],
         description: "The topic, as dot-separated words such as orders.eu.paid.")
     static let subscription = Self(
-        name: "subscription", place: "path", schema: ["type": "string"], description: "The subscription name.")
+        name: "subscription", location: "path", schema: ["type": "string"], description: "The subscription name.")
 }
 
 extension Schemas {
-    static let ofTopics: [String: JSONValue] = [
+    static let topicSchemas: [String: JSONValue] = [
         "NewSubscription": newSubscription, "Subscription": subscription,
         "Subscriptions": object(["subscriptions": array(reference("Subscription"))]), "Message": message,
         "Published": published,
@@ -257,7 +257,7 @@ extension Schemas {
     static let message: JSONValue = [
         "type": "object", "additionalProperties": false,
         "properties": [
-            "payload": sent(.payload), "data": ["description": "Alias of `payload`."],
+            "payload": requestSchema(for: .payload), "data": ["description": "Alias of `payload`."],
             "priority": described(priority, "Overrides the priority set by each subscription."),
             "idempotency_key": described(
                 key, "Makes publishing safe to repeat. The same request with this key returns the original tasks."),

@@ -8,13 +8,13 @@ import HTTPTypes
 extension Route {
     static let leases: [Route] = [
         Route(
-            method: .post, path: "/api/leases", scope: .work, patterns: .own,
+            method: .post, path: "/api/leases", scope: .work, patternCheck: .inHandler,
             operation: Operation(
                 id: "lease",
                 summary:
                     "Lease tasks to a worker, renew its current leases, and list the tasks that it should stop.",
                 parameters: [.worker], body: "LeaseRequest",
-                answers: [
+                responses: [
                     .init(
                         status: 200,
                         description:
@@ -26,52 +26,53 @@ extension Route {
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
                     .tooManyTaskTypes, .unavailable,
                 ]),
-            handler: { try await $0.lease($1) }),
+            handler: { try await $0.handleLeaseRequest($1) }),
         Route(
-            method: .post, path: "/api/leases/outcomes", scope: .work, patterns: .own,
+            method: .post, path: "/api/leases/outcomes", scope: .work, patternCheck: .inHandler,
             operation: Operation(
                 id: "endLeases", summary: "Report the results or errors of several attempts.", body: "LeaseOutcomes",
-                answers: [
+                responses: [
                     .init(
                         status: 200, description: "One entry per reported attempt, in request order.",
                         schema: "LeaseVerdicts")
                 ],
                 problems: [.malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput]),
-            handler: { try await $0.endLeases($1) }),
-        end("complete", "Report the result of an attempt.", body: "LeaseResult") { body throws(Problem) in
-            .completed(try LeaseParser.result(body))
+            handler: { try await $0.handleReportOutcomes($1) }),
+        outcomeRoute("complete", "Report the result of an attempt.", body: "LeaseResult") { body throws(Problem) in
+            .completed(try LeaseParser.parseResult(body))
         },
-        end("fail", "Report that an attempt failed.", body: "LeaseError") { body throws(Problem) in
-            .failed(try LeaseParser.failure(body))
+        outcomeRoute("fail", "Report that an attempt failed.", body: "LeaseError") { body throws(Problem) in
+            .failed(try LeaseParser.parseFailure(body))
         },
-        end(
+        outcomeRoute(
             "wait",
             "Suspend a task until a delay elapses, a signal is sent or other tasks finish. This does not use a retry.",
             body: "LeaseWait"
         ) { body throws(Problem) in
-            .waits(try LeaseParser.suspension(body))
+            .suspended(try LeaseParser.parseSuspension(body))
         },
-        end("release", "Return a leased task to its queue. This does not use a retry.", body: nil) { _ in .released
+        outcomeRoute("release", "Return a leased task to its queue. This does not use a retry.", body: nil) { _ in
+            .released
         },
         Route(
-            method: .post, path: "/api/leases/{lease}/extend", scope: .work, patterns: .lease,
+            method: .post, path: "/api/leases/{lease}/extend", scope: .work, patternCheck: .lease,
             operation: Operation(
                 id: "extendLease", summary: "Extend a lease by a number of seconds from now.",
                 parameters: [.lease], body: "LeaseExtension",
-                answers: [.init(status: 200, description: "The lease was extended.", schema: "ExtendedLease")],
+                responses: [.init(status: 200, description: "The lease was extended.", schema: "ExtendedLease")],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .leaseLost,
                     .unavailable,
                 ]),
-            handler: { try await $0.extendLease($1) }),
+            handler: { try await $0.handleExtendLease($1) }),
         Route(
-            method: .post, path: "/api/leases/{lease}/progress", scope: .work, patterns: .lease,
+            method: .post, path: "/api/leases/{lease}/progress", scope: .work, patternCheck: .lease,
             operation: Operation(
                 id: "noteProgress",
                 summary:
                     "Report progress or save a checkpoint for the next attempt. This also renews the lease.",
                 parameters: [.lease], body: "LeaseProgress",
-                answers: [
+                responses: [
                     .init(
                         status: 200, description: "The progress was recorded, and any checkpoint is stored durably.",
                         schema: "NotedProgress")
@@ -80,19 +81,19 @@ extension Route {
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .leaseLost,
                     .unavailable,
                 ]),
-            handler: { try await $0.noteProgress($1) }),
+            handler: { try await $0.handleReportProgress($1) }),
     ]
 
-    private static func end(
-        _ verb: String, _ summary: String, body: String?,
+    private static func outcomeRoute(
+        _ action: String, _ summary: String, body: String?,
         _ outcome: @escaping @Sendable ([UInt8]) throws(Problem) -> LeaseOutcome
     ) -> Route {
         Route(
-            method: .post, path: "/api/leases/{lease}/\(verb)", scope: .work, patterns: .lease,
+            method: .post, path: "/api/leases/{lease}/\(action)", scope: .work, patternCheck: .lease,
             operation: Operation(
-                id: "\(verb)Lease", summary: summary, parameters: [.lease], body: body,
-                isBodyOptional: verb == "complete",
-                answers: [
+                id: "\(action)Lease", summary: summary, parameters: [.lease], body: body,
+                isBodyOptional: action == "complete",
+                responses: [
                     .init(
                         status: 200, description: "Whether the report was recorded, and the task's status.",
                         schema: "LeaseVerdict")
@@ -100,13 +101,13 @@ extension Route {
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .unavailable,
                 ]),
-            handler: { try await $0.end($1, outcome) })
+            handler: { try await $0.handleReportOutcome($1, outcome) })
     }
 }
 
 extension Operation.Parameter {
     fileprivate static let worker = Self(
-        name: "Apus-Worker", place: "header",
+        name: "Apus-Worker", location: "header",
         schema: [
             "type": "string",
             "examples": [
@@ -117,93 +118,103 @@ extension Operation.Parameter {
             "Worker details to display in listings, as an RFC 9651 dictionary. Unknown keys are ignored."
     )
     fileprivate static let lease = Self(
-        name: "lease", place: "path", schema: ["type": "string"],
+        name: "lease", location: "path", schema: ["type": "string"],
         description: "A lease ID returned by POST /api/leases.")
 }
 
 extension API {
     /// `POST /api/leases`
-    func lease(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        _ = try BodyFormat.of(request.headers, allowsLines: false)
-        var (wish, outcomes) = try LeaseParser.request(request.body)
-        wish.card = try WorkerCard(of: request.headers)
-        try requireWithinPatterns(wish)
+    func handleLeaseRequest(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
+        var (leaseRequest, outcomes) = try LeaseParser.parseLeaseRequest(request.body)
+        leaseRequest.info = try WorkerInfo(of: request.headers)
+        try requireWithinPatterns(leaseRequest)
         try await requireWithinPatterns(outcomes.map(\.lease))
-        outcomes = try await withinPatterns(outcomes)
-        var settled = outcomes.isEmpty ? (verdicts: [], tasks: []) : await service.settle(outcomes, asking: wish)
+        outcomes = try await failingForbiddenWaits(outcomes)
+        var settled =
+            outcomes.isEmpty
+            ? (verdicts: [], tasks: []) : await service.reportOutcomes(outcomes, andLease: leaseRequest)
         if request.client.hasLeft, !settled.tasks.isEmpty {
             // Nobody would get them: others need not wait until their leases end.
-            _ = await service.settle(settled.tasks.map { ($0.lease, .released) })
+            _ = await service.reportOutcomes(settled.tasks.map { ($0.lease, .released) })
             settled.tasks = []
         }
-        let verdicts = documents(settled.verdicts, on: outcomes)
+        let verdicts = verdictDocuments(settled.verdicts, for: outcomes)
         // The worker will send these outcomes again, so their tasks must not go to another worker meanwhile.
         for (outcome, verdict) in zip(outcomes, settled.verdicts) {
-            if case .unavailable = verdict, wish.holding?.contains(outcome.lease) == false {
-                wish.holding?.append(outcome.lease)
+            if case .unavailable = verdict, leaseRequest.heldLeases?.contains(outcome.lease) == false {
+                leaseRequest.heldLeases?.append(outcome.lease)
             }
         }
-        if wish.wait > quietTime {
-            request.mayBegin(with: json(LeasesDocument([], stopped: [], verdicts: verdicts)))
+        if leaseRequest.wait > keepAliveInterval {
+            request.allowEarlyResponse(with: jsonResponse(LeasesDocument([], stopped: [], verdicts: verdicts)))
         }
-        let answer: LeaseAnswer =
+        let response: LeaseResponse =
             settled.tasks.isEmpty
-            ? await untilClientLeaves(request.client) { [service, wish] in await service.lease(wish) }
+            ? await runUntilClientDisconnects(request.client) { [service, leaseRequest] in
+                await service.leaseTasks(leaseRequest)
+            }
             : .tasks(settled.tasks, stopped: [])
-        switch answer {
+        switch response {
         case .tasks(let tasks, let stopped):
-            if let problem = objection(to: .work) {
-                _ = await service.settle(tasks.map { ($0.lease, .released) })
+            if let problem = authorizationProblem(for: .work) {
+                _ = await service.reportOutcomes(tasks.map { ($0.lease, .released) })
                 throw problem
             }
-            if confined != nil { gate?.handedOut.note(tasks) }
+            if restrictedToken != nil { authenticator?.recentLeases.recordLeases(tasks) }
             let size = tasks.reduce(512) { $0 + 1024 + $1.spec.payload.count }
-            return json(LeasesDocument(tasks, stopped: stopped, verdicts: verdicts), reserving: size)
+            return jsonResponse(LeasesDocument(tasks, stopped: stopped, verdicts: verdicts), reserving: size)
         case .tooManyTypes: throw Problem.tooManyTypes
         case .unavailable(let reason):
             // What was said of outcomes must not be lost with it.
-            guard verdicts.isEmpty else { return json(LeasesDocument([], stopped: [], verdicts: verdicts)) }
+            guard verdicts.isEmpty else { return jsonResponse(LeasesDocument([], stopped: [], verdicts: verdicts)) }
             throw Problem.unavailable("\(reason); try another node")
         }
     }
 
-    private func documents(_ verdicts: [LeaseVerdict], on outcomes: [LeaseParser.Outcome]) -> [VerdictDocument] {
+    private func verdictDocuments(_ verdicts: [LeaseVerdict], for outcomes: [LeaseParser.Outcome]) -> [VerdictDocument]
+    {
         zip(outcomes, verdicts).map { entry, verdict in
             switch verdict {
             case .settled(let isRecorded, let status, let next):
-                VerdictDocument(entry.lease, isRecorded: isRecorded, status: status, next: next)
+                VerdictDocument(entry.lease, isRecorded: isRecorded, status: status, nextAttemptAt: next)
             case .unavailable(let reason): VerdictDocument(entry.lease, Problem.unavailable(reason).document)
             }
         }
     }
 
     /// `POST /api/leases/outcomes`
-    func endLeases(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        _ = try BodyFormat.of(request.headers, allowsLines: false)
-        let outcomes = try LeaseParser.outcomes(request.body)
+    func handleReportOutcomes(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
+        let outcomes = try LeaseParser.parseOutcomes(request.body)
         try await requireWithinPatterns(outcomes.map(\.lease))
-        let verdicts = documents(await service.settle(try await withinPatterns(outcomes)), on: outcomes)
-        return json(VerdictsDocument(verdicts), reserving: 256 * (verdicts.count + 1))
+        let verdicts = verdictDocuments(
+            await service.reportOutcomes(try await failingForbiddenWaits(outcomes)), for: outcomes)
+        return jsonResponse(VerdictsDocument(verdicts), reserving: 256 * (verdicts.count + 1))
     }
 
-    private func workerLease(_ request: APIRequest) throws(Problem) -> WorkerLease {
-        guard let lease = WorkerLease(request.parameter) else {
+    private func workerLease(from request: APIRequest) throws(Problem) -> WorkerLease {
+        guard let lease = WorkerLease(request.pathParameter) else {
             throw Problem(
-                .notFound, "\(quoted(request.parameter)) is not a valid lease ID; use one returned by POST /api/leases")
+                .notFound,
+                "\(quoted(request.pathParameter)) is not a valid lease ID; use one returned by POST /api/leases")
         }
         return lease
     }
 
     /// `POST /api/leases/{lease}/complete`, `fail`, `wait` and `release`
-    func end(_ request: APIRequest, _ outcome: ([UInt8]) throws(Problem) -> LeaseOutcome) async throws -> Response {
-        let lease = try workerLease(request)
-        _ = try request.query([])
-        if !request.body.isEmpty { _ = try BodyFormat.of(request.headers, allowsLines: false) }
-        switch await service.settle(try await withinPatterns([(lease, try outcome(request.body))])).first {
+    func handleReportOutcome(_ request: APIRequest, _ outcome: ([UInt8]) throws(Problem) -> LeaseOutcome) async throws
+        -> Response
+    {
+        let lease = try workerLease(from: request)
+        _ = try request.parseQuery(allowing: [])
+        if !request.body.isEmpty { _ = try BodyFormat.validate(request.headers, allowsNDJSON: false) }
+        switch await service.reportOutcomes(try await failingForbiddenWaits([(lease, try outcome(request.body))])).first
+        {
         case .settled(let isRecorded, let status, let next):
-            return json(VerdictDocument(lease, isRecorded: isRecorded, status: status, next: next))
+            return jsonResponse(VerdictDocument(lease, isRecorded: isRecorded, status: status, nextAttemptAt: next))
         case .unavailable(let reason): throw Problem.unavailable(reason)
         case nil:
             throw Problem(
@@ -214,34 +225,34 @@ extension API {
     }
 
     /// `POST /api/leases/{lease}/extend`
-    func extendLease(_ request: APIRequest) async throws -> Response {
-        let lease = try workerLease(request)
-        _ = try request.query([])
-        _ = try BodyFormat.of(request.headers, allowsLines: false)
-        let silence = try LeaseParser.silence(request.body)
-        guard let stopped = await service.extend([lease], by: silence) else {
+    func handleExtendLease(_ request: APIRequest) async throws -> Response {
+        let lease = try workerLease(from: request)
+        _ = try request.parseQuery(allowing: [])
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
+        let leaseDuration = try LeaseParser.parseLeaseDuration(request.body)
+        guard let stopped = await service.extendLeases([lease], by: leaseDuration) else {
             throw Problem.unavailable("the owner of task \(lease.attempt.id) is unreachable; try again")
         }
-        if let reason = stopped.first?.reason { throw Problem.stopped(lease, reason) }
-        return json(ExtendedLeaseDocument(lease: lease, silence: silence))
+        if let reason = stopped.first?.reason { throw Problem.leaseNoLongerValid(lease, reason) }
+        return jsonResponse(ExtendedLeaseDocument(lease: lease, leaseDuration: leaseDuration))
     }
 
     /// `POST /api/leases/{lease}/progress`
-    func noteProgress(_ request: APIRequest) async throws -> Response {
-        let lease = try workerLease(request)
-        _ = try request.query([])
-        _ = try BodyFormat.of(request.headers, allowsLines: false)
-        let news = try LeaseParser.news(request.body, of: lease.attempt, at: clock())
-        switch await service.note(news, of: lease) {
-        case .noted: return json(NotedProgressDocument(lease))
-        case .stop(let reason): throw Problem.stopped(lease, reason)
+    func handleReportProgress(_ request: APIRequest) async throws -> Response {
+        let lease = try workerLease(from: request)
+        _ = try request.parseQuery(allowing: [])
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
+        let update = try LeaseParser.parseProgress(request.body, of: lease.attempt, at: clock())
+        switch await service.reportProgress(update, for: lease) {
+        case .recorded: return jsonResponse(RecordedProgressDocument(lease))
+        case .stop(let reason): throw Problem.leaseNoLongerValid(lease, reason)
         case nil: throw Problem.unavailable("the owner of task \(lease.attempt.id) is unreachable; try again")
         }
     }
 }
 
 extension Problem {
-    fileprivate static func stopped(_ lease: WorkerLease, _ reason: StoppedLease.Reason) -> Problem {
+    fileprivate static func leaseNoLongerValid(_ lease: WorkerLease, _ reason: StoppedLease.Reason) -> Problem {
         Problem(
             .leaseLost,
             "the lease on task \(lease.attempt.id) is no longer valid (\(reason.name)); stop working on the task",

@@ -6,22 +6,22 @@ import ApusViews
 
 /// What workers send and get.
 extension Schemas {
-    static let ofLeases: [String: JSONValue] = [
+    static let leaseSchemas: [String: JSONValue] = [
         "LeaseRequest": leaseRequest, "Leases": leases, "LeaseOutcomes": leaseOutcomes, "LeaseVerdict": leaseVerdict,
         "LeaseVerdicts": object(["outcomes": array(reference("LeaseVerdict"))]), "LeaseResult": leaseResult,
         "LeaseError": leaseError, "LeaseExtension": leaseExtension, "ExtendedLease": extendedLease,
-        "LeaseProgress": leaseProgress, "NotedProgress": notedProgress, "LeaseWait": leaseWait,
+        "LeaseProgress": leaseProgress, "NotedProgress": recordedProgress, "LeaseWait": leaseWait,
     ]
 
     private static let lease = described(string, "An opaque lease ID. Send it back unchanged.")
-    private static let silence: JSONValue = [
+    private static let leaseDuration: JSONValue = [
         "type": ["number", "null"], "minimum": .integer(Int64(Limits.leaseSecondsRange.lowerBound)),
         "maximum": .integer(Int64(Limits.leaseSecondsRange.upperBound)),
         "description":
             "Seconds without a request from the worker after which its leases expire. This is independent of task timeouts.",
     ]
 
-    private static func some(_ items: JSONValue, upTo limit: Int) -> JSONValue {
+    private static func boundedArray(_ items: JSONValue, upTo limit: Int) -> JSONValue {
         array(items).with("maxItems", .integer(Int64(limit)))
     }
 
@@ -32,27 +32,29 @@ extension Schemas {
                 "type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$",
                 "description": "The worker's name. Each worker process must use a different name.",
             ],
-            "task_types": described(some(name, upTo: Limits.workerTypes), "The task types that the worker handles."),
+            "task_types": described(
+                boundedArray(name, upTo: Limits.workerTypes), "The task types that the worker handles."),
             "queues": described(
                 nullable(
-                    some(["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"], upTo: Limits.queuesOfWorker)),
+                    boundedArray(
+                        ["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"], upTo: Limits.queuesPerWorker)),
                 "The queues to take tasks from. Defaults to all."),
             "max": [
-                "type": ["integer", "null"], "minimum": 0, "maximum": .integer(Int64(Limits.leasesOfWorker)),
+                "type": ["integer", "null"], "minimum": 0, "maximum": .integer(Int64(Limits.leasesPerWorker)),
                 "description":
                     "Maximum number of leases to hold, including those in `holding`. Defaults to 1. Use 0 to renew leases without taking new tasks.",
             ],
             "wait": seconds("Seconds to wait for a task if none is ready.", upTo: Limits.waitSeconds),
-            "lease_seconds": silence.with("default", .integer(Int64(Limits.leaseSeconds))),
+            "lease_seconds": leaseDuration.with("default", .integer(Int64(Limits.leaseSeconds))),
             "holding": described(
-                nullable(some(lease, upTo: Limits.leasesOfWorker)),
+                nullable(boundedArray(lease, upTo: Limits.leasesPerWorker)),
                 "All leases that the worker holds. Its other leases are released immediately. If omitted, none are released."
             ),
             "outcomes": nullable(leaseOutcomes),
         ],
     ]
 
-    static let leaseOutcomes = some(
+    static let leaseOutcomes = boundedArray(
         [
             "type": "object", "additionalProperties": false, "required": ["lease"],
             "oneOf": [
@@ -62,7 +64,7 @@ extension Schemas {
                 "lease": lease, "result": described([:], "Any JSON value."), "error": leaseError, "wait": leaseWait,
                 "release": ["const": true, "description": "Returns the task to its queue without using a retry."],
             ],
-        ], upTo: Limits.leasesOfWorker)
+        ], upTo: Limits.leasesPerWorker)
 
     static let leaseWait: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,
@@ -70,8 +72,8 @@ extension Schemas {
             "seconds": seconds(
                 "Resume the task after this many seconds at the latest. Defaults to a year.",
                 upTo: Limits.horizonSeconds),
-            "signals": nullable(some(signalName, upTo: Limits.awaited)),
-            "tasks": nullable(some(uuid, upTo: Limits.awaited)),
+            "signals": nullable(boundedArray(signalName, upTo: Limits.awaited)),
+            "tasks": nullable(boundedArray(uuid, upTo: Limits.awaited)),
             "any": described(
                 nullable(boolean), "Resume as soon as any one of the signals or tasks is done. Defaults to false."),
             "checkpoint": described(
@@ -87,7 +89,7 @@ extension Schemas {
     static let leaseError: JSONValue = [
         "type": "object", "additionalProperties": false,
         "properties": [
-            "type": text("A stable, machine-readable error type.", upTo: Limits.nameBytes),
+            "type": boundedString("A stable, machine-readable error type.", upTo: Limits.nameBytes),
             "message": described(nullable(string), "The error message. A long message is truncated in the middle."),
             "retryable": described(nullable(boolean), "Whether the task should be retried. Defaults to true."),
             "retry_after": seconds(
@@ -97,7 +99,7 @@ extension Schemas {
 
     static let leaseExtension: JSONValue = [
         "type": "object", "additionalProperties": false, "required": ["lease_seconds"],
-        "properties": ["lease_seconds": silence.with("type", "number")],
+        "properties": ["lease_seconds": leaseDuration.with("type", "number")],
     ]
 
     static let leaseProgress: JSONValue = [
@@ -115,7 +117,7 @@ extension Schemas {
         ],
     ]
 
-    static let notedProgress = object(["lease": lease])
+    static let recordedProgress = object(["lease": lease])
 
     static let extendedLease = object(["lease": lease, "lease_seconds": number])
 
@@ -145,7 +147,7 @@ extension Schemas {
                     ], optional: ["awaited", "paged_parents"]),
             ])),
         "stop": described(
-            array(object(["lease": lease, "reason": words(StoppedLease.Reason.allCases.map(\.name))])),
+            array(object(["lease": lease, "reason": stringEnum(StoppedLease.Reason.allCases.map(\.name))])),
             "Leases whose tasks the worker should stop."), "outcomes": array(reference("LeaseVerdict")),
     ])
 

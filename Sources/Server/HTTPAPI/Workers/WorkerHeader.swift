@@ -7,32 +7,32 @@ extension HTTPField.Name {
     static let apusWorker = constant("Apus-Worker")
 }
 
-extension WorkerCard {
+extension WorkerInfo {
     /// `Apus-Worker: host="web-3", pid=77, slots=8, stuck=0, app="shop 41", library="python 1.2"`
     ///
     /// Members that this version does not know are left out, and so is what is too long for a list.
     init(of headers: HTTPFields) throws(Problem) {
         self.init()
-        let members = try StructuredField.dictionary(.apusWorker, of: headers) ?? [:]
-        host = try Self.text("host", members)
-        app = try Self.text("app", members)
-        library = try Self.text("library", members)
-        process = try Self.number("pid", members, upTo: .max)
-        slots = try Self.number("slots", members, upTo: UInt32(Limits.leasesOfWorker))
-        stuck = try Self.number("stuck", members, upTo: UInt32(Limits.leasesOfWorker))
+        let members = try StructuredField.parseDictionary(.apusWorker, of: headers) ?? [:]
+        host = try Self.parseStringMember("host", members)
+        app = try Self.parseStringMember("app", members)
+        library = try Self.parseStringMember("library", members)
+        process = try Self.parseIntegerMember("pid", members, upTo: .max)
+        slots = try Self.parseIntegerMember("slots", members, upTo: UInt32(Limits.leasesPerWorker))
+        stuck = try Self.parseIntegerMember("stuck", members, upTo: UInt32(Limits.leasesPerWorker))
     }
 
-    private static func text(
+    private static func parseStringMember(
         _ name: String, _ members: [String: StructuredField.Value]
     ) throws(Problem) -> String? {
         switch members[name] {
         case nil: return nil
-        case .text(let text): return text.isEmpty ? nil : text.start(upTo: Limits.cardBytes)
+        case .text(let text): return text.isEmpty ? nil : text.truncatedPrefix(maxBytes: Limits.workerInfoBytes)
         default: throw .malformedHeader(.apusWorker, "\(name) must be a string, as in \(name)=\"...\"")
         }
     }
 
-    private static func number(
+    private static func parseIntegerMember(
         _ name: String, _ members: [String: StructuredField.Value], upTo limit: UInt32
     ) throws(Problem) -> UInt32? {
         guard let value = members[name] else { return nil }

@@ -10,10 +10,10 @@ import ApusViews
 /// `ref`, `depends_on` (refs of this workflow, or ids of tasks that exist), `compensate`, `gather`, and what is about groups.
 struct WorkflowParser {
     /// A task before the refs of all tasks are known.
-    struct Raw {
+    struct UnresolvedStep {
         var ref: String
         var spec: TaskSpec?
-        var needs: [String] = []
+        var dependsOn: [String] = []
         var policy: TaskDependencies.FailurePolicy?
         var gather: Gather?
         var compensation: FollowUp?
@@ -21,13 +21,13 @@ struct WorkflowParser {
         var group: String?
         var afterGroup: String?
         /// Milliseconds.
-        var patience: UInt64?
+        var groupTimeoutMilliseconds: UInt64?
         /// Where it stands in the body.
         var pointer: String
     }
 
     /// What the tasks of workflows have, and others have not, or otherwise.
-    private static let own: Set<String> = [
+    private static let workflowOnlyFields: Set<String> = [
         "ref", "depends_on", "on_dependency_failure", "compensate", "gather", "policy", "group", "after_group",
         "wait_at_most",
     ]
@@ -42,15 +42,15 @@ struct WorkflowParser {
     private let settings: ClusterSettings?
     /// They are more tasks for a workflow that exists.
     let isExtension: Bool
-    private var keys: KeyFields
+    private var idempotencyFields: IdempotencyFields
     private(set) var errors: [ProblemDocument.Item] = []
     private(set) var name: String?
     private(set) var callbackURL: String?
     private(set) var plan = WorkflowPlan()
-    var tasks: [Raw] = []
-    private(set) var hasList = false
+    var tasks: [UnresolvedStep] = []
+    private(set) var hasTaskList = false
     private(set) var hasChain = false
-    private(set) var gathered: Raw?
+    private(set) var gatherStep: UnresolvedStep?
     /// More parts follow.
     private(set) var hasMore = false
     /// This part is the last one.
@@ -67,12 +67,12 @@ struct WorkflowParser {
         _ body: [UInt8], now: Timestamp, key: String? = nil, settings: ClusterSettings?, isExtension: Bool
     ) throws(Problem) {
         self.now = now
-        keys = KeyFields(header: key)
+        idempotencyFields = IdempotencyFields(header: key)
         self.settings = settings
         self.isExtension = isExtension
         do {
             var parser = JSONPullParser(body)
-            try read(&parser)
+            try readBody(&parser)
             try parser.finish()
         } catch {
             throw Problem.malformed(error)
@@ -85,7 +85,7 @@ struct WorkflowParser {
         known: [String: TaskID]? = nil
     ) throws(Problem) -> WorkflowDraft {
         var workflow = try WorkflowParser(body, now: now, key: key, settings: settings, isExtension: known != nil)
-        return try workflow.finish(body, known: known ?? [:])
+        return try workflow.validatedDraft(body, known: known ?? [:])
     }
 
     /// What is wrong with the payload of a task that starts a workflow.
@@ -102,14 +102,14 @@ struct WorkflowParser {
     }
 
     /// All that its tasks are called, and wait for.
-    var refs: [String] { Set(tasks.flatMap { [$0.ref] + $0.needs }).sorted() }
+    var refs: [String] { Set(tasks.flatMap { [$0.ref] + $0.dependsOn }).sorted() }
 
     /// - Parameter known: steps that the workflow has already. They are left out of the draft, and may be waited for.
-    mutating func finish(_ body: [UInt8], known: [String: TaskID]) throws(Problem) -> WorkflowDraft {
-        var draft = draft(known)
+    mutating func validatedDraft(_ body: [UInt8], known: [String: TaskID]) throws(Problem) -> WorkflowDraft {
+        var draft = buildDraft(known)
         // The same request is one with the same bytes.
-        draft.idempotency = keys.idempotency(of: Fingerprint.of(body))
-        if let problem = keys.problem { report(problem.pointer, problem.detail) }
+        draft.idempotency = idempotencyFields.idempotency(of: Fingerprint.digest(ofBytes: body))
+        if let problem = idempotencyFields.problem { reportError(problem.pointer, problem.detail) }
         guard errors.isEmpty else { throw Problem.invalid(errors, in: "workflow", effect: "nothing was accepted") }
         guard draft.cost <= Limits.workflowBytes else {
             throw Problem.invalid(
@@ -118,27 +118,27 @@ struct WorkflowParser {
         return draft
     }
 
-    mutating func report(_ pointer: String, _ detail: String) {
+    mutating func reportError(_ pointer: String, _ detail: String) {
         guard errors.count < APILimits.reportedErrors else { return }
         errors.append(ProblemDocument.Item(pointer: pointer, detail: detail))
     }
 
     // MARK: The body
 
-    private mutating func read(_ parser: inout JSONPullParser) throws(JSONError) {
+    private mutating func readBody(_ parser: inout JSONPullParser) throws(JSONError) {
         let kind = try parser.peek()
         guard kind == .object else {
             try parser.skipValue()
-            return report("", "must be an object with \"tasks\", got \(kind.name)")
+            return reportError("", "must be an object with \"tasks\", got \(kind.name)")
         }
         try parser.beginObject()
         var isFirst = true
-        var met: Set<String> = []
+        var seenKeys: Set<String> = []
         while let key = try parser.nextKey(isFirst: &isFirst) {
-            let pointer = ApusHTTPAPI.pointer(to: key)
-            guard met.insert(key).inserted else {
+            let pointer = ApusHTTPAPI.pointerSegment(for: key)
+            guard seenKeys.insert(key).inserted else {
                 try parser.skipValue()
-                report(pointer, "must not appear more than once")
+                reportError(pointer, "must not appear more than once")
                 continue
             }
             if try parser.peek() == .null {
@@ -161,36 +161,36 @@ struct WorkflowParser {
         let isForExtension = key == "last" || key == "added_by"
         let isAllowed = isExtension ? key == "tasks" || isForExtension : !isForExtension
         switch isAllowed ? key : "" {
-        case "more": hasMore = try reader.bool(pointer) ?? false
-        case "last": isLast = try reader.bool(pointer) ?? false
+        case "more": hasMore = try reader.readBool(pointer) ?? false
+        case "last": isLast = try reader.readBool(pointer) ?? false
         case "added_by":
-            guard let text = try reader.string(pointer) else { break }
+            guard let text = try reader.readString(pointer) else { break }
             addedBy = TaskID(text)
-            if addedBy == nil { reader.report(pointer, "must be the task ID of a step, got \(quoted(text))") }
+            if addedBy == nil { reader.reportError(pointer, "must be the task ID of a step, got \(quoted(text))") }
         case "name":
-            name = try reader.string(pointer)
+            name = try reader.readString(pointer)
             if let name, !(1...Limits.metadataValueBytes).contains(name.utf8.count) {
-                reader.report(pointer, "must be 1 to \(Limits.metadataValueBytes) bytes long")
+                reader.reportError(pointer, "must be 1 to \(Limits.metadataValueBytes) bytes long")
             }
         case "on_task_failure":
-            guard let word = try reader.word(pointer, of: ["stop", "continue", "pause"]) else { break }
+            guard let word = try reader.readKeyword(pointer, of: ["stop", "continue", "pause"]) else { break }
             plan.stopsOnFailure = word == "stop"
             plan.pausesOnFailure = word == "pause"
-        case "idempotency_key": try keys.readKey(pointer, &reader)
-        case "idempotency_window": try keys.readWindow(pointer, &reader)
-        case "callback_url": callbackURL = try reader.webAddress(pointer)
+        case "idempotency_key": try idempotencyFields.readKey(pointer, &reader)
+        case "idempotency_window": try idempotencyFields.readWindow(pointer, &reader)
+        case "callback_url": callbackURL = try reader.readURL(pointer)
         case "tasks", "chain":
-            if key == "chain" { hasChain = true } else { hasList = true }
-            guard try reader.next(is: .array, pointer, "an array of tasks") else { break }
+            if key == "chain" { hasChain = true } else { hasTaskList = true }
+            guard try reader.expectValue(of: .array, pointer, "an array of tasks") else { break }
             parser = reader.parser
             return try readTasks(pointer, isChain: key == "chain", &parser)
         case "gather":
-            guard try reader.next(is: .object, pointer) else { break }
+            guard try reader.expectValue(of: .object, pointer) else { break }
             parser = reader.parser
-            gathered = try readTask(pointer, defaultRef: "gather", &parser)
+            gatherStep = try readTask(pointer, defaultRef: "gather", &parser)
             return
         case "on_success", "on_failure", "always":
-            guard try reader.next(is: .object, pointer) else { break }
+            guard try reader.expectValue(of: .object, pointer) else { break }
             parser = reader.parser
             let occasion = WorkflowPlan.Occasion.allCases.first { $0.name == key }
             if let followUp = try readFollowUp(pointer, &parser), let occasion {
@@ -200,14 +200,14 @@ struct WorkflowParser {
         default:
             try reader.parser.skipValue()
             if isExtension, Self.members.contains(key) {
-                reader.report(
+                reader.reportError(
                     pointer, "is not allowed when adding to a workflow; use only \"tasks\", \"last\" and \"added_by\"")
             } else {
-                reader.reportUnknown(key, pointer, among: Self.members)
+                reader.reportUnknownField(key, pointer, among: Self.members)
             }
         }
         parser = reader.parser
-        for error in reader.errors { report(error.pointer, error.detail) }
+        for error in reader.errors { reportError(error.pointer, error.detail) }
     }
 
     private mutating func readTasks(
@@ -221,7 +221,7 @@ struct WorkflowParser {
             guard position < Limits.workflowTasks else {
                 try parser.skipValue()
                 if position == Limits.workflowTasks {
-                    report(
+                    reportError(
                         pointer,
                         "must have at most \(Limits.workflowTasks) tasks; for more, put them in a \"group\" and submit the workflow in parts"
                     )
@@ -231,14 +231,15 @@ struct WorkflowParser {
             let entry = "\(pointer)/\(position)"
             guard try parser.peek() == .object else {
                 try parser.skipValue()
-                report(entry, "must be an object with \"task_type\"")
+                reportError(entry, "must be an object with \"task_type\"")
                 continue
             }
             var task = try readTask(entry, defaultRef: isChain ? "\(position + 1)" : nil, &parser)
-            if isChain, !task.needs.isEmpty || !task.signals.isEmpty {
-                report(entry + "/depends_on", "is not allowed in a chain, where each step waits for the previous one")
+            if isChain, !task.dependsOn.isEmpty || !task.signals.isEmpty {
+                reportError(
+                    entry + "/depends_on", "is not allowed in a chain, where each step waits for the previous one")
             }
-            if isChain, let before = tasks.last { task.needs = [before.ref] }
+            if isChain, let before = tasks.last { task.dependsOn = [before.ref] }
             tasks.append(task)
         }
     }
@@ -248,71 +249,72 @@ struct WorkflowParser {
     /// - Parameter defaultRef: nil: it has to have a ref of its own.
     private mutating func readTask(
         _ pointer: String, defaultRef: String?, _ parser: inout JSONPullParser
-    ) throws(JSONError) -> Raw {
-        var raw = Raw(ref: "", pointer: pointer)
-        let rest = try separate(pointer, &parser, into: &raw)
-        if raw.ref.isEmpty {
-            if let defaultRef { raw.ref = defaultRef } else { report(pointer + "/ref", "is required") }
+    ) throws(JSONError) -> UnresolvedStep {
+        var step = UnresolvedStep(ref: "", pointer: pointer)
+        let taskJSON = try extractWorkflowFields(pointer, &parser, into: &step)
+        if step.ref.isEmpty {
+            if let defaultRef { step.ref = defaultRef } else { reportError(pointer + "/ref", "is required") }
         }
-        raw.spec = try spec(of: rest, pointer)
-        return raw
+        step.spec = try parseTaskSpec(from: taskJSON, pointer)
+        return step
     }
 
     /// Takes out what belongs to workflows alone.
     /// - Returns: the rest, as a task.
-    private mutating func separate(
-        _ pointer: String, _ parser: inout JSONPullParser, into raw: inout Raw
+    private mutating func extractWorkflowFields(
+        _ pointer: String, _ parser: inout JSONPullParser, into step: inout UnresolvedStep
     ) throws(JSONError) -> [UInt8] {
-        var rest: [UInt8] = [UInt8(ascii: "{")]
+        var taskJSON: [UInt8] = [UInt8(ascii: "{")]
         try parser.beginObject()
         var isFirst = true
-        var met: Set<String> = []
+        var seenKeys: Set<String> = []
         while let key = try parser.nextKey(isFirst: &isFirst) {
-            let member = pointer + ApusHTTPAPI.pointer(to: key)
-            guard Self.own.contains(key) else {
+            let member = pointer + ApusHTTPAPI.pointerSegment(for: key)
+            guard Self.workflowOnlyFields.contains(key) else {
                 let range = try parser.skipValue()
-                if rest.count > 1 { rest.append(UInt8(ascii: ",")) }
-                rest += JSONWriter.bytes(of: key) + [UInt8(ascii: ":")] + parser.bytes[range]
+                if taskJSON.count > 1 { taskJSON.append(UInt8(ascii: ",")) }
+                taskJSON += JSONWriter.bytes(of: key) + [UInt8(ascii: ":")] + parser.bytes[range]
                 continue
             }
-            guard met.insert(key).inserted else {
+            guard seenKeys.insert(key).inserted else {
                 try parser.skipValue()
-                report(member, "must not appear more than once")
+                reportError(member, "must not appear more than once")
                 continue
             }
             var reader = FieldReader(parser, limit: APILimits.reportedErrors)
             switch key {
             case "ref":
-                if let ref = try reader.string(member) {
+                if let ref = try reader.readString(member) {
                     if (1...Limits.nameBytes).contains(ref.utf8.count) {
-                        raw.ref = ref
+                        step.ref = ref
                     } else {
-                        reader.report(member, "must be 1 to \(Limits.nameBytes) bytes long")
+                        reader.reportError(member, "must be 1 to \(Limits.nameBytes) bytes long")
                     }
                 }
-            case "depends_on": raw.needs = try names(member, &reader, signals: &raw.signals)
-            case "group": raw.group = try reader.text(member, upTo: Limits.nameBytes)
-            case "after_group": raw.afterGroup = try reader.text(member, upTo: Limits.nameBytes)
-            case "wait_at_most": raw.patience = try reader.seconds(member, upTo: Limits.horizonSeconds)
-            case "on_dependency_failure": raw.policy = try reader.choice(member, \.name)
-            case "gather", "policy": raw.gather = try gather(member, &reader)
+            case "depends_on": step.dependsOn = try readDependencyNames(member, &reader, signals: &step.signals)
+            case "group": step.group = try reader.readBoundedString(member, upTo: Limits.nameBytes)
+            case "after_group": step.afterGroup = try reader.readBoundedString(member, upTo: Limits.nameBytes)
+            case "wait_at_most":
+                step.groupTimeoutMilliseconds = try reader.readDuration(member, upTo: Limits.horizonSeconds)
+            case "on_dependency_failure": step.policy = try reader.readEnumCase(member, \.name)
+            case "gather", "policy": step.gather = try readGatherPolicy(member, &reader)
             default:
-                guard try reader.next(is: .object, member) else { break }
+                guard try reader.expectValue(of: .object, member) else { break }
                 parser = reader.parser
-                raw.compensation = try readFollowUp(member, &parser)
+                step.compensation = try readFollowUp(member, &parser)
                 reader.parser = parser
             }
             parser = reader.parser
-            for error in reader.errors { report(error.pointer, error.detail) }
+            for error in reader.errors { reportError(error.pointer, error.detail) }
         }
-        return rest + [UInt8(ascii: "}")]
+        return taskJSON + [UInt8(ascii: "}")]
     }
 
     /// - Returns: an empty name in the place of each signal.
-    private func names(
+    private func readDependencyNames(
         _ pointer: String, _ reader: inout FieldReader, signals: inout [String]
     ) throws(JSONError) -> [String] {
-        guard try reader.next(is: .array, pointer, "an array of refs") else { return [] }
+        guard try reader.expectValue(of: .array, pointer, "an array of refs") else { return [] }
         try reader.parser.beginArray()
         var names: [String] = []
         var isFirst = true
@@ -320,43 +322,43 @@ struct WorkflowParser {
             guard names.count < Limits.dependencies else {
                 try reader.parser.skipValue()
                 if names.count == Limits.dependencies {
-                    reader.report(pointer, "must list at most \(Limits.dependencies) tasks")
+                    reader.reportError(pointer, "must list at most \(Limits.dependencies) tasks")
                     names.append("")
                 }
                 continue
             }
             let entry = "\(pointer)/\(names.count)"
             if try reader.parser.peek() == .object {
-                let signal = try reader.signalParent(entry)
-                if let signal, signals.contains(signal) { reader.report(entry, "must not appear more than once") }
+                let signal = try reader.readSignalDependency(entry)
+                if let signal, signals.contains(signal) { reader.reportError(entry, "must not appear more than once") }
                 if let signal { signals.append(signal) }
                 names.append("")
                 continue
             }
-            let name = try reader.string(entry, "a step ref") ?? ""
-            if names.contains(name) { reader.report(entry, "must not appear more than once") }
+            let name = try reader.readString(entry, "a step ref") ?? ""
+            if names.contains(name) { reader.reportError(entry, "must not appear more than once") }
             names.append(name)
         }
         return names
     }
 
-    private func gather(_ pointer: String, _ reader: inout FieldReader) throws(JSONError) -> Gather? {
+    private func readGatherPolicy(_ pointer: String, _ reader: inout FieldReader) throws(JSONError) -> Gather? {
         if try reader.parser.peek() == .number {
-            return try reader.whole(pointer, in: 1...Limits.dependencies).map { .some($0) }
+            return try reader.readInteger(pointer, in: 1...Limits.dependencies).map { .some($0) }
         }
-        switch try reader.word(pointer, of: ["all", "any"]) {
+        switch try reader.readKeyword(pointer, of: ["all", "any"]) {
         case "all": return .all
         case "any": return .some(1)
         default: return nil
         }
     }
 
-    private mutating func spec(of json: [UInt8], _ pointer: String) throws(JSONError) -> TaskSpec? {
+    private mutating func parseTaskSpec(from json: [UInt8], _ pointer: String) throws(JSONError) -> TaskSpec? {
         var parser = JSONPullParser(json)
         switch try SubmissionParser.parse(&parser, now: now, settings: settings) {
         case .spec(let spec):
             guard spec.homeShard == nil else {
-                report(
+                reportError(
                     pointer,
                     "must not set " + (spec.unique == nil ? "" : "\"unique\", ")
                         + "\"idempotency_key\" or \"ordering_key\"; set the idempotency key on the workflow, "
@@ -365,7 +367,7 @@ struct WorkflowParser {
             }
             return spec
         case .invalid(let items):
-            for item in items { report(pointer + item.pointer, item.detail) }
+            for item in items { reportError(pointer + item.pointer, item.detail) }
             return nil
         }
     }
@@ -374,18 +376,18 @@ struct WorkflowParser {
     private mutating func readFollowUp(_ pointer: String, _ parser: inout JSONPullParser) throws(JSONError) -> FollowUp?
     {
         let range = try parser.skipValue()
-        guard let spec = try spec(of: Array(parser.bytes[range]), pointer) else { return nil }
+        guard let spec = try parseTaskSpec(from: Array(parser.bytes[range]), pointer) else { return nil }
         let plain = TaskSpec(
             type: spec.type, payload: spec.payload, priority: spec.priority, queue: spec.queue, retry: spec.retry,
             timeout: spec.timeout)
-        guard !spec.isWait else {
-            report(
+        guard !spec.isExternalWait else {
+            reportError(
                 pointer + "/task_type",
                 "cannot be \(TaskSpec.waitType) in a compensation or an on_success, on_failure or always task")
             return nil
         }
         guard spec == plain else {
-            report(
+            reportError(
                 pointer,
                 "can only set task_type, payload, queue, priority, max_retries, retry and timeout")
             return nil

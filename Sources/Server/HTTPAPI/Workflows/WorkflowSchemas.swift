@@ -4,19 +4,20 @@ import ApusService
 import ApusTaskLedger
 
 extension Schemas {
-    static let ofWorkflows: [String: JSONValue] = [
+    static let workflowSchemas: [String: JSONValue] = [
         "Workflow": workflow, "WorkflowTask": workflowTask, "AcceptedWorkflow": acceptedWorkflow,
         "WorkflowState": workflowState, "WorkflowList": workflowList, "MoreTasks": moreTasks,
         "ExtendedWorkflow": extendedWorkflow, "WorkflowGraph": workflowGraph,
     ]
 
     private static let refs: JSONValue = [
-        "type": ["array", "null"], "items": ["anyOf": [string, signalParent]],
+        "type": ["array", "null"], "items": ["anyOf": [string, signalDependency]],
         "maxItems": .integer(Int64(Limits.dependencies)),
     ]
-    private static let policy: JSONValue = [
+    private static let gatherPolicy: JSONValue = [
         "anyOf": [
-            words(["all", "any"]), ["type": "integer", "minimum": 1, "maximum": .integer(Int64(Limits.dependencies))],
+            stringEnum(["all", "any"]),
+            ["type": "integer", "minimum": 1, "maximum": .integer(Int64(Limits.dependencies))],
         ],
         "description": "How many dependencies must complete: `all`, `any`, or a number.",
     ]
@@ -31,13 +32,13 @@ extension Schemas {
                 "The step's name within the workflow. In a chain, it defaults to the step's position, starting at 1."),
             "depends_on": described(
                 refs, "Refs of steps in this workflow, IDs of existing tasks, and signals to wait for."),
-            "group": text(
+            "group": boundedString(
                 "The group that this step belongs to. Use groups for more than 1,000 steps.", upTo: Limits.nameBytes),
-            "after_group": text("Wait for all steps in this group.", upTo: Limits.nameBytes),
+            "after_group": boundedString("Wait for all steps in this group.", upTo: Limits.nameBytes),
             "wait_at_most": seconds(
                 "With `after_group`: stop waiting this many seconds after the step was accepted, and start with the results available.",
                 upTo: Limits.horizonSeconds),
-            "gather": policy,
+            "gather": gatherPolicy,
             "compensate": described(
                 nullable(followUp),
                 "A task that undoes this step if the workflow fails or is cancelled after the step has "
@@ -64,13 +65,13 @@ extension Schemas {
                     submission(
                         in: .workflow,
                         with: [
-                            "ref": string, "depends_on": refs, "gather": policy, "policy": policy,
+                            "ref": string, "depends_on": refs, "gather": gatherPolicy, "policy": gatherPolicy,
                             "compensate": nullable(followUp), "group": nullable(string),
                             "after_group": nullable(string), "wait_at_most": nullable(number),
                         ])),
                 "A final task that receives the results of all steps that no other step depends on."),
             "on_task_failure": described(
-                nullable(words(["stop", "continue", "pause"])),
+                nullable(stringEnum(["stop", "continue", "pause"])),
                 "What happens when a step fails. `stop` (default) cancels the steps that have "
                     + "not started. `continue` keeps running independent steps. `pause` also keeps "
                     + "running them, then waits for a retry or cancellation without compensating."),
@@ -111,21 +112,21 @@ extension Schemas {
     static let acceptedWorkflow = object([
         "id": uuid, "status": string, "node": string,
         "durability": object([
-            "level": words(["replicated", "degraded", "local"]), "holders": array(string),
+            "level": stringEnum(["replicated", "degraded", "local"]), "holders": array(string),
         ]), "tasks": array(object(["ref": string, "id": uuid])),
     ])
 
-    private static let workflowStatus = words([
+    private static let workflowStatus = stringEnum([
         "running", "paused", "failing", "compensating", "calling_back", "completed", "failed", "cancelled",
     ])
-    private static let workflowRole = words(["step", "compensation", "callback"])
+    private static let workflowRole = stringEnum(["step", "compensation", "callback"])
     private static let workflowSteps = object([
         "total": count, "completed": count, "failed": count, "cancelled": count, "running": count, "waiting": count,
     ])
     private static let workflowHold = described(
         nullable(
             object([
-                "task": uuid, "name": string, "reason": words(WorkflowHold.Reason.allCases.map { "\($0)" }),
+                "task": uuid, "name": string, "reason": stringEnum(WorkflowBlocker.Reason.allCases.map { "\($0)" }),
                 "text": string,
             ])),
         "The task that blocks the workflow or caused it to fail. If "
@@ -145,16 +146,16 @@ extension Schemas {
                     "steps": workflowSteps,
                     "tasks": described(
                         array(object(["id": uuid, "name": string, "status": status])),
-                        "Up to \(Limits.tasksOfBox) tasks, failed ones first."),
+                        "Up to \(Limits.listedTasksPerBox) tasks, failed ones first."),
                 ])),
-            "Up to \(Limits.boxes) graph nodes. \(Limits.boxedTasks) or more tasks with the same type and dependencies are combined into one graph node (box)."
+            "Up to \(Limits.graphBoxes) graph nodes. \(Limits.minimumTasksPerBox) or more tasks with the same type and dependencies are combined into one graph node (box)."
         ),
     ])
 
     static let workflowState = object(
         [
             "id": uuid, "name": nullable(string), "status": workflowStatus, "node": nullable(string),
-            "on_task_failure": words(["stop", "continue", "pause"]), "cancel_requested": boolean,
+            "on_task_failure": stringEnum(["stop", "continue", "pause"]), "cancel_requested": boolean,
             "failed_by": described(nullable(string), "The step that caused the workflow to fail."), "created_at": time,
             "finished_at": nullable(time), "error": nullable(failure),
             "callback": nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
@@ -169,7 +170,7 @@ extension Schemas {
                     ], optional: ["group", "after_group"])), "edges": array(object(["from": string, "to": string])),
             "groups": described(
                 array(object(["name": string, "steps": workflowSteps])),
-                "Step counts for each group. `tasks` lists up to \(Limits.toldOfGroup) steps per group, failed ones first."
+                "Step counts for each group. `tasks` lists up to \(Limits.sampledStepsPerGroup) steps per group, failed ones first."
             ),
         ], optional: ["groups"])
 
@@ -177,7 +178,7 @@ extension Schemas {
         "workflows": array(
             object([
                 "id": uuid, "name": nullable(string),
-                "status": words(["running", "paused", "failing", "completed", "failed", "cancelled"]),
+                "status": stringEnum(["running", "paused", "failing", "completed", "failed", "cancelled"]),
                 "node": nullable(string), "created_at": time, "finished_at": nullable(time),
                 "steps": described(
                     nullable(workflowSteps), "Step counts. Null if the node that owns the workflow did not report them."

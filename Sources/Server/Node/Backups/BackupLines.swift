@@ -43,35 +43,35 @@ struct BackupLines: Sendable {
             guard bytes[start..<end].contains(where: { $0 > 0x20 }) else { continue }
             let line: Line
             do throws(JSONError) {
-                line = try Self.line(bytes, start..<end)
+                line = try Self.parseLine(bytes, start..<end)
             } catch {
                 throw .invalid(
                     "line \(number)", "is not a valid backup line (\(error.reason)); expected a file from `apus backup`"
                 )
             }
             if line.kind == "backup" { head = start }
-            if let problem = take(line, of: bytes, after: head.map { bytes[$0..<start] }, epoch) {
+            if let problem = addLine(line, of: bytes, after: head.map { bytes[$0..<start] }, epoch) {
                 throw .invalid("line \(number)", problem)
             }
         }
-        keepOrder()
+        sortOrderedTasks()
     }
 
-    private static func line(_ bytes: [UInt8], _ range: Range<Int>) throws(JSONError) -> Line {
+    private static func parseLine(_ bytes: [UInt8], _ range: Range<Int>) throws(JSONError) -> Line {
         // Handlers may build their results around what was accepted.
         var parser = JSONPullParser(bytes, in: range, maximumDepth: 4 * Limits.jsonDepth + 1)
         var (line, isFirst) = (Line(), true)
-        guard try parser.peek() == .object else { throw parser.failure("expected an object") }
+        guard try parser.peek() == .object else { throw parser.syntaxError("expected an object") }
         try parser.beginObject()
         while let key = try parser.nextKey(isFirst: &isFirst) {
             switch (key, try parser.peek()) {
-            case ("kind", .string): line.kind = try parser.string()
-            case ("data", .string): line.data = try parser.string()
-            case ("name", .string): line.labels.name = try parser.string()
-            case ("queue", .string): line.labels.queue = try parser.string()
-            case ("task_type", .string): line.labels.taskType = try parser.string()
-            case ("version", .number): line.numbers.version = try parser.number()
-            case ("crc32", .number): line.numbers.checksum = try parser.number()
+            case ("kind", .string): line.kind = try parser.readString()
+            case ("data", .string): line.data = try parser.readString()
+            case ("name", .string): line.labels.name = try parser.readString()
+            case ("queue", .string): line.labels.queue = try parser.readString()
+            case ("task_type", .string): line.labels.taskType = try parser.readString()
+            case ("version", .number): line.numbers.version = try parser.readNumber()
+            case ("crc32", .number): line.numbers.checksum = try parser.readNumber()
             case ("result", _): line.result = try parser.skipValue()
             default: try parser.skipValue()
             }
@@ -82,7 +82,7 @@ struct BackupLines: Sendable {
 
     /// - Parameter before: all of the file before this line; nil: its beginning is not here.
     /// - Returns: what is wrong with it.
-    private mutating func take(
+    private mutating func addLine(
         _ line: Line, of bytes: [UInt8], after before: ArraySlice<UInt8>?, _ epoch: Instant
     ) -> String? {
         switch line.kind {
@@ -101,8 +101,8 @@ struct BackupLines: Sendable {
                 + (isCRLF
                     ? "their line endings were changed to CRLF; convert them to LF" : "some were modified or removed")
         case "key", "task", "workflow", "workflow_end":
-            return Self.read(line, epoch) { (reader) throws(WireError) in
-                let (cluster, ledger) = (try reader.clusterID(), try reader.ledgerID())
+            return Self.decodeData(line, epoch) { (reader) throws(WireError) in
+                let (cluster, ledger) = (try reader.readClusterID(), try reader.readLedgerID())
                 let entry = try reader.backupEntry()
                 if entry.isOpenBackupTask {
                     skippedTasks += 1
@@ -110,44 +110,44 @@ struct BackupLines: Sendable {
                     items.append(
                         Item(entry: entry, cluster: cluster, ledger: ledger, result: line.result.map { bytes[$0] }))
                 }
-                return Self.mismatch("queue", line.labels.queue, entry.record?.spec.queue)
-                    ?? Self.mismatch("task_type", line.labels.taskType, entry.record?.spec.type)
+                return Self.labelMismatch("queue", line.labels.queue, entry.record?.spec.queue)
+                    ?? Self.labelMismatch("task_type", line.labels.taskType, entry.record?.spec.type)
             }
         case let kind? where BackupSetting.kinds.contains(kind):
-            return Self.read(line, epoch) { (reader) throws(WireError) in
-                guard let setting = BackupSetting(try reader.settingsChange().operation) else {
+            return Self.decodeData(line, epoch) { (reader) throws(WireError) in
+                guard let setting = BackupSetting(try reader.readSettingsChange().operation) else {
                     throw .invalid("setting")
                 }
                 settings.append(setting)
-                return Self.mismatch("kind", kind, setting.kind)
-                    ?? Self.mismatch("name", line.labels.name, setting.name)
+                return Self.labelMismatch("kind", kind, setting.kind)
+                    ?? Self.labelMismatch("name", line.labels.name, setting.name)
             }
         default: return "has a missing or unknown \"kind\"; expected a line from `apus backup` or GET /api/export"
         }
     }
 
     /// Only `data` is restored, so an edited label would be ignored silently.
-    private static func mismatch(_ member: String, _ label: String?, _ encoded: String?) -> String? {
+    private static func labelMismatch(_ member: String, _ label: String?, _ encoded: String?) -> String? {
         guard let label, let encoded, label != encoded else { return nil }
         return "has \"\(member)\": \"\(label.prefix(Limits.nameBytes))\", but its \"data\" is for \"\(encoded)\"; "
             + "backup lines cannot be edited, so undo the edit and make the change in the cluster"
     }
 
     /// - Parameter take: returns what is wrong with the decoded data.
-    private static func read(
-        _ line: Line, _ epoch: Instant, _ take: (inout ByteReader) throws(WireError) -> String?
+    private static func decodeData(
+        _ line: Line, _ epoch: Instant, _ decode: (inout ByteReader) throws(WireError) -> String?
     ) -> String? {
         guard let data = line.data.flatMap({ Data(base64Encoded: $0) }) else {
             return "must have a base64-encoded \"data\" field"
         }
         do throws(WireError) {
             guard data.count <= Limits.backupEntryBytes else { throw .tooLarge("data") }
-            let bytes = try ByteReader.unsealed([UInt8](data))
+            let bytes = try ByteReader.verifyingChecksum([UInt8](data))
             var head = ByteReader(bytes, now: epoch)
-            let format = try head.uint16()
+            let format = try head.readUInt16()
             guard (Format.first + 1...Format.current).contains(format) else { throw .invalid("format") }
             var reader = ByteReader(bytes.dropFirst(2), now: epoch, format: format)
-            let problem = try take(&reader)
+            let problem = try decode(&reader)
             try reader.finish()
             return problem
         } catch {
@@ -156,13 +156,15 @@ struct BackupLines: Sendable {
     }
 
     /// Lines ascend by id. The order of an ordering key differs from that where the clocks of two nodes do, and after a retry by hand.
-    private mutating func keepOrder() {
-        let places = items.indices.filter { place in
-            guard case .task(let record) = items[place].entry else { return false }
+    private mutating func sortOrderedTasks() {
+        let positions = items.indices.filter { index in
+            guard case .task(let record) = items[index].entry else { return false }
             return record.spec.orderingKey != nil
         }
-        let sorted = places.map { items[$0] }.sorted { $0.entry.record?.ordinal ?? 0 < $1.entry.record?.ordinal ?? 0 }
-        for (place, item) in zip(places, sorted) { items[place] = item }
+        let sorted = positions.map { items[$0] }.sorted {
+            $0.entry.record?.ordinal ?? 0 < $1.entry.record?.ordinal ?? 0
+        }
+        for (index, item) in zip(positions, sorted) { items[index] = item }
     }
 }
 

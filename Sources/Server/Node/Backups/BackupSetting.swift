@@ -29,8 +29,8 @@ struct BackupSetting: Sendable {
     /// Apps come first, since what was set by hand goes before them.
     static func all(of settings: ClusterSettings) -> [BackupSetting] {
         var operations: [SettingsOperation] = settings.apps.map { app in
-            let own = app.schedules.filter { $0.version > 0 }.compactMap { settings.schedule($0.name) }
-            return .app(AppDeclaration(name: app.name, types: app.types, queues: app.queues, schedules: own))
+            let appSchedules = app.schedules.filter { $0.version > 0 }.compactMap { settings.schedule($0.name) }
+            return .app(AppDeclaration(name: app.name, types: app.types, queues: app.queues, schedules: appSchedules))
         }
         // An operator may have taken back all that an app has said of a queue.
         for name in Set(settings.queues.map(\.name) + settings.apps.flatMap(\.queues).map(\.name)).sorted() {
@@ -52,15 +52,15 @@ struct BackupSetting: Sendable {
 
     /// The change as it is made now. A schedule begins anew, so that it makes up for no time on the shelf.
     func operation(pausing: Bool, at now: Timestamp) -> SettingsOperation {
-        func renewed(_ schedule: ScheduleSettings) -> ScheduleSettings {
+        func restarted(_ schedule: ScheduleSettings) -> ScheduleSettings {
             var schedule = schedule
             schedule.since = now
             return schedule
         }
         switch operation {
-        case .schedule(let schedule): return .schedule(renewed(schedule))
+        case .schedule(let schedule): return .schedule(restarted(schedule))
         case .app(var app):
-            app.schedules = app.schedules.map(renewed)
+            app.schedules = app.schedules.map(restarted)
             return .app(app)
         case .queue(let name, let fields) where pausing:
             return .queue(name, fields.map { $0 == .isPaused(false) ? .isPaused(true) : $0 })
@@ -74,7 +74,7 @@ struct BackupSetting: Sendable {
         return scheduledTasks.map(\.queue)
     }
 
-    var needsNewWords: Bool { scheduledTasks.contains(where: \.needsNewWords) }
+    var needsNewFeatureLevel: Bool { scheduledTasks.contains(where: \.needsNewFeatureLevel) }
 
     var resumesQueue: Bool {
         if case .queue(_, let fields) = operation { fields.contains(.isPaused(false)) } else { false }

@@ -25,16 +25,16 @@ struct BackupWriter {
     /// Of the lines. It moves when an earlier reader would misread them.
     static let version = 1
 
-    var cursor: BackupCursor
+    var cursor: ExportPageCursor
     /// 1970, on the clock of this node.
     private let epoch: Instant
     private var json = JSONWriter(reserving: 1 << 16)
 
     /// For the first page.
     init(cluster: ClusterID, newest: TaskID, epoch: Instant, at now: Timestamp) {
-        cursor = BackupCursor(cluster: cluster, newest: newest)
+        cursor = ExportPageCursor(cluster: cluster, newest: newest)
         self.epoch = epoch
-        line("backup") {
+        writeLine("backup") {
             $0.put(.version, Self.version)
             $0.put(.cluster, cluster.description)
             $0.put(.startedAt, now)
@@ -42,74 +42,74 @@ struct BackupWriter {
     }
 
     /// For a later one.
-    init(_ cursor: BackupCursor, epoch: Instant) {
+    init(_ cursor: ExportPageCursor, epoch: Instant) {
         self.cursor = cursor
         self.epoch = epoch
         // That line could not count itself.
-        self.cursor.checksum.update(Self.more(cursor.text)[...])
+        self.cursor.checksum.update(Self.continuationLine(cursor.text)[...])
     }
 
-    private static func more(_ cursor: String) -> [UInt8] {
+    private static func continuationLine(_ cursor: String) -> [UInt8] {
         Array("{\"kind\":\"more\",\"after\":\"\(cursor)\"}\n".utf8)
     }
 
-    private mutating func line(_ kind: String, _ members: (inout JSONObjectWriter<Key>) -> Void) {
-        json.object(Key.self) { object in
+    private mutating func writeLine(_ kind: String, _ members: (inout JSONObjectWriter<Key>) -> Void) {
+        json.writeObject(Key.self) { object in
             object.put(.kind, kind)
             members(&object)
         }
-        json.raw("\n".utf8)
+        json.writeRaw("\n".utf8)
     }
 
     /// In base64.
-    private func data(_ write: (inout ByteWriter) -> Void) -> Data {
+    private func encodeData(_ write: (inout ByteWriter) -> Void) -> Data {
         var writer = ByteWriter(now: epoch, reserving: 256)
-        writer.uint16(Format.current)
+        writer.writeUInt16(Format.current)
         write(&writer)
-        return Data(writer.sealed).base64EncodedData()
+        return Data(writer.checksummed).base64EncodedData()
     }
 
     mutating func add(_ setting: BackupSetting) {
-        let data = data { $0.settingsChange(SettingsChange(id: 0, view: 0, operation: setting.operation)) }
+        let data = encodeData { $0.writeSettingsChange(SettingsChange(id: 0, view: 0, operation: setting.operation)) }
         cursor.counts.settings &+= 1
-        line(setting.kind) {
+        writeLine(setting.kind) {
             $0.put(.name, setting.name)
-            $0.put(.data) { $0.quoted(data) }
+            $0.put(.data) { $0.writeQuoted(data) }
         }
     }
 
     /// - Parameter result: the large result of its task, if that can be had.
     mutating func add(_ entry: BackupEntry, of ledger: LedgerID, result: [UInt8]? = nil) {
         guard !entry.isOpenBackupTask else { return }
-        let data = data { [cluster = cursor.cluster] writer in
-            writer.clusterID(cluster)
-            writer.ledgerID(ledger)
+        let data = encodeData { [cluster = cursor.cluster] writer in
+            writer.writeClusterID(cluster)
+            writer.writeLedgerID(ledger)
             writer.backupEntry(entry)
         }
         // One line has to fit a request.
         let result = result.flatMap { $0.count + data.count + 4096 <= Limits.bodyBytes ? $0 : nil }
         if result == nil, entry.record?.result?.detached != nil { cursor.counts.missingResults &+= 1 }
-        line(count(entry)) { object in
+        writeLine(countEntry(entry)) { object in
             if case .key(let binding) = entry {
                 object.put(.id, binding.task)
                 object.put(.key, binding.name.key)
             } else {
-                object.put(.id, entry.record?.id ?? entry.place.id)
+                object.put(.id, entry.record?.id ?? entry.position.id)
             }
             if let record = entry.record {
                 object.put(.taskType, record.spec.type)
                 object.put(.queue, record.spec.queue)
                 object.put(.status, record.status.name)
             }
-            if case .step = entry { object.put(.workflow, entry.place.id) }
-            object.put(.data) { $0.quoted(data) }
+            if case .step = entry { object.put(.workflow, entry.position.id) }
+            object.put(.data) { $0.writeQuoted(data) }
             // JSON has line ends only between its values.
-            if let result { object.put(.result) { $0.raw(result.map { $0 == 0x0A || $0 == 0x0D ? 0x20 : $0 }) } }
+            if let result { object.put(.result) { $0.writeRaw(result.map { $0 == 0x0A || $0 == 0x0D ? 0x20 : $0 }) } }
         }
     }
 
     /// - Returns: the kind of its line.
-    private mutating func count(_ entry: BackupEntry) -> String {
+    private mutating func countEntry(_ entry: BackupEntry) -> String {
         switch entry {
         case .key:
             cursor.counts.keys &+= 1
@@ -117,10 +117,10 @@ struct BackupWriter {
         case .task, .step:
             cursor.counts.tasks &+= 1
             return "task"
-        case .opening:
+        case .workflowHeader:
             cursor.counts.workflows &+= 1
             return "workflow"
-        case .closing: return "workflow_end"
+        case .workflowTrailer: return "workflow_end"
         }
     }
 
@@ -128,11 +128,11 @@ struct BackupWriter {
         cursor.checksum.update(json.bytes[...])
         guard isLast else {
             let next = cursor.text
-            json.raw(Self.more(next))
+            json.writeRaw(Self.continuationLine(next))
             return BackupPage(lines: json.bytes, next: next)
         }
         let (counts, checksum) = (cursor.counts, cursor.checksum)
-        line("end") {
+        writeLine("end") {
             $0.put(.settings, counts.settings)
             $0.put(.keys, counts.keys)
             $0.put(.tasks, counts.tasks)
@@ -146,10 +146,10 @@ struct BackupWriter {
 
 extension JSONWriter {
     /// Base64 needs no escape.
-    fileprivate mutating func quoted(_ base64: Data) {
-        raw("\"".utf8)
-        base64.withUnsafeBytes { raw($0) }
-        raw("\"".utf8)
+    fileprivate mutating func writeQuoted(_ base64: Data) {
+        writeRaw("\"".utf8)
+        base64.withUnsafeBytes { writeRaw($0) }
+        writeRaw("\"".utf8)
     }
 }
 

@@ -12,8 +12,8 @@ package enum OfflineBackupDecoder: BackupDecoder {
             case .task(let task), .step(let task):
                 contents.tasks[task.spec.queue, default: [:]][task.status.name, default: 0] += 1
             case .key: contents.keys += 1
-            case .opening: contents.workflows += 1
-            case .closing: break
+            case .workflowHeader: contents.workflows += 1
+            case .workflowTrailer: break
             }
         }
     }

@@ -28,7 +28,7 @@ extension OwnedQueue {
         }
     }
 
-    var backupComplaints: [String] {
+    var backupWarnings: [String] {
         backupHealth.compactMap { health in
             guard let outcomes = health.outcomes, outcomes.failures > 0 else { return nil }
             let count = outcomes.failures == 1 ? "backup" : "\(outcomes.failures) backups"
@@ -40,12 +40,12 @@ extension OwnedQueue {
         }
     }
 
-    func backupEnded(_ task: TaskRecord) {
+    func handleBackupFinished(_ task: TaskRecord) {
         guard let name = task.spec.firing?.schedule, let schedule = view?.settings.schedule(name),
             let home = view?.home(ofSchedule: name),
-            owner.countBackup(task, of: name, created: schedule.createdAt, in: home.id, at: node.now)
+            owner.recordBackupOutcome(task, of: name, created: schedule.createdAt, in: home.id, at: node.now)
         else { return }
-        turn()
+        scheduleTurn()
         guard task.status != .completed else { return }
         node.logger.error(
             "a scheduled backup failed",
@@ -56,7 +56,7 @@ extension OwnedQueue {
 extension [BackupHealth] {
     var metrics: [Metric] {
         func gauge(_ name: String, _ help: String, _ value: (BackupHealth) -> Double) -> Metric {
-            .split(name, .gauge, help, by: "schedule", map { ($0.schedule, value($0)) })
+            .labeled(name, .gauge, help, by: "schedule", map { ($0.schedule, value($0)) })
         }
         return [
             gauge("apus_backup_failures", "Scheduled backups that have failed since the last successful one.") {

@@ -35,37 +35,37 @@ struct StoredJournal {
     static func leaveOut(_ records: [StoredLedgers.Unreadable], of volume: any Volume) throws {
         let known = String(decoding: try volume.read(leftOutFile, upTo: Limits.leftOutBytes) ?? [], as: UTF8.self)
         let lines = records.map { "\($0.segment) \($0.offset)\n" }.joined()
-        try volume.replaceNow(leftOutFile, with: Array((known + lines).utf8))
+        try volume.replaceBlocking(leftOutFile, with: Array((known + lines).utf8))
     }
 
-    mutating func take(_ item: JournalItem) throws {
+    mutating func replay(_ item: JournalItem) throws {
         switch item {
-        case .snapshotBegan: ledgers.snapshotBegan()
-        case .snapshotEnded: ledgers.snapshotEnded()
+        case .snapshotBegan: ledgers.handleSnapshotStart()
+        case .snapshotEnded: ledgers.handleSnapshotEnd()
         case .record(let bytes, let format, let writtenAt, let position):
             // Ages were measured when it was written: this is that moment on the clock of this process.
             let age = Int64(clamping: wallClock).subtractingReportingOverflow(Int64(clamping: writtenAt))
             let then = now - .microseconds(max(0, age.partialValue))
             var reader = ByteReader(bytes, now: then, format: format)
-            func ledger() -> LedgerID? {
+            func ledgerID() -> LedgerID? {
                 var head = ByteReader(bytes, now: then, format: format)
-                return try? head.ledgerOfJournalRecord()  // Dropped: the record is read once more, and judged by that.
+                return try? head.readJournalRecordLedgerID()  // Dropped: the record is read once more, and judged by that.
             }
             // Before it is read: a gap in front of it may be all that is wrong, and its entries are kept.
             let isLeftOut = leftOut.contains(position)
-            if isLeftOut, let id = ledger() { ledgers.leaveOut(of: id) }
+            if isLeftOut, let id = ledgerID() { ledgers.allowGap(in: id) }
             do {
-                let record = try reader.journalRecord()
+                let record = try reader.readJournalRecord()
                 try reader.finish()
                 try ledgers.apply(record)
             } catch {
-                guard let id = ledger() else {
+                guard let id = ledgerID() else {
                     throw StoredNodeError(
                         "the journal record at \(position) is invalid (\(error)); run `apus journal inspect` to examine the "
                             + "journal, or `apus journal repair` to set it aside")
                 }
                 if isLeftOut { return }
-                ledgers.close(
+                ledgers.markUnreadable(
                     StoredLedgers.Unreadable(
                         ledger: id, segment: position.segment, offset: position.offset,
                         description: "the record at \(position) cannot be read (\(error))"))
@@ -78,8 +78,8 @@ extension StoredNode {
     /// The records that a start could not read, and whose ledgers it would close. Changes nothing.
     package static func unreadable(in volume: any Volume, owner: StoreHolder) throws -> [StoredLedgers.Unreadable] {
         var stored = try StoredJournal(volume, now: .zero, wallClock: 0)
-        try Journal.look(volume, identity: owner) { try stored.take($0) }
-        return stored.ledgers.closed
+        try Journal.replayReadOnly(volume, identity: owner) { try stored.replay($0) }
+        return stored.ledgers.unreadableLedgers
     }
 
     /// The next start goes on without these records. Others hold what is missing, perhaps: so the node's copies count no more, under a new
@@ -91,7 +91,7 @@ extension StoredNode {
         var random = SeededGenerator(seed: seed)
         identity.store = StoreID(random.next())
         // First the identity: a copy without a record never counts under the old one.
-        try volume.replaceNow(identityFile, with: identity.fileBytes())
+        try volume.replaceBlocking(identityFile, with: identity.fileBytes())
         try StoredJournal.leaveOut(records, of: volume)
     }
 }

@@ -31,7 +31,7 @@ package struct StoredNode: Sendable {
     /// With the generation of this start.
     package let record: VoterRecord
     /// The last one that the folder knew of before; nil: it was empty.
-    let former: Generation?
+    let previousGeneration: Generation?
     /// The copies that the journal holds.
     package let ledgers: [LedgerCopy]
     /// Ledgers of which it holds what cannot be read.
@@ -52,7 +52,7 @@ package struct StoredNode: Sendable {
         var random = SeededGenerator(seed: seed)
         var identity: DiskIdentity
         var record: VoterRecord
-        var former: Generation?
+        var previousGeneration: Generation?
         if let bytes = try volume.read(Self.identityFile, upTo: Limits.identityBytes) {
             identity = try DiskIdentity(bytes)
             guard identity.name == configuration.name else {
@@ -66,14 +66,14 @@ package struct StoredNode: Sendable {
                         + "\(configuration.cluster); start with --cluster \(identity.cluster), or use a different directory"
                 )
             }
-            if identity.isSetBack { throw StoredNodeError(Self.setBack) }
+            if identity.isOutdated { throw StoredNodeError(Self.outdatedCopyMessage) }
             guard let view = try volume.read(Self.viewFile, upTo: Limits.frameBytes) else {
                 throw StoredNodeError(
                     "the file `view` is missing from a data directory that was used before; restore it, or start as a new node with an "
                         + "empty directory (this node's replicas and vote are then lost)")
             }
             record = try VoterRecord(fileBytes: view)
-            former = record.generation
+            previousGeneration = record.generation
         } else {
             identity = DiskIdentity(
                 name: configuration.name, cluster: configuration.cluster, disk: StoreID(random.next()),
@@ -86,7 +86,7 @@ package struct StoredNode: Sendable {
         var stored = try StoredJournal(volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970)
         func recover() throws -> RecoveredJournal {
             let owner = StoreHolder(name: configuration.name, store: identity.journal ?? identity.store)
-            return try Journal.recover(volume, identity: owner) { try stored.take($0) }
+            return try Journal.recover(volume, identity: owner) { try stored.replay($0) }
         }
         var recovered = try recover()
         if recovered.isNew, record.view != nil {
@@ -94,19 +94,19 @@ package struct StoredNode: Sendable {
             // identity are not here.
             identity.store = StoreID(random.next())
             identity.journal = nil
-            try Journal.clear(volume, recovered)
+            try Journal.removePreparedSegments(volume, recovered)
             // Its places are those of the journal that is gone.
             if try volume.list().contains(StoredJournal.leftOutFile) {
-                try volume.performNow([.remove(StoredJournal.leftOutFile), .syncFolder])
+                try volume.performBlocking([.remove(StoredJournal.leftOutFile), .syncDirectory])
             }
             stored = try StoredJournal(volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970)
             recovered = try recover()
             logger.warning("starting with an empty journal; this node must recover its tasks from other replicas")
         }
-        if let cut = recovered.cut {
+        if let cut = recovered.truncation {
             logger.notice("truncated an incomplete write at the end of the journal", metadata: ["journal": "\(cut)"])
         }
-        for ledger in stored.ledgers.closed {
+        for ledger in stored.ledgers.unreadableLedgers {
             logger.error(
                 "the replica of a ledger (task partition) is unreadable and was taken offline",
                 metadata: ["ledger": "\(ledger.ledger)", "reason": "\(ledger.description)"])
@@ -121,27 +121,27 @@ package struct StoredNode: Sendable {
                 ])
         }
         // First the record, then the identity that vouches for it.
-        try volume.replaceNow(Self.viewFile, with: record.fileBytes())
+        try volume.replaceBlocking(Self.viewFile, with: record.fileBytes())
         if try volume.read(Self.identityFile, upTo: Limits.identityBytes) != identity.fileBytes() {
-            try volume.replaceNow(Self.identityFile, with: identity.fileBytes())
+            try volume.replaceBlocking(Self.identityFile, with: identity.fileBytes())
         }
         disk = identity.disk
         store = identity.store
         self.record = record
-        self.former = former
+        self.previousGeneration = previousGeneration
         ledgers = copies
-        closed = stored.ledgers.closed
+        closed = stored.ledgers.unreadableLedgers
         journal = recovered
         let files = try volume.list()
-        try volume.performNow(files.filter(ResultFile.isLeftOver).map { .remove($0) })
+        try volume.performBlocking(files.filter(ResultFile.isLeftOver).map { .remove($0) })
         results = files
-        workerTypes = WorkerTypes(try volume.read(WorkerRequests.file, upTo: Limits.workerTypesBytes) ?? [])
+        workerTypes = WorkerTypes(try volume.read(WorkerRequests.typesFileName, upTo: Limits.workerTypesBytes) ?? [])
     }
 }
 
 extension StoredNode {
     /// A folder of before: a copy, or a snapshot of a machine. What it has promised and acknowledged since is not in it.
-    static let setBack =
+    static let outdatedCopyMessage =
         "the data directory is an outdated copy: the cluster has seen a later start of this node, so its vote and "
         + "replicas cannot be trusted. Run `apus journal repair` to set the data aside and rejoin as an empty node. Never restore a "
         + "data directory from a snapshot or a file backup"
@@ -165,18 +165,18 @@ struct DiskIdentity: Hashable, Sendable {
     /// Under which the journal was written, if the store has got another identity since; nil: under that of the store.
     var journal: StoreID?
     /// See `StoredNode.setBack`.
-    var isSetBack: Bool
+    var isOutdated: Bool
 
-    init(name: NodeName, cluster: String, disk: StoreID, store: StoreID, isSetBack: Bool = false) {
+    init(name: NodeName, cluster: String, disk: StoreID, store: StoreID, isOutdated: Bool = false) {
         self.name = name
         self.cluster = cluster
         self.disk = disk
         self.store = store
-        self.isSetBack = isSetBack
+        self.isOutdated = isOutdated
     }
 
     func fileBytes() -> [UInt8] {
-        let mark = (journal.map { "journal \($0)\n" } ?? "") + (isSetBack ? "set-back 1\n" : "")
+        let mark = (journal.map { "journal \($0)\n" } ?? "") + (isOutdated ? "set-back 1\n" : "")
         return Array(
             "apus \(Self.format)\nname \(name)\ncluster \(cluster)\ndisk \(disk)\nstore \(store)\n\(mark)".utf8)
     }
@@ -206,7 +206,7 @@ struct DiskIdentity: Hashable, Sendable {
         }
         self.init(
             name: name, cluster: String(cluster), disk: StoreID(disk), store: StoreID(store),
-            isSetBack: values["set-back"] != nil)
+            isOutdated: values["set-back"] != nil)
         journal = values["journal"].flatMap { UInt64($0, radix: 16) }.map { StoreID($0) }
     }
 }

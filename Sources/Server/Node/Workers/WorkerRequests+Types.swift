@@ -6,85 +6,88 @@ import ApusWire
 /// Which types of tasks workers serve.
 extension WorkerRequests {
     /// In the node's folder.
-    static let file = "task-types"
+    static let typesFileName = "task-types"
 
     /// A worker serves them.
     ///
     /// - Parameter renewing: false: those that were served before keep their time.
     /// - Returns: those that the cluster has room for.
-    func serves(_ names: [String], renewing: Bool = true) -> [String] {
-        let (news, refused) = types.serve(names, at: node.timestamp, renewingAfter: renewing ? typeUpkeep : nil)
-        note(news)
+    func registerServedTypes(_ names: [String], renewing: Bool = true) -> [String] {
+        let (updates, rejected) = types.markServed(
+            names, at: node.timestamp, renewingAfter: renewing ? typeMaintenanceInterval : nil)
+        persistAndBroadcast(updates)
         // Its worker says them again with each request.
-        if !refused.isEmpty, refused != refusedTypes {
-            refusedTypes = refused
+        if !rejected.isEmpty, rejected != rejectedTypes {
+            rejectedTypes = rejected
             node.logger.warning(
                 "the maximum number of task types has been reached; rejecting new task types from workers",
                 metadata: [
-                    "first": "\(refused[0])", "count": "\(refused.count)", "limit": "\(Limits.workerTypes)",
+                    "first": "\(rejected[0])", "count": "\(rejected.count)", "limit": "\(Limits.workerTypes)",
                     "advice": "delete unused task types (DELETE /api/task-types/NAME)",
                 ])
         }
-        return refused.isEmpty ? names : names.filter { !refused.contains($0) }
+        return rejected.isEmpty ? names : names.filter { !rejected.contains($0) }
     }
 
     /// - Returns: false: there is no room for all of them.
-    func declare(_ names: [String]) -> Bool {
-        let (news, refused) = types.declare(names, at: node.timestamp)
-        note(news)
-        return refused.isEmpty
+    func declareTypes(_ names: [String]) -> Bool {
+        let (updates, rejected) = types.declare(names, at: node.timestamp)
+        persistAndBroadcast(updates)
+        return rejected.isEmpty
     }
 
     /// - Returns: false: no worker has served it.
-    func forget(_ type: String) -> Bool {
-        guard let news = types.forget(type, at: node.timestamp) else { return false }
-        note([news])
+    func deleteType(_ type: String) -> Bool {
+        guard let updates = types.delete(type, at: node.timestamp) else { return false }
+        persistAndBroadcast([updates])
         return true
     }
 
     /// Others may not have heard of these.
     var newTypes: [String] {
-        types.all.filter { !$0.isForgotten && node.timestamp - $0.at < Limits.newTypeAge }.map(\.name)
+        types.all.filter { !$0.isDeleted && node.timestamp - $0.at < Limits.newTypeAge }.map(\.name)
     }
 
-    var knownTypes: [WorkerTypes.Entry] { types.all.filter { !$0.isForgotten } }
+    var knownTypes: [WorkerTypes.Entry] { types.all.filter { !$0.isDeleted } }
 
-    func heard(of others: [WorkerTypes.Entry]) { note(types.merge(others)) }
+    func mergeTypes(_ others: [WorkerTypes.Entry]) { persistAndBroadcast(types.merge(others)) }
 
     /// Writes down what is new, and tells the others. Those who knew it say nothing more.
-    private func note(_ news: [WorkerTypes.Entry]) {
-        guard !news.isEmpty else { return }
+    private func persistAndBroadcast(_ updates: [WorkerTypes.Entry]) {
+        guard !updates.isEmpty else { return }
         node.taskTypesOfWorkers = types.served
-        node.volume.replace(Self.file, with: types.fileBytes) { [node] result in
+        node.volume.replace(Self.typesFileName, with: types.fileBytes) { [node] result in
             guard case .failure(let error) = result else { return }
             node.logger.warning(
                 "cannot save the list of task types", metadata: ["error": "\(error)"])
         }
-        for id in node.peers.values.sorted() { node.tell(.types, news, to: id) }
+        for id in node.peers.values.sorted() { node.notify(.workerTypes, updates, to: id) }
     }
 
-    func tellTypes(to peer: NodeID) {
-        if !types.all.isEmpty { node.tell(.types, types.all, to: peer) }
+    func sendTypes(to peer: NodeID) {
+        if !types.all.isEmpty { node.notify(.workerTypes, types.all, to: peer) }
     }
 
     // MARK: Upkeep
 
     /// How often old names are looked for, and how often it is news that a type is served.
-    private var typeUpkeep: Duration { min(.seconds(3600), node.configuration.typeMemory / 30) }
+    private var typeMaintenanceInterval: Duration { min(.seconds(3600), node.configuration.typeRetention / 30) }
 
-    func lookAfter() {
+    func runMaintenance() {
         guard !isStopped else { return }
-        node.forgetDeparted()
-        forgetIdleTypes()
-        upkeep = node.scheduler.schedule(after: typeUpkeep) { [self] in onLoop { $0.lookAfter() } }
+        node.expireDepartedNodes()
+        deleteIdleTypes()
+        maintenanceTimer = node.scheduler.schedule(after: typeMaintenanceInterval) { [self] in
+            onLoop { $0.runMaintenance() }
+        }
     }
 
     /// Types that no worker has served for long go, unless tasks of them are open anywhere. One that is wanted again comes back
     /// with its worker.
-    private func forgetIdleTypes() {
-        let idle = types.idle(for: node.configuration.typeMemory, at: node.timestamp)
-        guard !idle.isEmpty, !isLookingForUse else { return }
-        isLookingForUse = true
+    private func deleteIdleTypes() {
+        let idle = types.idleTypes(for: node.configuration.typeRetention, at: node.timestamp)
+        guard !idle.isEmpty, !isCheckingTypeUsage else { return }
+        isCheckingTypeUsage = true
         let service = NodeService(node)
         Task.detached(executorPreference: node.handlerExecutor) { [self, node] in
             var unused: [String] = []
@@ -92,24 +95,24 @@ extension WorkerRequests {
                 if await !service.isInUse(type) { unused.append(type) }
             }
             let found = unused
-            node.scheduler.execute { self.onLoop { $0.forget(found) } }
+            node.scheduler.execute { self.onLoop { $0.deleteType(found) } }
         }
     }
 
-    private func forget(_ unused: [String]) {
-        isLookingForUse = false
+    private func deleteType(_ unused: [String]) {
+        isCheckingTypeUsage = false
         // A worker may have come meanwhile.
-        let idle = Set(types.idle(for: node.configuration.typeMemory, at: node.timestamp))
-        for type in unused where idle.contains(type) && forget(type) {
+        let idle = Set(types.idleTypes(for: node.configuration.typeRetention, at: node.timestamp))
+        for type in unused where idle.contains(type) && deleteType(type) {
             node.logger.info(
                 "removed a task type that no worker has served recently", metadata: ["type": "\(type)"])
         }
     }
 
-    var figureOfTypes: TableFigure {
-        TableFigure(
-            "task_types", entries: types.served.count, limit: Limits.workerTypes, dropped: types.refused,
-            cure: "delete unused task types (DELETE /api/task-types/NAME)")
+    var typeTableStats: TableStats {
+        TableStats(
+            "task_types", entries: types.served.count, limit: Limits.workerTypes, dropped: types.rejectedCount,
+            remedy: "delete unused task types (DELETE /api/task-types/NAME)")
     }
 }
 
@@ -126,7 +129,7 @@ extension NodeService {
             if spec.type == type { return true }
         }
         let open = Set(TaskStatus.allCases.filter { !$0.isFinal })
-        let page = await tasks(TaskQuery(statuses: open, taskType: type, limit: 1))
+        let page = await tasks(matching: TaskQuery(statuses: open, taskType: type, limit: 1))
         return !page.tasks.isEmpty || !page.missing.isEmpty
     }
 }

@@ -13,15 +13,15 @@ import Synchronization
 /// The result is `{"name", "node", "bytes", "parts" or "file"}`, and `contents`: the last line of the backup.
 public final class BackupHandler: TaskHandler {
     public let taskType = TaskSpec.backupType
-    private let folder: String
+    private let directory: String
     private let client: OutboundHTTP
-    private let secrets: SecretFolder?
+    private let secrets: SecretDirectory?
     /// A node is made of its handlers, so it comes later.
     private let service = Mutex<(any ClusterService)?>(nil)
 
     /// - Parameter folder: all files lie below it.
-    public init(folder: String, client: OutboundHTTP, secrets: SecretFolder?) {
-        self.folder = folder
+    public init(directory: String, client: OutboundHTTP, secrets: SecretDirectory?) {
+        self.directory = directory
         self.client = client
         self.secrets = secrets
     }
@@ -35,59 +35,59 @@ public final class BackupHandler: TaskHandler {
             payload == .null ? .object([]) : payload, at: "payload", known: ["folder", "keep", "url", "headers"])
         let isUpload = fields.value("url") != nil
         if let other = (isUpload ? ["folder", "keep"] : ["headers"]).first(where: { fields.value($0) != nil }) {
-            throw fields.failure(other, isUpload ? "cannot be combined with \"url\"" : "requires \"url\"")
+            throw fields.fieldError(other, isUpload ? "cannot be combined with \"url\"" : "requires \"url\"")
         }
-        let first = try await page(after: nil)
+        let first = try await fetchPage(after: nil)
         let name = try BackupName(first)
-        var shelf: any BackupShelf =
+        var sink: any BackupSink =
             isUpload
-            ? try BackupUpload(name, fields, attempt, client, secrets)
-            : try BackupFolder(name, fields, attempt, below: folder)
+            ? try UploadBackupSink(name, fields, attempt, client, secrets)
+            : try DirectoryBackupSink(name, fields, attempt, below: directory)
         var (page, bytes) = (first, 0)
         while true {
-            try await shelf.add(page.lines)
+            try await sink.add(page.lines)
             bytes += page.lines.count
             guard let next = page.next else { break }
-            page = try await self.page(after: next)
+            page = try await self.fetchPage(after: next)
         }
         let last = page.lines.dropLast().split(separator: 0x0A).last ?? []
         let result: [JSONValue.Member] = [
             .init("name", .string(name.text)), .init("node", .string(attempt.node.rawValue)),
-            .init("bytes", .integer(Int64(bytes))), try await shelf.finish(),
+            .init("bytes", .integer(Int64(bytes))), try await sink.finish(),
             .init("contents", try JSONParser.parse(Array(last))),
         ]
         return JSONValue.object(result).bytes
     }
 
     /// Asks again during a takeover: a new attempt would begin with the first page.
-    private func page(after cursor: String?) async throws -> BackupPage {
+    private func fetchPage(after cursor: String?) async throws -> BackupPage {
         guard let service = service.withLock({ $0 }) else {
-            throw Self.failure("backups can run only inside a node process")
+            throw Self.backupError("backups can run only inside a node process")
         }
-        let deadline = ContinuousClock.now + Limits.pagePatience
+        let deadline = ContinuousClock.now + Limits.backupRetryTimeout
         while true {
             try Task.checkCancellation()
             do throws(BackupFailure) {
-                return try await service.export(after: cursor, onlySettings: false)
+                return try await service.exportBackup(after: cursor, onlySettings: false)
             } catch {
                 switch error {
-                case .unavailable(let reason): if ContinuousClock.now > deadline { throw Self.failure(reason) }
-                case .tooOld(let node):
-                    throw Self.failure("\(node) runs a version of Apus that does not support backups; upgrade it")
-                case .invalid, .refused, .full: throw Self.failure("\(error)")
+                case .unavailable(let reason): if ContinuousClock.now > deadline { throw Self.backupError(reason) }
+                case .memberTooOld(let node):
+                    throw Self.backupError("\(node) runs a version of Apus that does not support backups; upgrade it")
+                case .invalid, .rejected, .full: throw Self.backupError("\(error)")
                 }
             }
             try await Task.sleep(for: .milliseconds(500))
         }
     }
 
-    private static func failure(_ reason: String) -> HandlerError {
+    private static func backupError(_ reason: String) -> HandlerError {
         HandlerError(type: "backup_failed", message: reason, isRetryable: true)
     }
 }
 
 /// Where the pages of one backup go.
-protocol BackupShelf {
+protocol BackupSink {
     mutating func add(_ lines: [UInt8]) async throws
     /// - Returns: what the result says of it.
     mutating func finish() async throws -> JSONValue.Member

@@ -10,5 +10,5 @@ struct EchoHandler: TaskHandler {
         return attempt.payload
     }
 
-    func isBrief(_ spec: TaskSpec) -> Bool { spec.payload.count <= HandlerLimits.briefBytes }
+    func runsInline(_ spec: TaskSpec) -> Bool { spec.payload.count <= HandlerLimits.inlinePayloadBytes }
 }

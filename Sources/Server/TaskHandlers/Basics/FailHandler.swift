@@ -18,17 +18,17 @@ struct FailHandler: TaskHandler {
             known: ["message", "retryable", "times", "retry_after", RunRecord.fieldName])
         let message = try fields.string("message") ?? "failed on purpose"
         guard message.utf8.count <= Limits.errorBytes else {
-            throw fields.failure("message", "is longer than \(Limits.errorBytes) bytes")
+            throw fields.fieldError("message", "is longer than \(Limits.errorBytes) bytes")
         }
         let isRetryable = try fields.boolean("retryable") ?? true
         let times = try fields.integer("times", in: 0...HandlerLimits.failures)
-        let rest = try fields.number("retry_after", in: 0...Double(Limits.retryAfterMilliseconds) / 1000)
+        let retryAfterSeconds = try fields.number("retry_after", in: 0...Double(Limits.retryAfterMilliseconds) / 1000)
         try await RunRecord.write(attempt, to: try fields.string(RunRecord.fieldName))
         if let times, Int(attempt.number) > times {
             return JSONValue.object([.init("attempt", .integer(Int64(attempt.number)))]).bytes
         }
         throw HandlerError(
             type: "asked_to_fail", message: message, isRetryable: isRetryable,
-            retryAfter: rest.map { .milliseconds(Int64(($0 * 1000).rounded())) })
+            retryAfter: retryAfterSeconds.map { .milliseconds(Int64(($0 * 1000).rounded())) })
     }
 }

@@ -28,18 +28,18 @@ struct ForEachHandler: TaskHandler {
             try JSONParser.parse(attempt.payload), at: "payload",
             known: ["task_type", "items", "from", "then", "group"])
         guard let type = try fields.string("task_type") else {
-            throw fields.failure("task_type", "is required; set it to the type of the tasks to create")
+            throw fields.fieldError("task_type", "is required; set it to the type of the tasks to create")
         }
-        let items = try await items(fields, attempt)
+        let items = try await resolveItems(fields, attempt)
         var tasks = items.enumerated().map { index, item in
-            ChildTask(ref: Self.ref("\(index)", of: workflow.ref), taskType: type, payload: item.bytes)
+            ChildTask(ref: Self.childRef("\(index)", of: workflow.ref), taskType: type, payload: item.bytes)
         }
         var then = try fields.string("then").map {
-            ChildTask(ref: Self.ref("then", of: workflow.ref), taskType: $0, payload: Array("null".utf8))
+            ChildTask(ref: Self.childRef("then", of: workflow.ref), taskType: $0, payload: Array("null".utf8))
         }
-        let areMany = tasks.count >= Limits.workflowTasks || then != nil && tasks.count > Limits.dependencies
+        let requiresGroup = tasks.count >= Limits.workflowTasks || then != nil && tasks.count > Limits.dependencies
         var ids: [TaskID] = []
-        if let group = try group(fields) ?? (areMany ? workflow.ref : nil) {
+        if let group = try groupName(fields) ?? (requiresGroup ? workflow.ref : nil) {
             // Before any is added: the parts that came first would run.
             if let place = tasks.firstIndex(where: { $0.payload.count > Limits.payloadBytes }) {
                 throw HandlerError.invalidPayload(
@@ -49,13 +49,14 @@ struct ForEachHandler: TaskHandler {
                     """)
             }
             for place in tasks.indices { tasks[place].group = group }
-            for part in tasks.parts(within: Self.part, cost: { $0.payload.count + Self.taskBytes }) {
-                ids += try await add(Array(part), to: workflow)
-                attempt.progress(Double(ids.count) / Double(tasks.count), "\(ids.count) of \(tasks.count) tasks added")
+            for batch in tasks.parts(within: Self.batchBound, cost: { $0.payload.count + Self.taskOverheadBytes }) {
+                ids += try await addBatch(Array(batch), to: workflow)
+                attempt.reportProgress(
+                    Double(ids.count) / Double(tasks.count), "\(ids.count) of \(tasks.count) tasks added")
             }
             // It comes last, or it would find a group that has ended and is not whole.
             then?.afterGroup = group
-            if let then { ids += try await add([then], to: workflow) }
+            if let then { ids += try await addBatch([then], to: workflow) }
         } else {
             then?.dependsOn = Array(tasks.indices)
             if let then { tasks.append(then) }
@@ -64,50 +65,50 @@ struct ForEachHandler: TaskHandler {
         return JSONValue.object([.init("added", .array(ids.map { .string("\($0)") }))]).bytes
     }
 
-    private static let part = Bound(count: Limits.workflowTasks, bytes: Limits.workflowBytes)
+    private static let batchBound = Bound(count: Limits.workflowTasks, bytes: Limits.workflowBytes)
     /// More than a task takes beside its payload, with its names and keys.
-    private static let taskBytes = 2048
+    private static let taskOverheadBytes = 2048
 
     /// The owner may still be busy with the parts before. That should cost no retry.
-    private func add(_ part: [ChildTask], to workflow: WorkflowAccess) async throws -> [TaskID] {
-        for pause in HandlerLimits.partPauses {
+    private func addBatch(_ batch: [ChildTask], to workflow: WorkflowAccess) async throws -> [TaskID] {
+        for pause in HandlerLimits.batchRetryDelays {
             do throws(HandlerError) {
-                return try await workflow.add(part)
+                return try await workflow.add(batch)
             } catch {
                 guard error.isRetryable else { throw error }
             }
             try await Task.sleep(for: pause)
         }
-        return try await workflow.add(part)
+        return try await workflow.add(batch)
     }
 
-    private func group(_ fields: Fields) throws(HandlerError) -> String? {
+    private func groupName(_ fields: Fields) throws(HandlerError) -> String? {
         guard let name = try fields.string("group") else { return nil }
         guard (1...Limits.nameBytes).contains(name.utf8.count) else {
-            throw fields.failure("group", "must be 1 to \(Limits.nameBytes) bytes long, got \(name.utf8.count)")
+            throw fields.fieldError("group", "must be 1 to \(Limits.nameBytes) bytes long, got \(name.utf8.count)")
         }
         return name
     }
 
     /// Two long names that begin alike are told apart by a digest: the same step always gives the same refs.
-    static func ref(_ suffix: String, of step: String) -> String {
+    static func childRef(_ suffix: String, of step: String) -> String {
         let whole = "\(step)-\(suffix)"
         guard whole.utf8.count > Limits.nameBytes else { return whole }
         let digest = SHA256.digest(of: Array(step.utf8)).prefix(4).map { String($0, radix: 16) }.joined()
-        let rest = "~\(digest)-\(suffix)"
+        let tail = "~\(digest)-\(suffix)"
         var start = Substring(step)
-        while start.utf8.count + rest.utf8.count > Limits.nameBytes { start.removeLast() }
-        return start + rest
+        while start.utf8.count + tail.utf8.count > Limits.nameBytes { start.removeLast() }
+        return start + tail
     }
 
-    private func items(_ fields: Fields, _ attempt: TaskAttempt) async throws -> [JSONValue] {
+    private func resolveItems(_ fields: Fields, _ attempt: TaskAttempt) async throws -> [JSONValue] {
         let from = try fields.string("from")
         if let given = fields.value("items") {
-            guard from == nil else { throw fields.failure("from", "cannot be combined with \"items\"") }
-            return try list(given, "payload.items")
+            guard from == nil else { throw fields.fieldError("from", "cannot be combined with \"items\"") }
+            return try arrayItems(given, "payload.items")
         }
         guard attempt.parents.count == 1, let parent = attempt.parents.first else {
-            throw fields.failure(
+            throw fields.fieldError(
                 "items",
                 "is required unless the task has exactly one dependency; this task has \(attempt.parents.count)")
         }
@@ -115,14 +116,14 @@ struct ForEachHandler: TaskHandler {
             throw HandlerError.invalidPayload("dependency \(parent.id) returned no result")
         }
         let value = try JSONParser.parse(result)
-        guard let from else { return try list(value, "the result of task \(parent.id)") }
+        guard let from else { return try arrayItems(value, "the result of task \(parent.id)") }
         guard case .object(let members) = value, let member = members.last(where: { $0.name == from }) else {
             throw HandlerError.invalidPayload("the result of task \(parent.id) has no field \"\(from)\"")
         }
-        return try list(member.value, "field \"\(from)\" in the result of task \(parent.id)")
+        return try arrayItems(member.value, "field \"\(from)\" in the result of task \(parent.id)")
     }
 
-    private func list(_ value: JSONValue, _ place: String) throws(HandlerError) -> [JSONValue] {
+    private func arrayItems(_ value: JSONValue, _ place: String) throws(HandlerError) -> [JSONValue] {
         guard case .array(let items) = value else {
             throw .invalidPayload("\(place) is \(value.kind), expected an array")
         }

@@ -18,7 +18,7 @@ struct GatherHandler: TaskHandler {
         var cursor: TaskID?
         repeat {
             try Task.checkCancellation()
-            let page = try await attempt.reachedCluster().parents(of: attempt.id, after: cursor)
+            let page = try await attempt.requireCluster().parents(of: attempt.id, after: cursor)
             for step in page.parents {
                 let parent = ParentTask(
                     id: step.id, status: step.outcome?.end.name, result: step.outcome?.result,

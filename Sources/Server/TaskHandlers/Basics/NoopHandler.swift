@@ -11,5 +11,5 @@ struct NoopHandler: TaskHandler {
         return JSONValue.null.bytes
     }
 
-    func isBrief(_ spec: TaskSpec) -> Bool { spec.payload.count <= HandlerLimits.briefBytes }
+    func runsInline(_ spec: TaskSpec) -> Bool { spec.payload.count <= HandlerLimits.inlinePayloadBytes }
 }

@@ -22,9 +22,11 @@ struct DataHandler: TaskHandler {
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         let query = try await OffloadPool.shared.run { _ in try DataQuery(try JSONParser.parse(attempt.payload)) }
         var stored: [UInt8] = []
-        if let id = query.storedFile { stored = try await attempt.reachedCluster().file(id).bytes }
+        if let id = query.storedFile { stored = try await attempt.requireCluster().fetchFile(id).bytes }
         return try await OffloadPool.shared.run { [stored] flag in
-            try DataPipeline(query: query, folder: WorkFolder(attempt.workDirectory), flag: flag, stored: stored).run()
+            try DataPipeline(
+                query: query, workDirectory: WorkDirectory(attempt.workDirectory), flag: flag, stored: stored
+            ).run()
         }
     }
 }

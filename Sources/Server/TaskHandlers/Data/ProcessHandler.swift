@@ -26,7 +26,7 @@ struct ProcessHandler: TaskHandler {
         var isInLine = false
         var isInWord = false
         for character in text {
-            if characters % 4096 == 0 { try flag.check() }
+            if characters % 4096 == 0 { try flag.throwIfCancelled() }
             characters += 1
             if !character.isWhitespace, !isInWord { words += 1 }
             isInWord = !character.isWhitespace

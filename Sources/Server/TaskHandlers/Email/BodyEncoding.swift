@@ -4,7 +4,7 @@ import Foundation
 enum BodyEncoding {
     /// A text part's lines, and the name of their encoding: as they are if that is allowed, else quoted-printable or
     /// base64, whichever is shorter. Line ends of any kind become CRLF.
-    static func text(_ text: String) -> (name: String, lines: String) {
+    static func encodeText(_ text: String) -> (name: String, lines: String) {
         let normal = lines(of: text)
         let isPlain = normal.allSatisfy { line in
             line.count <= 76 && line.allSatisfy { (0x20...0x7E).contains($0) || $0 == 0x09 } && line.last != 0x20

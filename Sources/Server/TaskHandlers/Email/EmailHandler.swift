@@ -24,23 +24,23 @@ struct EmailHandler: TaskHandler {
     var taskType = "email"
     /// Nil: the outbox.
     var server: MailServer?
-    var secrets: SecretFolder?
+    var secrets: SecretDirectory?
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         let json = try await OffloadPool.shared.run { _ in try JSONParser.parse(attempt.payload) }
-        let files = try await files(of: json, attempt)
-        guard let server else { return try await store(json, files, attempt) }
+        let files = try await fetchAttachments(of: json, attempt)
+        guard let server else { return try await writeToOutbox(json, files, attempt) }
         let (payload, id, message, mask) = try await OffloadPool.shared.run { [secrets] _ in
-            var named = AttemptSecrets(secrets, for: attempt)
-            let payload = try EmailPayload(json, files: files) { value, place throws(HandlerError) in
-                try named.text(of: value, at: place, to: .email)
+            var attemptSecrets = AttemptSecrets(secrets, for: attempt)
+            let payload = try EmailPayload(json, files: files) { value, location throws(HandlerError) in
+                try attemptSecrets.resolve(value, at: location, for: .email)
             }
-            var shown = payload
-            shown.bcc = []
-            let writer = MessageWriter(payload: shown, task: attempt.id)
-            return (payload, writer.messageID, try Self.checked(writer.bytes()), named.mask)
+            var withoutBcc = payload
+            withoutBcc.bcc = []
+            let writer = MessageWriter(payload: withoutBcc, task: attempt.id)
+            return (payload, writer.messageID, try Self.checkingSize(writer.bytes()), attemptSecrets.mask)
         }
-        try await mask.hiding { try await server.send(message, payload) }
+        try await mask.maskingErrors { try await server.send(message, payload) }
         let recipients = payload.to.count + payload.cc.count + payload.bcc.count
         return JSONValue.object([
             .init("message_id", .string(id)), .init("server", .string(server.description)),
@@ -49,11 +49,11 @@ struct EmailHandler: TaskHandler {
     }
 
     /// No more of them are fetched than a message has room for.
-    private func files(of payload: JSONValue, _ attempt: TaskAttempt) async throws -> [TaskID: StoredFile] {
+    private func fetchAttachments(of payload: JSONValue, _ attempt: TaskAttempt) async throws -> [TaskID: StoredFile] {
         var files: [TaskID: StoredFile] = [:]
         var bytes = 0
         for id in EmailPayload.storedFiles(of: payload) {
-            if files[id] == nil { files[id] = try await attempt.reachedCluster().file(id) }
+            if files[id] == nil { files[id] = try await attempt.requireCluster().fetchFile(id) }
             bytes += files[id]?.bytes.count ?? 0
             guard bytes <= HandlerLimits.messageBytes else {
                 throw HandlerError(
@@ -65,7 +65,7 @@ struct EmailHandler: TaskHandler {
         return files
     }
 
-    private static func checked(_ message: [UInt8]) throws(HandlerError) -> [UInt8] {
+    private static func checkingSize(_ message: [UInt8]) throws(HandlerError) -> [UInt8] {
         guard message.count <= HandlerLimits.messageBytes else {
             throw HandlerError(
                 type: "too_large",
@@ -76,24 +76,25 @@ struct EmailHandler: TaskHandler {
         return message
     }
 
-    private func store(_ json: JSONValue, _ files: [TaskID: StoredFile], _ attempt: TaskAttempt) async throws -> [UInt8]
+    private func writeToOutbox(_ json: JSONValue, _ files: [TaskID: StoredFile], _ attempt: TaskAttempt) async throws
+        -> [UInt8]
     {
         try await OffloadPool.shared.run { flag in
-            let payload = try EmailPayload(json, files: files) { _, place throws(HandlerError) in
+            let payload = try EmailPayload(json, files: files) { _, location throws(HandlerError) in
                 throw HandlerError(
                     type: "no_mail_server",
                     message:
                         """
-                        \(place): secrets cannot be used in email on \(attempt.node), because without --smtp it \
+                        \(location): secrets cannot be used in email on \(attempt.node), because without --smtp it \
                         writes messages to an unencrypted outbox directory
                         """,
                     isRetryable: true)
             }
             let writer = MessageWriter(payload: payload, task: attempt.id)
-            let message = try Self.checked(writer.bytes())
-            try flag.check()
+            let message = try Self.checkingSize(writer.bytes())
+            try flag.throwIfCancelled()
             let path = "outbox/\(attempt.id).eml"
-            try WorkFolder(attempt.workDirectory).write(message, to: path, for: attempt)
+            try WorkDirectory(attempt.workDirectory).write(message, to: path, for: attempt)
             return JSONValue.object([
                 .init("message_id", .string(writer.messageID)),
                 .init("path", .string(path)),

@@ -28,55 +28,57 @@ struct EmailPayload: Sendable {
     var headers: [Header]
 
     /// What a header's value stands for that names a secret, by the value and its place.
-    typealias Reveal = (JSONValue, String) throws(HandlerError) -> String
+    typealias SecretResolver = (JSONValue, String) throws(HandlerError) -> String
 
     /// - Parameter files: those that `storedFiles` has named.
-    init(_ payload: JSONValue, files: [TaskID: StoredFile], reveal: Reveal) throws(HandlerError) {
+    init(_ payload: JSONValue, files: [TaskID: StoredFile], resolveSecret: SecretResolver) throws(HandlerError) {
         let fields = try Fields(
             payload, at: "payload",
             known: [
                 "to", "cc", "bcc", "from", "reply_to", "subject", "text", "body", "html", "attachments", "headers",
             ])
-        to = try Self.mailboxes("to", fields)
-        cc = try Self.mailboxes("cc", fields)
-        bcc = try Self.mailboxes("bcc", fields)
+        to = try Self.parseMailboxes("to", fields)
+        cc = try Self.parseMailboxes("cc", fields)
+        bcc = try Self.parseMailboxes("bcc", fields)
         let count = to.count + cc.count + bcc.count
-        guard count > 0 else { throw fields.failure("to", "is required unless cc or bcc is set") }
+        guard count > 0 else { throw fields.fieldError("to", "is required unless cc or bcc is set") }
         guard count <= HandlerLimits.recipients else {
             throw .invalidPayload("payload has \(count) recipients, but the limit is \(HandlerLimits.recipients)")
         }
         from = try Mailbox(try fields.string("from") ?? "apus@localhost", at: "payload.from")
-        replyTo = try Self.mailboxes("reply_to", fields)
+        replyTo = try Self.parseMailboxes("reply_to", fields)
         subject = try fields.string("subject") ?? ""
-        try Self.check(subject, "payload.subject")
+        try Self.validateHeaderValue(subject, "payload.subject")
         guard fields.value("text") == nil || fields.value("body") == nil else {
-            throw fields.failure("body", "is an alias for text; specify only one of them")
+            throw fields.fieldError("body", "is an alias for text; specify only one of them")
         }
         text = try fields.string(fields.value("body") == nil ? "text" : "body")
         html = try fields.string("html")
         attachments = []
         for (index, value) in try fields.array("attachments", upTo: HandlerLimits.attachments).enumerated() {
-            attachments.append(try Self.attachment(value, files, at: "payload.attachments[\(index)]"))
+            attachments.append(try Self.parseAttachment(value, files, at: "payload.attachments[\(index)]"))
         }
-        headers = try Self.headers(fields, reveal)
+        headers = try Self.parseHeaders(fields, resolveSecret)
     }
 
-    private static func mailboxes(_ name: String, _ fields: Fields) throws(HandlerError) -> [Mailbox] {
-        if case .string(let text) = fields.value(name) { return try Mailbox.list(text, at: "\(fields.place).\(name)") }
+    private static func parseMailboxes(_ name: String, _ fields: Fields) throws(HandlerError) -> [Mailbox] {
+        if case .string(let text) = fields.value(name) {
+            return try Mailbox.parseList(text, at: "\(fields.location).\(name)")
+        }
         var mailboxes: [Mailbox] = []
         for (index, text) in try fields.strings(name, upTo: HandlerLimits.recipients).enumerated() {
-            mailboxes += try Mailbox.list(text, at: "\(fields.place).\(name)[\(index)]")
+            mailboxes += try Mailbox.parseList(text, at: "\(fields.location).\(name)[\(index)]")
         }
         return mailboxes
     }
 
     /// Refuses what could begin a new header, and what is longer than headers may be.
-    private static func check(_ value: String, _ place: String) throws(HandlerError) {
+    private static func validateHeaderValue(_ value: String, _ location: String) throws(HandlerError) {
         guard value.utf8.count <= HandlerLimits.headerBytes else {
-            throw .invalidPayload("\(place) is longer than \(HandlerLimits.headerBytes) bytes")
+            throw .invalidPayload("\(location) is longer than \(HandlerLimits.headerBytes) bytes")
         }
         guard !value.unicodeScalars.contains(where: { $0.properties.generalCategory == .control }) else {
-            throw .invalidPayload("\(place) contains a control character, such as a line break")
+            throw .invalidPayload("\(location) contains a control character, such as a line break")
         }
     }
 
@@ -93,43 +95,43 @@ struct EmailPayload: Sendable {
         }
     }
 
-    private static func attachment(
-        _ value: JSONValue, _ files: [TaskID: StoredFile], at place: String
+    private static func parseAttachment(
+        _ value: JSONValue, _ files: [TaskID: StoredFile], at location: String
     ) throws(HandlerError) -> Attachment {
-        let fields = try Fields(value, at: place, known: ["filename", "content_type", "content_base64", "file_id"])
+        let fields = try Fields(value, at: location, known: ["filename", "content_type", "content_base64", "file_id"])
         let file = try fields.fileID().flatMap { files[$0] }
         let filename = try fields.required("filename", try fields.string("filename") ?? file?.name)
-        try check(filename, "\(place).filename")
+        try validateHeaderValue(filename, "\(location).filename")
         guard (1...HandlerLimits.displayNameBytes).contains(filename.utf8.count), filename != ".", filename != "..",
             !filename.contains("/"), !filename.contains("\\")
         else {
-            throw fields.failure(
+            throw fields.fieldError(
                 "filename", "must be 1 to \(HandlerLimits.displayNameBytes) bytes long and must not contain / or \\")
         }
         // The type of a file may have parameters, or be one that no single part can have.
-        let own = file.map { $0.contentType.prefix { $0 != ";" && $0 != " " }.lowercased() }
-        let fallback = own.flatMap { isOfOnePart($0) ? $0 : nil } ?? "application/octet-stream"
+        let storedType = file.map { $0.contentType.prefix { $0 != ";" && $0 != " " }.lowercased() }
+        let fallback = storedType.flatMap { isSinglePartType($0) ? $0 : nil } ?? "application/octet-stream"
         let contentType = try fields.string("content_type")?.lowercased() ?? fallback
-        guard isOfOnePart(contentType) else {
-            throw fields.failure(
+        guard isSinglePartType(contentType) else {
+            throw fields.fieldError(
                 "content_type",
                 "is \"\(contentType.prefix(100))\", expected a non-multipart media type such as image/png")
         }
         if let file {
             guard fields.value("content_base64") == nil else {
-                throw fields.failure("file_id", "cannot be combined with \"content_base64\"")
+                throw fields.fieldError("file_id", "cannot be combined with \"content_base64\"")
             }
             return Attachment(filename: filename, contentType: contentType, content: file.bytes)
         }
         let base64 = try fields.required("content_base64", try fields.string("content_base64"))
         guard let content = Data(base64Encoded: base64) else {
-            throw fields.failure(
+            throw fields.fieldError(
                 "content_base64", "is not valid base64 (RFC 4648, with padding and without line breaks)")
         }
         return Attachment(filename: filename, contentType: contentType, content: Array(content))
     }
 
-    private static func isOfOnePart(_ contentType: String) -> Bool {
+    private static func isSinglePartType(_ contentType: String) -> Bool {
         let parts = contentType.split(separator: "/", omittingEmptySubsequences: false)
         let isToken = { (part: Substring) in
             !part.isEmpty && part.utf8.count <= 63
@@ -138,33 +140,34 @@ struct EmailPayload: Sendable {
         return parts.count == 2 && parts.allSatisfy(isToken) && parts[0] != "multipart" && parts[0] != "message"
     }
 
-    private static func headers(_ fields: Fields, _ reveal: Reveal) throws(HandlerError) -> [Header] {
+    private static func parseHeaders(_ fields: Fields, _ resolveSecret: SecretResolver) throws(HandlerError) -> [Header]
+    {
         guard let value = fields.value("headers") else { return [] }
         guard case .object(let members) = value else {
-            throw fields.failure("headers", "is \(value.kind), expected an object of strings")
+            throw fields.fieldError("headers", "is \(value.kind), expected an object of strings")
         }
         guard members.count <= HandlerLimits.customHeaders else {
-            throw fields.failure("headers", "has more than \(HandlerLimits.customHeaders) fields")
+            throw fields.fieldError("headers", "has more than \(HandlerLimits.customHeaders) fields")
         }
         var headers: [Header] = []
         for member in members {
-            let place = "payload.headers.\(member.name.prefix(100))"
+            let location = "payload.headers.\(member.name.prefix(100))"
             let letters = member.name.utf8.allSatisfy { (0x21...0x7E).contains($0) && $0 != UInt8(ascii: ":") }
             guard letters, (1...60).contains(member.name.utf8.count) else {
                 throw .invalidPayload(
-                    "\(place): a header name must be 1 to 60 printable ASCII characters without spaces or colons")
+                    "\(location): a header name must be 1 to 60 printable ASCII characters without spaces or colons")
             }
             let name = member.name.lowercased()
             guard !reserved.contains(name), !name.hasPrefix("content-"), !name.hasPrefix("resent-") else {
-                throw .invalidPayload("\(place) is a reserved header and cannot be set")
+                throw .invalidPayload("\(location) is a reserved header and cannot be set")
             }
             let text: String
             switch member.value {
-            case .string(let said): text = said
-            case .object: text = try reveal(member.value, place)
-            default: throw .invalidPayload("\(place) is \(member.value.kind), expected a string")
+            case .string(let literal): text = literal
+            case .object: text = try resolveSecret(member.value, location)
+            default: throw .invalidPayload("\(location) is \(member.value.kind), expected a string")
             }
-            try check(text, place)
+            try validateHeaderValue(text, location)
             headers.append(Header(name: member.name, value: text))
         }
         return headers

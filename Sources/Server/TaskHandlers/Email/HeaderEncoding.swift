@@ -4,17 +4,17 @@ import Foundation
 enum HeaderEncoding {
     static let lineLength = 78
     /// What no line may exceed.
-    static let longestLine = 998
+    static let maxLineLength = 998
     /// Lines with encoded words (RFC 2047, section 2).
     static let encodedLineLength = 76
 
     /// Free text such as a subject: as it is, folded at spaces, if it is ASCII; else in encoded words. A long word, such as the
     /// id of a message in `References`, has a line of its own.
-    static func unstructured(_ name: String, _ value: String) -> String {
+    static func unstructuredHeader(_ name: String, _ value: String) -> String {
         let words = value.split(separator: " ", omittingEmptySubsequences: false)
         let isPlain =
             value.utf8.allSatisfy { (0x20...0x7E).contains($0) } && !value.contains("=?") && value.first != " "
-            && value.last != " " && words.allSatisfy { name.utf8.count + $0.utf8.count + 2 <= longestLine }
+            && value.last != " " && words.allSatisfy { name.utf8.count + $0.utf8.count + 2 <= maxLineLength }
         guard isPlain else { return fold("\(name):", encodedWords(value, after: name.utf8.count + 2)) }
         var lines = ["\(name):"]
         var length = name.utf8.count + 1
@@ -31,12 +31,12 @@ enum HeaderEncoding {
     }
 
     /// A list of mailboxes: a comma ends each line that another mailbox follows.
-    static func mailboxes(_ name: String, _ mailboxes: [Mailbox]) -> String {
+    static func mailboxListHeader(_ name: String, _ mailboxes: [Mailbox]) -> String {
         var header = "\(name):"
         var length = header.utf8.count
         for (index, mailbox) in mailboxes.enumerated() {
             let comma = index + 1 < mailboxes.count ? "," : ""
-            for part in parts(of: mailbox, comma) {
+            for part in unbreakableParts(of: mailbox, comma) {
                 if length + 1 + part.utf8.count > encodedLineLength, length > name.utf8.count + 1 {
                     header += "\r\n"
                     length = 0
@@ -49,12 +49,12 @@ enum HeaderEncoding {
     }
 
     /// What must stay on one line each.
-    private static func parts(of mailbox: Mailbox, _ comma: String) -> [String] {
+    private static func unbreakableParts(of mailbox: Mailbox, _ comma: String) -> [String] {
         guard !mailbox.name.isEmpty else { return [mailbox.address + comma] }
-        return phrase(mailbox.name) + ["<\(mailbox.address)>\(comma)"]
+        return encodedDisplayName(mailbox.name) + ["<\(mailbox.address)>\(comma)"]
     }
 
-    private static func phrase(_ name: String) -> [String] {
+    private static func encodedDisplayName(_ name: String) -> [String] {
         let isASCII = name.utf8.allSatisfy { (0x20...0x7E).contains($0) }
         guard isASCII, name.utf8.count <= 60, !name.contains("=?") else { return encodedWords(name, after: lineLength) }
         if name.utf8.allSatisfy({ Mailbox.isAtomCharacter($0) || $0 == 0x20 }), !name.contains("  ") { return [name] }
@@ -69,17 +69,17 @@ enum HeaderEncoding {
         // 12 characters surround base64, which takes 4 for 3 bytes.
         func capacity(_ length: Int) -> Int { (min(length, encodedLineLength - 1) - 12) / 4 * 3 }
         let first = capacity(encodedLineLength - column)
-        var room = first >= 12 ? first : capacity(encodedLineLength - 1)
+        var wordCapacity = first >= 12 ? first : capacity(encodedLineLength - 1)
         var words: [String] = []
         var bytes: [UInt8] = []
         func flush() {
             words.append("=?utf-8?B?\(Data(bytes).base64EncodedString())?=")
             bytes = []
-            room = capacity(encodedLineLength - 1)
+            wordCapacity = capacity(encodedLineLength - 1)
         }
         for scalar in text.unicodeScalars {
             let encoded = Array(String(scalar).utf8)
-            if bytes.count + encoded.count > room { flush() }
+            if bytes.count + encoded.count > wordCapacity { flush() }
             bytes += encoded
         }
         if !bytes.isEmpty || words.isEmpty { flush() }
@@ -94,7 +94,7 @@ enum HeaderEncoding {
 
     /// A parameter of a structured header, on lines of its own (RFC 2045 and RFC 2231): `;\r\n name="value"`, or in
     /// percent encoding, in numbered sections where one line does not hold it.
-    static func parameter(_ name: String, _ value: String) -> String {
+    static func encodedParameter(_ name: String, _ value: String) -> String {
         let isASCII = value.utf8.allSatisfy { (0x20...0x7E).contains($0) }
         let escaped = value.replacing("\\", with: "\\\\").replacing("\"", with: "\\\"")
         if isASCII, name.utf8.count + escaped.utf8.count <= lineLength - 6, !value.contains("=?") {

@@ -61,16 +61,17 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
         }
         let mail = Mail(
             message, from: payload.from.address, to: (payload.to + payload.cc + payload.bcc).map(\.address), by: url,
-            user: user, password: password, certificates: certificates, answerLimit: HandlerLimits.mailAnswer,
-            endLimit: HandlerLimits.mailEnd)
+            user: user, password: password, certificates: certificates, replyTimeout: HandlerLimits.mailReplyTimeout,
+            finalReplyTimeout: HandlerLimits.mailFinalReplyTimeout)
         let reply: MailReply
-        do throws(NoAnswer) {
+        do throws(TransferError) {
             reply = try await MailClient.send(mail)
         } catch {
             switch error {
             case .cancelled: throw CancellationError()
             case .timedOut(sent: false):
-                throw failure("timed out after \(HandlerLimits.mailAnswer.milliseconds / 1000)s without a response")
+                throw failure(
+                    "timed out after \(HandlerLimits.mailReplyTimeout.milliseconds / 1000)s without a response")
             case .timedOut(sent: true): throw failure("the message was sent, but the server did not confirm it in time")
             case .unknownHost: throw failure("cannot resolve the host name")
             case .refused(_, let reason), .unreachable(let reason), .insecure(let reason), .broken(let reason):
@@ -78,12 +79,12 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
             }
         }
         switch reply {
-        case .taken: return
+        case .accepted: return
         // 4xx: not now; 5xx: never (RFC 5321, section 4.2.1).
-        case .refused(let code, let text): throw failure(text, isRetryable: code < 500)
+        case .rejected(let code, let text): throw failure(text, isRetryable: code < 500)
         // The mail can still be sent once the operator has corrected the settings.
-        case .sessionRefused(let text): throw failure("\(text); check the credentials and the EHLO name in --smtp")
-        case .distrusted(let reason):
+        case .sessionRejected(let text): throw failure("\(text); check the credentials and the EHLO name in --smtp")
+        case .untrustedCertificate(let reason):
             throw failure(
                 "\(reason); "
                     + (certificates.map { "only the certificates in \($0) are trusted" }

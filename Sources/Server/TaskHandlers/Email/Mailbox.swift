@@ -12,12 +12,12 @@ struct Mailbox: Hashable, Sendable {
 
     var domain: Substring { address.split(separator: "@").last ?? "" }
 
-    init(_ text: String, at place: String) throws(HandlerError) {
-        func refusal(_ why: String) -> HandlerError {
-            .invalidPayload("\(place) is \"\(text.prefix(100))\": \(why)")
+    init(_ text: String, at location: String) throws(HandlerError) {
+        func invalidMailboxError(_ reason: String) -> HandlerError {
+            .invalidPayload("\(location) is \"\(text.prefix(100))\": \(reason)")
         }
         if text.unicodeScalars.contains(where: { $0.properties.generalCategory == .control }) {
-            throw refusal("it contains a control character")
+            throw invalidMailboxError("it contains a control character")
         }
         var trimmed = text[...]
         while trimmed.first == " " { trimmed.removeFirst() }
@@ -25,7 +25,7 @@ struct Mailbox: Hashable, Sendable {
         if trimmed.last == ">", let open = trimmed.lastIndex(of: "<") {
             address = String(trimmed[trimmed.index(after: open)...].dropLast())
             guard let name = Self.displayName(trimmed[..<open]) else {
-                throw refusal("the display name is not quoted correctly")
+                throw invalidMailboxError("the display name is not quoted correctly")
             }
             self.name = name
         } else {
@@ -33,15 +33,15 @@ struct Mailbox: Hashable, Sendable {
             name = ""
         }
         if name.utf8.count > HandlerLimits.displayNameBytes {
-            throw refusal("the display name is longer than \(HandlerLimits.displayNameBytes) bytes")
+            throw invalidMailboxError("the display name is longer than \(HandlerLimits.displayNameBytes) bytes")
         }
-        if let why = Self.fault(of: address) { throw refusal(why) }
+        if let reason = Self.validationError(of: address) { throw invalidMailboxError(reason) }
     }
 
     /// Several in one text, as people type them: `ann@example.com, Bob <bob@example.com>`.
     ///
     /// A comma or a semicolon divides them where an address is complete, so that `Doe, Ann <ann@example.com>` is one.
-    static func list(_ text: String, at place: String) throws(HandlerError) -> [Mailbox] {
+    static func parseList(_ text: String, at location: String) throws(HandlerError) -> [Mailbox] {
         var parts = [""]
         var isQuoted = false
         var isEscaped = false
@@ -56,7 +56,7 @@ struct Mailbox: Hashable, Sendable {
         }
         let given = parts.filter { !$0.allSatisfy { $0 == " " } }
         var mailboxes: [Mailbox] = []
-        for part in given.isEmpty ? [text] : given { mailboxes.append(try Mailbox(part, at: place)) }
+        for part in given.isEmpty ? [text] : given { mailboxes.append(try Mailbox(part, at: location)) }
         return mailboxes
     }
 
@@ -85,7 +85,7 @@ struct Mailbox: Hashable, Sendable {
     }
 
     /// What is wrong with an address; nil for a good one.
-    private static func fault(of address: String) -> String? {
+    private static func validationError(of address: String) -> String? {
         guard address.utf8.allSatisfy({ (0x21...0x7E).contains($0) }) else {
             return "the address must contain only printable ASCII characters and no spaces"
         }
@@ -97,7 +97,7 @@ struct Mailbox: Hashable, Sendable {
             return "the part before the @ is invalid or longer than 64 characters"
         }
         let labels = parts[1].utf8.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
-        guard parts[1].utf8.count <= 253, labels.allSatisfy(isLabel) else {
+        guard parts[1].utf8.count <= 253, labels.allSatisfy(isDomainLabel) else {
             return "the part after the @ is not a valid domain"
         }
         return nil
@@ -112,7 +112,7 @@ struct Mailbox: Hashable, Sendable {
         (0x30...0x39).contains(byte) || (0x41...0x5A).contains(byte) || (0x61...0x7A).contains(byte)
     }
 
-    private static func isLabel(_ label: Substring.UTF8View) -> Bool {
+    private static func isDomainLabel(_ label: Substring.UTF8View) -> Bool {
         guard let first = label.first, let last = label.last, label.count <= 63 else { return false }
         return isAlphanumeric(first) && isAlphanumeric(last)
             && label.allSatisfy { isAlphanumeric($0) || $0 == UInt8(ascii: "-") }

@@ -6,14 +6,14 @@ extension Fields {
     func fileID() throws(HandlerError) -> TaskID? {
         guard let text = try string("file_id") else { return nil }
         guard let id = TaskID(text) else {
-            throw failure("file_id", "is \"\(text.prefix(60))\", expected a file ID returned by POST /api/files")
+            throw fieldError("file_id", "is \"\(text.prefix(60))\", expected a file ID returned by POST /api/files")
         }
         return id
     }
 }
 
 extension TaskAttempt {
-    func reachedCluster() throws(HandlerError) -> any ClusterAccess {
+    func requireCluster() throws(HandlerError) -> any ClusterAccess {
         guard let cluster else {
             throw HandlerError(
                 type: "cluster_unavailable",

@@ -7,8 +7,8 @@ final class Descriptor: Sendable {
     let number: Int32
 
     /// Takes what `open` returned, right after it.
-    init(_ number: Int32, _ action: String, _ place: String) throws(HandlerError) {
-        guard number >= 0 else { throw Self.failure(action, place) }
+    init(_ number: Int32, _ action: String, _ location: String) throws(HandlerError) {
+        guard number >= 0 else { throw Self.errnoError(action, location) }
         self.number = number
     }
 
@@ -17,37 +17,37 @@ final class Descriptor: Sendable {
 
     /// What `errno` says. Whether trying again may help depends on it: a name that is wrong stays wrong, a full disk
     /// need not stay full.
-    static func failure(_ action: String, _ place: String) -> HandlerError {
+    static func errnoError(_ action: String, _ location: String) -> HandlerError {
         let code = errno
         let isPermanent = [ENOENT, ENOTDIR, ELOOP, EISDIR, ENAMETOOLONG, EACCES, EPERM, ENXIO].contains(code)
         let hint =
             switch code {
             case ELOOP, ENOTDIR: " (symbolic links are not followed)"
             case ETXTBSY: " (it is still being written)"
-            case EMFILE: " (\(OpenFiles.advice))"
+            case EMFILE: " (\(OpenFileLimit.advice))"
             default: ""
             }
         return HandlerError(
-            type: "file_error", message: "could not \(action) \(place): \(String(cString: strerror(code)))\(hint)",
+            type: "file_error", message: "could not \(action) \(location): \(String(cString: strerror(code)))\(hint)",
             isRetryable: !isPermanent)
     }
 
     /// Opens what stands in this folder under `name`.
-    func open(_ name: String, _ flags: Int32, mode: mode_t, _ place: String) throws(HandlerError) -> Descriptor {
-        try Descriptor(openat(number, name, flags, mode), "open", "\(place) (\(name))")
+    func open(_ name: String, _ flags: Int32, mode: mode_t, _ location: String) throws(HandlerError) -> Descriptor {
+        try Descriptor(openat(number, name, flags, mode), "open", "\(location) (\(name))")
     }
 
-    func regularFileSize(_ place: String) throws(HandlerError) -> Int {
+    func regularFileSize(_ location: String) throws(HandlerError) -> Int {
         var status = stat()
-        guard fstat(number, &status) == 0 else { throw Self.failure("stat", place) }
+        guard fstat(number, &status) == 0 else { throw Self.errnoError("stat", location) }
         guard status.st_mode & S_IFMT == S_IFREG else {
-            throw HandlerError(type: "file_error", message: "\(place) is not a regular file", isRetryable: false)
+            throw HandlerError(type: "file_error", message: "\(location) is not a regular file", isRetryable: false)
         }
         return Int(status.st_size)
     }
 
     /// As many bytes from `offset` on; fewer only at the end.
-    func read(_ count: Int, at offset: Int, _ place: String) throws(HandlerError) -> [UInt8] {
+    func read(_ count: Int, at offset: Int, _ location: String) throws(HandlerError) -> [UInt8] {
         var length = 0
         let bytes = [UInt8](unsafeUninitializedCapacity: count) { buffer, initialized in
             while length < count {
@@ -59,12 +59,12 @@ final class Descriptor: Sendable {
             }
             initialized = max(length, 0)
         }
-        guard length >= 0 else { throw Self.failure("read", place) }
+        guard length >= 0 else { throw Self.errnoError("read", location) }
         return bytes
     }
 
     /// Everything up to the end, which may have moved since the size was asked.
-    func read(upTo limit: Int, _ place: String) throws(HandlerError) -> [UInt8] {
+    func read(upTo limit: Int, _ location: String) throws(HandlerError) -> [UInt8] {
         var bytes: [UInt8] = []
         var chunk = [UInt8](repeating: 0, count: 1 << 18)
         while true {
@@ -72,25 +72,25 @@ final class Descriptor: Sendable {
             if count == 0 { return bytes }
             if count < 0 {
                 if errno == EINTR { continue }
-                throw Self.failure("read", place)
+                throw Self.errnoError("read", location)
             }
             bytes += chunk[..<count]
             guard bytes.count <= limit else {
                 throw HandlerError(
-                    type: "too_large", message: "\(place) grew beyond \(limit) bytes", isRetryable: false)
+                    type: "too_large", message: "\(location) grew beyond \(limit) bytes", isRetryable: false)
             }
         }
     }
 
-    func write(_ bytes: [UInt8], _ place: String) throws(HandlerError) {
-        var rest = bytes[...]
-        while !rest.isEmpty {
-            let count = rest.withUnsafeBytes { Foundation.write(number, $0.baseAddress, $0.count) }
+    func write(_ bytes: [UInt8], _ location: String) throws(HandlerError) {
+        var remaining = bytes[...]
+        while !remaining.isEmpty {
+            let count = remaining.withUnsafeBytes { Foundation.write(number, $0.baseAddress, $0.count) }
             if count < 0 {
                 if errno == EINTR { continue }
-                throw Self.failure("write", place)
+                throw Self.errnoError("write", location)
             }
-            rest = rest.dropFirst(count)
+            remaining = remaining.dropFirst(count)
         }
     }
 }

@@ -24,7 +24,7 @@ enum RunRecord {
         guard let name else { return }
         let line = Array("\(attempt.id) \(attempt.token) \(attempt.node)\n".utf8)
         try await OffloadPool.shared.run { _ in
-            try WorkFolder(attempt.workDirectory).append(
+            try WorkDirectory(attempt.workDirectory).append(
                 line, to: name, at: "payload.\(fieldName)", upTo: HandlerLimits.recordFileBytes)
         }
     }

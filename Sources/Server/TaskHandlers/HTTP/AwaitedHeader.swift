@@ -6,16 +6,16 @@ import ApusTaskLedger
 /// It has no results: no signature covers a header, and servers take few bytes of it. The receiver reads them at the cluster.
 enum AwaitedHeader {
     /// JSON in ASCII, with the latest ones that fit `HandlerLimits.awaitedHeaderBytes`. Nil: it has not waited for any.
-    static func text(of awaited: [Awaited]) -> String? {
-        var room = HandlerLimits.awaitedHeaderBytes - 1
-        let latest = awaited.map { entry($0) }.reversed().prefix { entry in
-            room -= entry.utf8.count + 1
-            return room >= 0
+    static func value(for awaited: [Awaited]) -> String? {
+        var remainingBytes = HandlerLimits.awaitedHeaderBytes - 1
+        let latest = awaited.map { encodeEntry($0) }.reversed().prefix { entry in
+            remainingBytes -= entry.utf8.count + 1
+            return remainingBytes >= 0
         }
         return latest.isEmpty ? nil : "[\(latest.reversed().joined(separator: ","))]"
     }
 
-    private static func entry(_ awaited: Awaited) -> String {
+    private static func encodeEntry(_ awaited: Awaited) -> String {
         var members: [JSONValue.Member] = [.init("id", .string("\(awaited.id)"))]
         if let signal = awaited.signal { members.append(.init("signal", .string(signal))) }
         members.append(.init("status", awaited.outcome.map { .string($0.end.name) } ?? .null))

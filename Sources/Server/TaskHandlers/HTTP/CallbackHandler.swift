@@ -26,7 +26,7 @@ struct CallbackHandler: TaskHandler {
                     "\(attempt.node) has no secret for signing webhooks; start it with the same "
                     + "--webhook-secrets as the other nodes", isRetryable: true)
         }
-        let members = try JSONParser.members(of: attempt.payload)
+        let members = try JSONParser.rawMembers(of: attempt.payload)
         guard let message = members["message"], let url = members["url"],
             // Dropped: the attempt fails with that.
             case .string(let text) = try JSONParser.parse(Array(url)), let address = try? WebAddress(text)
@@ -42,34 +42,34 @@ struct CallbackHandler: TaskHandler {
             .webhookSignature: secrets.signature(id: id, timestamp: seconds, body: body),
         ]
         let limit = Duration.milliseconds(Int64(TaskSpec.deliveryTimeout)) - .seconds(1)
-        let answer = try await client.exchange(.post, address, headers, body, within: limit)
-        guard (200...299).contains(answer.status) else {
-            let text = String(decoding: answer.body.prefix(HandlerLimits.quotedResponseBytes), as: UTF8.self)
+        let response = try await client.send(.post, address, headers, body, within: limit)
+        guard (200...299).contains(response.status) else {
+            let text = String(decoding: response.body.prefix(HandlerLimits.quotedResponseBytes), as: UTF8.self)
             throw HandlerError(
                 type: "http_status",
-                message: "POST \(address.withoutQuery) returned HTTP \(answer.status)"
+                message: "POST \(address.withoutQuery) returned HTTP \(response.status)"
                     + (text.isEmpty ? "" : ": \(text)"),
-                isRetryable: answer.status != 410,
-                retryAfter: [429, 502, 503, 504].contains(answer.status)
-                    ? RetryAfter.parse(answer.headers, now: RetryAfter.now) : nil)
+                isRetryable: response.status != 410,
+                retryAfter: [429, 502, 503, 504].contains(response.status)
+                    ? RetryAfter.parse(response.headers, now: RetryAfter.now) : nil)
         }
-        return Array("{\"status\":\(answer.status)}".utf8)
+        return Array("{\"status\":\(response.status)}".utf8)
     }
 }
 
 extension HTTPField.Name {
-    static let webhookID = constant("webhook-id")
-    static let webhookTimestamp = constant("webhook-timestamp")
-    static let webhookSignature = constant("webhook-signature")
-    static let taskType = constant("Apus-Task-Type")
-    static let taskLease = constant("Apus-Lease")
-    static let awaited = constant("Apus-Awaited")
-    static let idempotencyKey = constant("Idempotency-Key")
-    static let fencingToken = constant("Apus-Fencing-Token")
-    static let traceParent = constant("traceparent")
+    static let webhookID = validatedName("webhook-id")
+    static let webhookTimestamp = validatedName("webhook-timestamp")
+    static let webhookSignature = validatedName("webhook-signature")
+    static let taskType = validatedName("Apus-Task-Type")
+    static let taskLease = validatedName("Apus-Lease")
+    static let awaited = validatedName("Apus-Awaited")
+    static let idempotencyKey = validatedName("Idempotency-Key")
+    static let fencingToken = validatedName("Apus-Fencing-Token")
+    static let traceParent = validatedName("traceparent")
 
     /// A name that is a token, so that there always is one.
-    private static func constant(_ name: String) -> HTTPField.Name {
+    private static func validatedName(_ name: String) -> HTTPField.Name {
         guard let field = HTTPField.Name(name) else { preconditionFailure("\(name) is not a valid header name") }
         return field
     }

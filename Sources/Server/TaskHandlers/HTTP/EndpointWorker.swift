@@ -29,7 +29,7 @@ public actor EndpointWorker {
     private var name: NodeName
     private let logger: Logger
     /// Why there are no tasks now, as the log has it; nil: there may be some.
-    private var obstacle: String?
+    private var blocker: String?
     /// By lease. Nil: the receiver has it.
     private var held: [WorkerLease: Task<Void, Never>?] = [:]  // Bound: open tasks of the cluster.
 
@@ -56,7 +56,7 @@ public actor EndpointWorker {
         while !Task.isCancelled {
             let types = (service.settings?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
             guard let secrets, !types.isEmpty || !held.isEmpty else {
-                note(
+                logBlocker(
                     types.isEmpty
                         ? nil
                         : """
@@ -66,60 +66,63 @@ public actor EndpointWorker {
                 await Task.pause(for: HandlerLimits.endpointInterval)
                 continue
             }
-            if leases(of: name).count + HandlerLimits.posts > Limits.leasesOfWorker { name = Self.newName(at: service) }
+            if leases(of: name).count + HandlerLimits.concurrentEndpointRequests > Limits.leasesPerWorker {
+                name = Self.newName(at: service)
+            }
             for former in Set(held.keys.map(\.holder.name)).subtracting([name]).sorted() {
-                await ask(LeaseRequest(worker: former, taskTypes: [], limit: 0, holding: leases(of: former)), secrets)
+                await acquireLeases(
+                    LeaseRequest(worker: former, taskTypes: [], limit: 0, heldLeases: leases(of: former)), secrets)
             }
             let ours = leases(of: name)
-            let room = HandlerLimits.posts - held.values.count { $0 != nil }
+            let freeSlots = HandlerLimits.concurrentEndpointRequests - held.values.count { $0 != nil }
             // Not long, since there may be other types by then.
             let request = LeaseRequest(
-                worker: name, taskTypes: types, limit: types.isEmpty ? 0 : ours.count + max(0, room),
-                wait: HandlerLimits.endpointInterval, holding: ours)
-            if await !ask(request, secrets) { await Task.pause(for: HandlerLimits.endpointInterval) }
+                worker: name, taskTypes: types, limit: types.isEmpty ? 0 : ours.count + max(0, freeSlots),
+                wait: HandlerLimits.endpointInterval, heldLeases: ours)
+            if await !acquireLeases(request, secrets) { await Task.pause(for: HandlerLimits.endpointInterval) }
         }
-        await finish()
+        await drainRequests()
     }
 
     /// - Returns: false: the node can give nothing now.
-    @discardableResult private func ask(_ request: LeaseRequest, _ secrets: WebhookSecrets) async -> Bool {
+    @discardableResult private func acquireLeases(_ request: LeaseRequest, _ secrets: WebhookSecrets) async -> Bool {
         var request = request
         request.isForEndpoints = true
-        switch await service.lease(request) {
+        switch await service.leaseTasks(request) {
         case .tasks(let tasks, let stopped):
-            note(nil)
+            logBlocker(nil)
             for stopped in stopped { held.removeValue(forKey: stopped.lease)??.cancel() }
-            for task in tasks { held[task.lease] = .some(Task { await post(task, secrets) }) }
+            for task in tasks { held[task.lease] = .some(Task { await runTask(task, secrets) }) }
             return true
         case .tooManyTypes:
-            note("the limit on task types has been reached; delete unused ones with DELETE /api/task-types/TYPE")
-        case .unavailable(let reason): note(reason)
+            logBlocker("the limit on task types has been reached; delete unused ones with DELETE /api/task-types/TYPE")
+        case .unavailable(let reason): logBlocker(reason)
         }
         return false
     }
 
     /// Logs why nothing is posted, once for each reason.
-    private func note(_ obstacle: String?) {
-        defer { self.obstacle = obstacle }
-        guard let obstacle, obstacle != self.obstacle else { return }
-        logger.warning("this node cannot deliver tasks to HTTP endpoints", metadata: ["reason": "\(obstacle)"])
+    private func logBlocker(_ blocker: String?) {
+        defer { self.blocker = blocker }
+        guard let blocker, blocker != self.blocker else { return }
+        logger.warning("this node cannot deliver tasks to HTTP endpoints", metadata: ["reason": "\(blocker)"])
     }
 
-    private func finish() async {
-        let deadline = ContinuousClock.now + HandlerLimits.postPatience
+    private func drainRequests() async {
+        let deadline = ContinuousClock.now + HandlerLimits.endpointShutdownTimeout
         while held.contains(where: { $0.value != nil }), .now < deadline {
             // This task is cancelled: a sleep in it would return at once.
             _ = await Task { await Task.pause(for: .milliseconds(20)) }.value
         }
-        let rest = held.filter { $0.value != nil }
-        for (_, post) in rest { post?.cancel() }
-        _ = await service.settle(rest.keys.map { ($0, .released) })
+        let unfinished = held.filter { $0.value != nil }
+        for (_, post) in unfinished { post?.cancel() }
+        _ = await service.reportOutcomes(unfinished.keys.map { ($0, .released) })
     }
 
-    private func post(_ task: LeasedTask, _ secrets: WebhookSecrets) async {
+    private func runTask(_ task: LeasedTask, _ secrets: WebhookSecrets) async {
         let outcome: LeaseOutcome
         do {
-            guard let result = try await answer(task, secrets) else {
+            guard let result = try await callEndpoint(task, secrets) else {
                 if held[task.lease] != nil { held[task.lease] = .some(nil) }
                 return
             }
@@ -127,7 +130,7 @@ public actor EndpointWorker {
         } catch let error as HandlerError {
             outcome = .failed(
                 TaskFailure(
-                    type: error.type, message: error.message.start(upTo: Limits.errorBytes),
+                    type: error.type, message: error.message.truncatedPrefix(maxBytes: Limits.errorBytes),
                     isRetryable: error.isRetryable,
                     retryAfter: error.retryAfter.map { UInt32(clamping: $0.milliseconds) }))
         } catch {
@@ -135,14 +138,14 @@ public actor EndpointWorker {
             outcome = .released
         }
         while held[task.lease] != nil {
-            if case .settled? = await service.settle([(task.lease, outcome)]).first { break }
+            if case .settled? = await service.reportOutcomes([(task.lease, outcome)]).first { break }
             guard await Task.pause(for: HandlerLimits.endpointInterval) else { break }
         }
         held[task.lease] = nil
     }
 
     /// - Returns: nil: the receiver will say later how it has ended.
-    private func answer(_ task: LeasedTask, _ secrets: WebhookSecrets) async throws -> [UInt8]? {
+    private func callEndpoint(_ task: LeasedTask, _ secrets: WebhookSecrets) async throws -> [UInt8]? {
         let (id, token) = ("\(task.lease.attempt.id)", task.lease.attempt.token)
         // Dropped: nobody wants the task posted any more.
         guard let text = service.settings?.type(task.spec.type).endpoint, let address = try? WebAddress(text) else {
@@ -155,13 +158,13 @@ public actor EndpointWorker {
             .idempotencyKey: id, .fencingToken: "\(token)", .taskType: task.spec.type, .taskLease: "\(task.lease)",
         ]
         if let trace = task.spec.labels["traceparent"] { headers[.traceParent] = trace }
-        headers[.awaited] = AwaitedHeader.text(of: task.awaited)
+        headers[.awaited] = AwaitedHeader.value(for: task.awaited)
         let limit = Duration.milliseconds(Int64(task.spec.timeout))
-        let answer = try await client.exchange(.post, address, headers, task.spec.payload, within: limit)
-        switch answer.status {
+        let response = try await client.send(.post, address, headers, task.spec.payload, within: limit)
+        switch response.status {
         case 202: return nil
         case 200...299:
-            guard !answer.isCut else {
+            guard !response.isTruncated else {
                 throw HandlerError(
                     type: "result_too_large",
                     message: """
@@ -170,16 +173,16 @@ public actor EndpointWorker {
                         """,
                     isRetryable: false)
             }
-            if answer.body.isEmpty { return Array("null".utf8) }
-            return JSONParser.result(of: answer.body)
+            if response.body.isEmpty { return Array("null".utf8) }
+            return JSONParser.taskResult(from: response.body)
         default:
-            let text = String(decoding: answer.body.prefix(HandlerLimits.quotedResponseBytes), as: UTF8.self)
+            let text = String(decoding: response.body.prefix(HandlerLimits.quotedResponseBytes), as: UTF8.self)
             throw HandlerError(
                 type: "http_status",
-                message: "POST \(address.withoutQuery) returned HTTP \(answer.status)"
+                message: "POST \(address.withoutQuery) returned HTTP \(response.status)"
                     + (text.isEmpty ? "" : ": \(text)"),
-                isRetryable: [408, 425, 429].contains(answer.status) || answer.status >= 500,
-                retryAfter: RetryAfter.parse(answer.headers, now: RetryAfter.now))
+                isRetryable: [408, 425, 429].contains(response.status) || response.status >= 500,
+                retryAfter: RetryAfter.parse(response.headers, now: RetryAfter.now))
         }
     }
 }

@@ -32,30 +32,30 @@ import HTTPTypes
 struct HTTPHandler: TaskHandler {
     let taskType = "http"
     let client: OutboundHTTP
-    var secrets: SecretFolder?
+    var secrets: SecretDirectory?
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        var named = AttemptSecrets(secrets, for: attempt)
-        let request = try HTTPRequest(attempt, try await ResultPlaces.filled(attempt), &named)
-        let mask = named.mask
-        return try await mask.hiding { try await ask(request, mask) }
+        var attemptSecrets = AttemptSecrets(secrets, for: attempt)
+        let request = try HTTPRequest(attempt, try await ResultPlaceholders.filledPayload(of: attempt), &attemptSecrets)
+        let mask = attemptSecrets.mask
+        return try await mask.maskingErrors { try await sendFollowingRedirects(request, mask) }
     }
 
-    private func ask(_ first: HTTPRequest, _ mask: SecretMask) async throws -> [UInt8] {
+    private func sendFollowingRedirects(_ first: HTTPRequest, _ mask: SecretMask) async throws -> [UInt8] {
         var request = first
         let deadline = ContinuousClock.now + request.timeout
         var redirects = 0
         while true {
-            var answer = try await client.exchange(
+            var response = try await client.send(
                 request.method, request.address, request.headers, request.body,
                 within: max(deadline - ContinuousClock.now, .milliseconds(1)))
-            answer.body = mask.applied(to: answer.body, isCut: answer.isCut)
-            if request.expected?.contains(answer.status) ?? (200...299).contains(answer.status) {
-                return Self.result(answer, mask)
+            response.body = mask.applied(to: response.body, isTruncated: response.isTruncated)
+            if request.expected?.contains(response.status) ?? (200...299).contains(response.status) {
+                return Self.encodeResult(response, mask)
             }
-            guard [301, 302, 303, 307, 308].contains(answer.status),
-                let location = answer.headers[.location]
-            else { throw Self.failure(answer, request) }
+            guard [301, 302, 303, 307, 308].contains(response.status),
+                let location = response.headers[.location]
+            else { throw Self.statusError(response, request) }
             redirects += 1
             guard redirects <= HandlerLimits.redirects else {
                 throw HandlerError(
@@ -63,12 +63,12 @@ struct HTTPHandler: TaskHandler {
                     message: "stopped at \(request.address.withoutQuery) after \(HandlerLimits.redirects) redirects",
                     isRetryable: false)
             }
-            request.follow(answer.status, to: try Self.next(location, of: request))
+            request.followRedirect(response.status, to: try Self.redirectTarget(location, of: request))
         }
     }
 
-    private static func next(_ location: String, of request: HTTPRequest) throws(HandlerError) -> WebAddress {
-        func refused(_ what: String) -> HandlerError {
+    private static func redirectTarget(_ location: String, of request: HTTPRequest) throws(HandlerError) -> WebAddress {
+        func redirectError(_ what: String) -> HandlerError {
             HandlerError(
                 type: "redirect_refused",
                 message: "cannot follow the redirect from \(request.address.withoutQuery): the target URL \(what)",
@@ -76,58 +76,58 @@ struct HTTPHandler: TaskHandler {
         }
         let next: WebAddress
         do throws(WebAddress.Invalid) {
-            next = try request.address.following(location)
+            next = try request.address.resolvingRedirect(location)
         } catch {
-            throw refused(error.description)
+            throw redirectError(error.description)
         }
         guard next.isSecure || !request.address.isSecure else {
-            throw refused("would downgrade the connection from HTTPS to HTTP")
+            throw redirectError("would downgrade the connection from HTTPS to HTTP")
         }
         return next
     }
 
-    private static func failure(_ answer: Answer, _ request: HTTPRequest) -> HandlerError {
-        let text = String(decoding: answer.body.prefix(HandlerLimits.quotedResponseBytes), as: UTF8.self)
-        let isRetryable = [408, 409, 425, 429].contains(answer.status) || answer.status >= 500
+    private static func statusError(_ response: OutboundResponse, _ request: HTTPRequest) -> HandlerError {
+        let text = String(decoding: response.body.prefix(HandlerLimits.quotedResponseBytes), as: UTF8.self)
+        let isRetryable = [408, 409, 425, 429].contains(response.status) || response.status >= 500
         return HandlerError(
             type: "http_status",
-            message: "\(request.method.rawValue) \(request.address.withoutQuery) returned HTTP \(answer.status)"
+            message: "\(request.method.rawValue) \(request.address.withoutQuery) returned HTTP \(response.status)"
                 + (text.isEmpty ? "" : ": \(text)"), isRetryable: isRetryable,
-            retryAfter: [429, 503].contains(answer.status)
-                ? RetryAfter.parse(answer.headers, now: RetryAfter.now) : nil)
+            retryAfter: [429, 503].contains(response.status)
+                ? RetryAfter.parse(response.headers, now: RetryAfter.now) : nil)
     }
 
-    private static func result(_ answer: Answer, _ mask: SecretMask) -> [UInt8] {
+    private static func encodeResult(_ response: OutboundResponse, _ mask: SecretMask) -> [UInt8] {
         var headers: [JSONValue.Member] = []
         var size = 0
-        for field in answer.headers {
+        for field in response.headers {
             let (name, value) = (field.name.canonicalName, mask.applied(to: field.value))
             size += name.utf8.count + value.utf8.count
             guard size <= HandlerLimits.responseHeaderBytes else { break }
             if let known = headers.firstIndex(where: { $0.name == name }) {
-                headers[known].value = joined(headers[known].value, value, name)
+                headers[known].value = combinedHeaderValue(headers[known].value, value, name)
             } else {
                 headers.append(.init(name, .string(value)))
             }
         }
-        var result = Array("{\"status\":\(answer.status),\"headers\":".utf8) + JSONValue.object(headers).bytes
-        if answer.isCut { result += ",\"truncated\":true".utf8 }
-        let room = HandlerLimits.answeredBytes - result.count - 16
-        if isJSON(answer) {
-            result += ",\"body\":".utf8 + answer.body
-        } else if let text = String(validating: answer.body, as: UTF8.self),
-            case let encoded = JSONValue.string(text).bytes, encoded.count <= room
+        var result = Array("{\"status\":\(response.status),\"headers\":".utf8) + JSONValue.object(headers).bytes
+        if response.isTruncated { result += ",\"truncated\":true".utf8 }
+        let remainingBytes = HandlerLimits.httpResultBytes - result.count - 16
+        if isJSON(response) {
+            result += ",\"body\":".utf8 + response.body
+        } else if let text = String(validating: response.body, as: UTF8.self),
+            case let encoded = JSONValue.string(text).bytes, encoded.count <= remainingBytes
         {
             result += ",\"body\":".utf8 + encoded
         } else {
             result += ",\"body_base64\":".utf8
-            result += JSONValue.string(Data(answer.body).base64EncodedString()).bytes
+            result += JSONValue.string(Data(response.body).base64EncodedString()).bytes
         }
         return result + [UInt8(ascii: "}")]
     }
 
     /// The value of a field that came before, and another one. Cookies have commas of their own (RFC 9110, section 5.3).
-    private static func joined(_ first: JSONValue, _ next: String, _ name: String) -> JSONValue {
+    private static func combinedHeaderValue(_ first: JSONValue, _ next: String, _ name: String) -> JSONValue {
         switch first {
         case .string(let text) where name != "set-cookie": .string(text + ", " + next)
         case .array(let values): .array(values + [.string(next)])
@@ -135,10 +135,10 @@ struct HTTPHandler: TaskHandler {
         }
     }
 
-    private static func isJSON(_ answer: Answer) -> Bool {
-        guard !answer.isCut, let type = answer.headers[.contentType] else { return false }
+    private static func isJSON(_ response: OutboundResponse) -> Bool {
+        guard !response.isTruncated, let type = response.headers[.contentType] else { return false }
         let name = type.prefix { $0 != ";" }.lowercased()
         guard name.hasPrefix("application/json") || name.hasSuffix("+json") else { return false }
-        return (try? JSONParser.parse(answer.body)) != nil  // Dropped: the answer is that it is none.
+        return (try? JSONParser.parse(response.body)) != nil  // Dropped: the answer is that it is none.
     }
 }

@@ -12,11 +12,11 @@ import HTTPTypes
 /// - Environment variables that name proxies are not looked at.
 public final class OutboundHTTP: Sendable {
     private let client: HTTPClient
-    private let reach: OutboundReach
+    private let policy: OutboundPolicy
 
-    public init(reach: OutboundReach) throws {
-        client = try HTTPClient(name: "apus-outbound") { reach.refusal(of: $0) }
-        self.reach = reach
+    public init(policy: OutboundPolicy) throws {
+        client = try HTTPClient(name: "apus-outbound") { policy.rejectionReason(of: $0) }
+        self.policy = policy
     }
 
     /// Ends all connections. Nothing may be asked after this.
@@ -25,27 +25,27 @@ public final class OutboundHTTP: Sendable {
     /// One request, one answer.
     ///
     /// - Throws: `HandlerError` if there is none, or that it was cancelled.
-    func exchange(
+    func send(
         _ method: HTTPTypes.HTTPRequest.Method, _ address: WebAddress, _ headers: HTTPFields, _ body: [UInt8]?,
         within limit: Duration
-    ) async throws -> Answer {
-        do throws(NoAnswer) {
+    ) async throws -> OutboundResponse {
+        do throws(TransferError) {
             // In digits it need not even be tried; a kept connection would not be asked again either.
-            if let numeric = SocketIP(address.host), let reason = reach.refusal(of: numeric) {
+            if let numeric = SocketIP(address.host), let reason = policy.rejectionReason(of: numeric) {
                 throw .refused(address: address.host, reason: reason)
             }
-            return try await client.ask(
-                Question(
-                    method, address.description, headers: headers, body: body, limit: limit,
-                    answerBytes: HandlerLimits.responseBytes))
+            return try await client.send(
+                OutboundRequest(
+                    method, address.description, headers: headers, body: body, timeout: limit,
+                    maxResponseBytes: HandlerLimits.responseBytes))
         } catch {
             if case .cancelled = error { throw CancellationError() }
-            throw Self.failure(error, method, address, limit)
+            throw Self.handlerError(error, method, address, limit)
         }
     }
 
-    private static func failure(
-        _ error: NoAnswer, _ method: HTTPTypes.HTTPRequest.Method, _ address: WebAddress, _ limit: Duration
+    private static func handlerError(
+        _ error: TransferError, _ method: HTTPTypes.HTTPRequest.Method, _ address: WebAddress, _ limit: Duration
     ) -> HandlerError {
         let what = "\(method.rawValue) \(address.withoutQuery)"
         func unreachable(_ reason: String) -> HandlerError {

@@ -12,8 +12,8 @@ enum ImageCodec {
     static func render(
         _ bytes: [UInt8], _ request: ImageRequest, _ flag: CancellationFlag
     ) throws -> Encoded {
-        let plan = try plan(bytes, request)
-        try flag.check()
+        let plan = try planResize(bytes, request)
+        try flag.throwIfCancelled()
         var output = images_output()
         var order = images_order()
         order.width = Int32(plan.scaled.width)
@@ -34,7 +34,7 @@ enum ImageCodec {
         // Not retained: the flag is kept alive for the whole call, and C keeps nothing after it.
         order.context = Unmanaged.passUnretained(flag).toOpaque()
         try withExtendedLifetime(flag) {
-            try call { message in
+            try callLibrary { message in
                 bytes.withUnsafeBytes { images_render($0.baseAddress, $0.count, &order, &output, message) }
             }
         }
@@ -46,9 +46,9 @@ enum ImageCodec {
     }
 
     /// The size of the upright image, from its first bytes, and what becomes of it, both within their limits.
-    private static func plan(_ bytes: [UInt8], _ request: ImageRequest) throws -> ImageGeometry.Plan {
+    private static func planResize(_ bytes: [UInt8], _ request: ImageRequest) throws -> ImageGeometry.Plan {
         var header = images_header()
-        try call { message in
+        try callLibrary { message in
             bytes.withUnsafeBytes { images_probe($0.baseAddress, $0.count, &header, message) }
         }
         let stored = ImageGeometry.Size(width: Int(header.width), height: Int(header.height))
@@ -72,7 +72,7 @@ enum ImageCodec {
         )
     }
 
-    private static func call(_ function: (UnsafeMutablePointer<CChar>) -> images_status) throws {
+    private static func callLibrary(_ function: (UnsafeMutablePointer<CChar>) -> images_status) throws {
         var buffer = [CChar](repeating: 0, count: IMAGES_MESSAGE_BYTES)
         let status = buffer.withUnsafeMutableBufferPointer { buffer in
             // Never empty, so it has a base address; the other status says what to do if that ever changes.

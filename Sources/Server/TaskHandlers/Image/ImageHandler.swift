@@ -27,7 +27,7 @@ struct ImageHandler: TaskHandler {
             .init("width", .integer(Int64(image.size.width))),
             .init("height", .integer(Int64(image.size.height))),
             .init("bytes", .integer(Int64(image.bytes.count))),
-            try await place(image.bytes, request, attempt),
+            try await storeOutput(image.bytes, request, attempt),
         ]).bytes
     }
 
@@ -37,18 +37,18 @@ struct ImageHandler: TaskHandler {
         case .bytes(let bytes): input = { bytes }
         case .file(let name):
             input = {
-                try WorkFolder(attempt.workDirectory)
+                try WorkDirectory(attempt.workDirectory)
                     .read(name, at: "payload.input.file", upTo: HandlerLimits.inputFileBytes)
             }
         case .stored(let id):
-            let file = try await attempt.reachedCluster().file(id)
+            let file = try await attempt.requireCluster().fetchFile(id)
             input = { file.bytes }
         }
         return try await OffloadPool.shared.run { flag in try ImageCodec.render(try input(), request, flag) }
     }
 
     /// Puts the image where it is wanted, and says where that is.
-    private func place(
+    private func storeOutput(
         _ image: [UInt8], _ request: ImageRequest, _ attempt: TaskAttempt
     ) async throws -> JSONValue.Member {
         let name = "\(attempt.id).\(request.format.fileExtension)"
@@ -56,12 +56,12 @@ struct ImageHandler: TaskHandler {
         case .file:
             let path = "images/\(name)"
             try await OffloadPool.shared.run { _ in
-                try WorkFolder(attempt.workDirectory).write(image, to: path, for: attempt)
+                try WorkDirectory(attempt.workDirectory).write(image, to: path, for: attempt)
             }
             return .init("file", .string(path))
         case .stored:
             let file = StoredFile(image, contentType: "image/\(request.format.rawValue)", name: name)
-            let id = try await attempt.reachedCluster().store(file, for: UInt64(request.storedFor) * 1000)
+            let id = try await attempt.requireCluster().storeFile(file, for: UInt64(request.fileTTLSeconds) * 1000)
             return .init("file_id", .string("\(id)"))
         case .base64:
             guard image.count <= HandlerLimits.inlineImageBytes else {

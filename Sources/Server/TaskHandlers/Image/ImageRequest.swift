@@ -39,21 +39,23 @@ struct ImageRequest: Sendable {
     var quality: Int
     var destination: Destination
     /// Seconds for which the cluster keeps the image.
-    var storedFor: Int
+    var fileTTLSeconds: Int
 
     init(_ payload: JSONValue) throws(HandlerError) {
         let fields = try Fields(
             payload, at: "payload",
             known: ["operation", "input", "width", "height", "fit", "format", "quality", "output", "file_ttl"])
         operation = try fields.required("operation", try fields.choice("operation", Operation.self))
-        input = try Self.input(try fields.required("input", fields.value("input")))
+        input = try Self.parseInput(try fields.required("input", fields.value("input")))
         format = try fields.choice("format", Format.self) ?? .jpeg
         quality = try fields.integer("quality", in: 1...100) ?? 80
-        if fields.value("quality") != nil, format == .png { throw fields.failure("quality", "does not apply to PNG") }
+        if fields.value("quality") != nil, format == .png {
+            throw fields.fieldError("quality", "does not apply to PNG")
+        }
         destination = try fields.choice("output", Destination.self) ?? .file
-        storedFor = try fields.integer("file_ttl", in: 1...Limits.horizonSeconds) ?? 86_400
+        fileTTLSeconds = try fields.integer("file_ttl", in: 1...Limits.horizonSeconds) ?? 86_400
         if fields.value("file_ttl") != nil, destination != .stored {
-            throw fields.failure("file_ttl", "applies only to \"output\": \"file_id\"")
+            throw fields.fieldError("file_ttl", "applies only to \"output\": \"file_id\"")
         }
 
         let width = try fields.integer("width", in: 1...HandlerLimits.outputSide)
@@ -62,28 +64,28 @@ struct ImageRequest: Sendable {
         switch operation {
         case .convert:
             guard width == nil, height == nil, fit == nil else {
-                throw fields.failure(
+                throw fields.fieldError(
                     "operation",
                     "is \"convert\", which does not change the size; use \"resize\" with width, height and fit")
             }
         case .thumbnail, .resize:
             guard width != nil || height != nil else {
-                throw fields.failure("width", "is required unless height is set")
+                throw fields.fieldError("width", "is required unless height is set")
             }
             guard fit ?? .contain == .contain || (width != nil && height != nil) else {
-                throw fields.failure("fit", "requires both width and height when it is \"cover\" or \"fill\"")
+                throw fields.fieldError("fit", "requires both width and height when it is \"cover\" or \"fill\"")
             }
         }
         geometry = ImageGeometry(
             width: width, height: height, fit: fit ?? .contain, mayEnlarge: operation == .resize)
     }
 
-    private static func input(_ value: JSONValue) throws(HandlerError) -> Input {
+    private static func parseInput(_ value: JSONValue) throws(HandlerError) -> Input {
         let fields = try Fields(value, at: "payload.input", known: ["base64", "file", "file_id"])
         switch (try fields.string("base64"), try fields.string("file"), try fields.fileID()) {
         case (let text?, nil, nil):
             guard let data = Data(base64Encoded: text), !data.isEmpty else {
-                throw fields.failure(
+                throw fields.fieldError(
                     "base64", "is empty or not valid base64 (RFC 4648, with padding and without line breaks)")
             }
             return .bytes(Array(data))

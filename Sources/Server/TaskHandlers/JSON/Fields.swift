@@ -5,27 +5,28 @@ import ApusTaskExecution
 /// the nearest known name, and so is a value of another kind. A member that is `null` counts as absent.
 struct Fields {
     /// Where the object stands, for messages: `payload`, `payload.filter[2]`.
-    let place: String
+    let location: String
     private let members: [String: JSONValue]
 
-    init(_ value: JSONValue, at place: String, known: [String]) throws(HandlerError) {
+    init(_ value: JSONValue, at location: String, known: [String]) throws(HandlerError) {
         guard case .object(let members) = value else {
-            throw .invalidPayload("\(place) is \(value.kind), expected an object with \(known.joined(separator: ", "))")
+            throw .invalidPayload(
+                "\(location) is \(value.kind), expected an object with \(known.joined(separator: ", "))")
         }
         var table: [String: JSONValue] = [:]
         for member in members {
             guard known.contains(member.name) else {
                 let hint = nearestName(to: member.name, among: known).map { "did you mean \"\($0)\"?" }
                 let names = "valid fields: \(known.joined(separator: ", "))"
-                throw .invalidPayload("\(place) has an unknown field \"\(member.name)\"; \(hint ?? names)")
+                throw .invalidPayload("\(location) has an unknown field \"\(member.name)\"; \(hint ?? names)")
             }
             if member.value != .null { table[member.name] = member.value }
         }
-        self.place = place
+        self.location = location
         self.members = table
     }
 
-    func failure(_ name: String, _ what: String) -> HandlerError { .invalidPayload("\(place).\(name) \(what)") }
+    func fieldError(_ name: String, _ what: String) -> HandlerError { .invalidPayload("\(location).\(name) \(what)") }
 
     func value(_ name: String) -> JSONValue? { members[name] }
 
@@ -33,7 +34,7 @@ struct Fields {
         switch members[name] {
         case nil: return nil
         case .string(let text): return text
-        case .some(let other): throw failure(name, "is \(other.kind), expected a string")
+        case .some(let other): throw fieldError(name, "is \(other.kind), expected a string")
         }
     }
 
@@ -41,7 +42,7 @@ struct Fields {
         switch members[name] {
         case nil: return nil
         case .boolean(let value): return value
-        case .some(let other): throw failure(name, "is \(other.kind), expected true or false")
+        case .some(let other): throw fieldError(name, "is \(other.kind), expected true or false")
         }
     }
 
@@ -51,10 +52,10 @@ struct Fields {
         case nil: return nil
         case .integer(let value):
             guard let value = Int(exactly: value), range.contains(value) else {
-                throw failure(name, "is \(value), \(expected)")
+                throw fieldError(name, "is \(value), \(expected)")
             }
             return value
-        case .some(let other): throw failure(name, "is \(other.kind), \(expected)")
+        case .some(let other): throw fieldError(name, "is \(other.kind), \(expected)")
         }
     }
 
@@ -66,9 +67,9 @@ struct Fields {
         case .integer(let integer): value = Double(integer)
         case .number(let number): value = number
         case .numeral(let text): value = Double(text) ?? .infinity
-        case .some(let other): throw failure(name, "is \(other.kind), \(expected)")
+        case .some(let other): throw fieldError(name, "is \(other.kind), \(expected)")
         }
-        guard range.contains(value) else { throw failure(name, "is \(value), \(expected)") }
+        guard range.contains(value) else { throw fieldError(name, "is \(value), \(expected)") }
         return value
     }
 
@@ -78,10 +79,10 @@ struct Fields {
         case nil: return []
         case .array(let elements):
             guard elements.count <= limit else {
-                throw failure(name, "has \(elements.count) elements, but the limit is \(limit)")
+                throw fieldError(name, "has \(elements.count) elements, but the limit is \(limit)")
             }
             return elements
-        case .some(let other): throw failure(name, "is \(other.kind), expected an array")
+        case .some(let other): throw fieldError(name, "is \(other.kind), expected an array")
         }
     }
 
@@ -89,7 +90,7 @@ struct Fields {
         var strings: [String] = []
         for (index, element) in try array(name, upTo: limit).enumerated() {
             guard case .string(let text) = element else {
-                throw failure("\(name)[\(index)]", "is \(element.kind), expected a string")
+                throw fieldError("\(name)[\(index)]", "is \(element.kind), expected a string")
             }
             strings.append(text)
         }
@@ -103,14 +104,14 @@ struct Fields {
         guard let text = try string(name) else { return nil }
         guard let choice = Choice(rawValue: text) else {
             let names = Choice.allCases.map(\.rawValue).joined(separator: ", ")
-            throw failure(name, "is \"\(text)\", expected one of \(names)")
+            throw fieldError(name, "is \"\(text)\", expected one of \(names)")
         }
         return choice
     }
 
     /// A required member: what is read must be there.
     func required<Value>(_ name: String, _ value: Value?) throws(HandlerError) -> Value {
-        guard let value else { throw failure(name, "is required") }
+        guard let value else { throw fieldError(name, "is required") }
         return value
     }
 }

@@ -7,22 +7,22 @@ struct JSONParser {
     private var reader: JSONPullParser
     /// The value is handed on as it is spelled: what no reader of ours could hold is not refused.
     private var isVerbatim = false
-    private var handedOn: String?
+    private var verbatimMember: String?
 
     /// - Parameter name: of a member of the document whose value is only handed on.
-    static func parse(_ bytes: [UInt8], handingOn name: String? = nil) throws(HandlerError) -> JSONValue {
-        try read(bytes) { parser throws(JSONError) in
-            parser.handedOn = name
-            return try parser.document()
+    static func parse(_ bytes: [UInt8], verbatimMember name: String? = nil) throws(HandlerError) -> JSONValue {
+        try withParser(bytes) { parser throws(JSONError) in
+            parser.verbatimMember = name
+            return try parser.parseDocument()
         }
     }
 
     /// Documents one after the other, as JSON lines are, or only one.
-    static func documents(_ bytes: [UInt8]) throws(HandlerError) -> [JSONValue] {
-        try read(bytes, reportsLine: true) { parser throws(JSONError) in
+    static func parseDocuments(_ bytes: [UInt8]) throws(HandlerError) -> [JSONValue] {
+        try withParser(bytes, reportsLine: true) { parser throws(JSONError) in
             var values: [JSONValue] = []
             repeat {
-                values.append(try parser.value(depth: 0))
+                values.append(try parser.parseValue(depth: 0))
                 parser.reader.skipWhitespace()
             } while parser.reader.position < bytes.count
             return values
@@ -32,39 +32,39 @@ struct JSONParser {
     /// What a program or a server has answered, as a result: JSON as it is spelled, anything else as a text.
     ///
     /// Blanks around JSON go, and so does a byte-order mark, which no document may have in its middle.
-    static func result(of bytes: [UInt8]) -> [UInt8] {
+    static func taskResult(from bytes: [UInt8]) -> [UInt8] {
         var parser = JSONParser(bytes)
         parser.isVerbatim = true
         parser.reader.skipWhitespace()
         let start = parser.reader.position
         // Dropped: it is a text then.
-        guard (try? parser.document()) != nil, let last = bytes.lastIndex(where: { $0 > 0x20 }) else {
+        guard (try? parser.parseDocument()) != nil, let last = bytes.lastIndex(where: { $0 > 0x20 }) else {
             return JSONValue.string(String(decoding: bytes, as: UTF8.self)).bytes
         }
         return Array(bytes[start...last])
     }
 
     /// The members of a document that is an object, as they are spelled.
-    static func members(of bytes: [UInt8]) throws(HandlerError) -> [String: ArraySlice<UInt8>] {
-        try read(bytes) { parser throws(JSONError) in
+    static func rawMembers(of bytes: [UInt8]) throws(HandlerError) -> [String: ArraySlice<UInt8>] {
+        try withParser(bytes) { parser throws(JSONError) in
             var members: [String: ArraySlice<UInt8>] = [:]
             parser.isVerbatim = true
             try parser.forEachMember { parser, name throws(JSONError) in
                 parser.reader.skipWhitespace()
                 let start = parser.reader.position
-                _ = try parser.value(depth: 1)
+                _ = try parser.parseValue(depth: 1)
                 guard members.updateValue(bytes[start..<parser.reader.position], forKey: name) == nil else {
-                    throw parser.repeated(name)
+                    throw parser.duplicateFieldError(name)
                 }
             }
             return members
         }
     }
 
-    private init(_ bytes: [UInt8]) { reader = JSONPullParser(bytes, maximumDepth: Limits.handledDepth) }
+    private init(_ bytes: [UInt8]) { reader = JSONPullParser(bytes, maximumDepth: Limits.handlerJSONDepth) }
 
     /// - Parameter reportsLine: adds the line number to an error, for files that people edit.
-    private static func read<Value>(
+    private static func withParser<Value>(
         _ bytes: [UInt8], reportsLine: Bool = false, _ body: (inout JSONParser) throws(JSONError) -> Value
     ) throws(HandlerError) -> Value {
         var parser = JSONParser(bytes)
@@ -76,58 +76,58 @@ struct JSONParser {
         }
     }
 
-    private mutating func document() throws(JSONError) -> JSONValue {
-        let value = try value(depth: 0)
+    private mutating func parseDocument() throws(JSONError) -> JSONValue {
+        let value = try parseValue(depth: 0)
         try reader.finish()
         return value
     }
 
-    private mutating func value(depth: Int) throws(JSONError) -> JSONValue {
-        guard depth < Limits.handledDepth else {
-            throw reader.failure("nested deeper than \(Limits.handledDepth) levels")
+    private mutating func parseValue(depth: Int) throws(JSONError) -> JSONValue {
+        guard depth < Limits.handlerJSONDepth else {
+            throw reader.syntaxError("nested deeper than \(Limits.handlerJSONDepth) levels")
         }
         switch try reader.peek() {
-        case .object: return .object(try members(depth: depth))
-        case .array: return .array(try elements(depth: depth))
-        case .string: return .string(try reader.string())
-        case .boolean: return .boolean(try spelling() == "true")
+        case .object: return .object(try parseMembers(depth: depth))
+        case .array: return .array(try parseElements(depth: depth))
+        case .string: return .string(try reader.readString())
+        case .boolean: return .boolean(try readRawValue() == "true")
         case .null:
             try reader.skipValue()
             return .null
         case .number:
-            let text = try spelling()
+            let text = try readRawValue()
             if let value = JSONValue.number(written: text, .integer) { return value }
-            guard isVerbatim else { throw reader.failure("the number \(text) is out of range") }
+            guard isVerbatim else { throw reader.syntaxError("the number \(text) is out of range") }
             return .numeral(text)
         }
     }
 
-    private mutating func spelling() throws(JSONError) -> String {
+    private mutating func readRawValue() throws(JSONError) -> String {
         let range = try reader.skipValue()
         return String(decoding: reader.bytes[range], as: UTF8.self)
     }
 
-    private mutating func elements(depth: Int) throws(JSONError) -> [JSONValue] {
+    private mutating func parseElements(depth: Int) throws(JSONError) -> [JSONValue] {
         var elements: [JSONValue] = []
         var isFirst = true
         try reader.beginArray()
-        while try reader.nextElement(isFirst: &isFirst) { elements.append(try value(depth: depth + 1)) }
+        while try reader.nextElement(isFirst: &isFirst) { elements.append(try parseValue(depth: depth + 1)) }
         return elements
     }
 
-    private mutating func members(depth: Int) throws(JSONError) -> [JSONValue.Member] {
+    private mutating func parseMembers(depth: Int) throws(JSONError) -> [JSONValue.Member] {
         var members: [JSONValue.Member] = []
         var names: Set<ExactText> = []
         try forEachMember { parser, name throws(JSONError) in
             guard names.insert(ExactText(name)).inserted || parser.isVerbatim else {
-                var error = parser.repeated(name)
+                var error = parser.duplicateFieldError(name)
                 // The reader is past the colon already.
                 while parser.reader.bytes[error.offset - 1] != UInt8(ascii: "\"") { error.offset -= 1 }
                 throw error
             }
-            if depth == 0, name == parser.handedOn { parser.isVerbatim = true }
-            members.append(JSONValue.Member(name, try parser.value(depth: depth + 1)))
-            if depth == 0, name == parser.handedOn { parser.isVerbatim = false }
+            if depth == 0, name == parser.verbatimMember { parser.isVerbatim = true }
+            members.append(JSONValue.Member(name, try parser.parseValue(depth: depth + 1)))
+            if depth == 0, name == parser.verbatimMember { parser.isVerbatim = false }
         }
         return members
     }
@@ -139,13 +139,13 @@ struct JSONParser {
         while let name = try reader.nextKey(isFirst: &isFirst) { try read(&self, name) }
     }
 
-    private func repeated(_ name: String) -> JSONError {
-        reader.failure("duplicate field \"\(name)\"")
+    private func duplicateFieldError(_ name: String) -> JSONError {
+        reader.syntaxError("duplicate field \"\(name)\"")
     }
 
 }
 
 extension Limits {
     /// Nesting of what handlers read: a document that was accepted, in a message around it.
-    static let handledDepth = jsonDepth + 8
+    static let handlerJSONDepth = jsonDepth + 8
 }

@@ -41,15 +41,15 @@ enum JSONValue: Hashable, Sendable, JSONWritable {
 
     func write(to json: inout JSONWriter) {
         switch self {
-        case .null: json.null()
+        case .null: json.writeNull()
         case .boolean(let value): value.write(to: &json)
         case .integer(let value): value.write(to: &json)
         // The shortest digits that read back as the same value; `1.0` keeps its fraction.
-        case .number(let value): json.raw((value.isFinite ? value.description : "null").utf8)
-        case .numeral(let text): json.raw(text.utf8)
-        case .string(let value): json.string(value)
-        case .array(let elements): json.array(elements)
-        case .object(let members): json.object(members.lazy.map { (key: $0.name, value: $0.value) })
+        case .number(let value): json.writeRaw((value.isFinite ? value.description : "null").utf8)
+        case .numeral(let text): json.writeRaw(text.utf8)
+        case .string(let value): json.writeString(value)
+        case .array(let elements): json.writeArray(elements)
+        case .object(let members): json.writeObject(members.lazy.map { (key: $0.name, value: $0.value) })
         }
     }
 }

@@ -10,24 +10,24 @@ enum Numeral {
     static func form(of bytes: ArraySlice<UInt8>) -> Form? {
         var position = bytes.startIndex
         var form = Form.integer
-        func next() -> UInt8? { position < bytes.endIndex ? bytes[position] : nil }
-        func digits() -> Bool {
+        func peekByte() -> UInt8? { position < bytes.endIndex ? bytes[position] : nil }
+        func skipDigits() -> Bool {
             let start = position
-            while let byte = next(), (0x30...0x39).contains(byte) { position += 1 }
+            while let byte = peekByte(), (0x30...0x39).contains(byte) { position += 1 }
             return position > start
         }
-        if next() == UInt8(ascii: "-") { position += 1 }
-        if next() == UInt8(ascii: "0") { position += 1 } else if !digits() { return nil }
-        if next() == UInt8(ascii: ".") {
+        if peekByte() == UInt8(ascii: "-") { position += 1 }
+        if peekByte() == UInt8(ascii: "0") { position += 1 } else if !skipDigits() { return nil }
+        if peekByte() == UInt8(ascii: ".") {
             form = .number
             position += 1
-            guard digits() else { return nil }
+            guard skipDigits() else { return nil }
         }
-        if next() == UInt8(ascii: "e") || next() == UInt8(ascii: "E") {
+        if peekByte() == UInt8(ascii: "e") || peekByte() == UInt8(ascii: "E") {
             form = .number
             position += 1
-            if next() == UInt8(ascii: "+") || next() == UInt8(ascii: "-") { position += 1 }
-            guard digits() else { return nil }
+            if peekByte() == UInt8(ascii: "+") || peekByte() == UInt8(ascii: "-") { position += 1 }
+            guard skipDigits() else { return nil }
         }
         return position == bytes.endIndex ? form : nil
     }
@@ -49,15 +49,15 @@ enum Numeral {
 
         init(_ text: String) {
             var isFraction = false
-            var rest = text.utf8[...]
-            while let byte = rest.popFirst() {
+            var remaining = text.utf8[...]
+            while let byte = remaining.popFirst() {
                 switch byte {
                 case UInt8(ascii: "-"): sign = -1
                 case UInt8(ascii: "."): isFraction = true
                 case UInt8(ascii: "e"), UInt8(ascii: "E"):
                     // Of 0 it says nothing.
-                    if !digits.isEmpty { exponent = Self.sum(exponent, Self.exponent(rest)) }
-                    rest = rest[rest.endIndex...]
+                    if !digits.isEmpty { exponent = Self.saturatingSum(exponent, Self.saturatedExponent(remaining)) }
+                    remaining = remaining[remaining.endIndex...]
                 default:
                     let isLeading = digits.isEmpty && byte == UInt8(ascii: "0")
                     if !isLeading { digits.append(byte) }
@@ -69,11 +69,11 @@ enum Numeral {
         }
 
         /// Saturated: `1e-99999999999999999999` is smaller than all that have fewer digits there.
-        private static func exponent(_ digits: Substring.UTF8View) -> Int {
+        private static func saturatedExponent(_ digits: Substring.UTF8View) -> Int {
             Int(String(Substring(digits))) ?? (digits.first == UInt8(ascii: "-") ? .min : .max)
         }
 
-        private static func sum(_ a: Int, _ b: Int) -> Int {
+        private static func saturatingSum(_ a: Int, _ b: Int) -> Int {
             let (sum, overflow) = a.addingReportingOverflow(b)
             return overflow ? (a < 0 ? .min : .max) : sum
         }

@@ -14,7 +14,7 @@ struct ChildProgram: Sendable {
     let arguments: [String]
     let environment: [String: String]
     /// In which it works.
-    let folder: String
+    let directory: String
     /// On its standard input.
     let input: [UInt8]
     /// That it may write to its standard output.
@@ -24,16 +24,16 @@ struct ChildProgram: Sendable {
     /// Called for each line that it writes to descriptor 3.
     let onLine: @Sendable ([UInt8]) -> Void
 
-    private static let room = DispatchSemaphore(value: max(1, OpenFiles.current.programs))
+    private static let runSlots = DispatchSemaphore(value: max(1, OpenFileLimit.current.maxPrograms))
     /// Held while a program has both ends of its pipes: of all that begin at a time, one has so many files.
-    private static let starting = Mutex(())
+    private static let spawnLock = Mutex(())
 
-    struct End {
+    struct Termination {
         /// Of `waitpid`.
         var status: Int32
         var output: [UInt8]
         /// The last of what it has written to standard error.
-        var complaint: [UInt8]
+        var standardError: [UInt8]
     }
 
     /// Both ends of a pipe.
@@ -71,7 +71,7 @@ struct ChildProgram: Sendable {
     }
 
     /// The program may take hours: the threads on which others compute are few. Told to end when the Swift task is cancelled.
-    func run() async throws -> End {
+    func run() async throws -> Termination {
         let flag = CancellationFlag()
         return try await withTaskCancellationHandler {
             try await withCheckedThrowingContinuation { continuation in
@@ -89,111 +89,114 @@ struct ChildProgram: Sendable {
     }
 
     /// Returns when the program has ended, and all that it has started in its process group.
-    private func run(until flag: CancellationFlag) throws -> End {
-        while Self.room.wait(timeout: .now() + HandlerLimits.programLook) == .timedOut { try flag.check() }
-        defer { Self.room.signal() }
-        var watch = try start(flag)
-        return try watch.end(of: self)
+    private func run(until flag: CancellationFlag) throws -> Termination {
+        while Self.runSlots.wait(timeout: .now() + HandlerLimits.programCancellationPollSeconds) == .timedOut {
+            try flag.throwIfCancelled()
+        }
+        defer { Self.runSlots.signal() }
+        var monitor = try spawnWithRetry(flag)
+        return try monitor.waitForExit(of: self)
     }
 
-    private func start(_ flag: CancellationFlag) throws -> Watch {
+    private func spawnWithRetry(_ flag: CancellationFlag) throws -> ProcessMonitor {
         // Its writer may be done in a moment. So may another program that starts just now, with a copy of the writer's descriptor.
-        let deadline = ContinuousClock.now + HandlerLimits.programWritten
+        let deadline = ContinuousClock.now + HandlerLimits.programBusyTimeout
         while true {
-            if let watch = try Self.starting.withLock({ _ in try begin(flag, mayWait: .now < deadline) }) {
-                return watch
+            if let monitor = try Self.spawnLock.withLock({ _ in try spawn(flag, mayWait: .now < deadline) }) {
+                return monitor
             }
             usleep(10_000)
-            try flag.check()
+            try flag.throwIfCancelled()
         }
     }
 
     /// Of the pipes only our ends are left when this returns: the program sees the end of its input.
     ///
     /// - Returns: nil: somebody still writes to the program's file.
-    private func begin(_ flag: CancellationFlag, mayWait: Bool) throws -> Watch? {
-        let (input, output, complaint, lines) = (try Pipe(), try Pipe(), try Pipe(), try Pipe())
+    private func spawn(_ flag: CancellationFlag, mayWait: Bool) throws -> ProcessMonitor? {
+        let (input, output, standardError, lines) = (try Pipe(), try Pipe(), try Pipe(), try Pipe())
         var argumentPointers = ([path] + arguments).map { strdup($0) } + [nil]
         var variables = environment.sorted { $0.key < $1.key }.map { strdup("\($0.key)=\($0.value)") } + [nil]
         defer { for pointer in argumentPointers + variables { free(pointer) } }
         let descriptors = [
-            input.reading.number, output.writing.number, complaint.writing.number, lines.writing.number,
+            input.reading.number, output.writing.number, standardError.writing.number, lines.writing.number,
         ]
-        let child = child_start(path, &argumentPointers, &variables, folder, descriptors, false)
+        let child = child_start(path, &argumentPointers, &variables, directory, descriptors, false)
         if child < 0, errno == ETXTBSY, mayWait { return nil }
-        guard child > 0 else { throw Descriptor.failure("start", path) }
+        guard child > 0 else { throw Descriptor.errnoError("start", path) }
         ProgramGroups.shared.add(child)
-        return Watch(
+        return ProcessMonitor(
             child: child, flag: flag, input: Channel(input.writing), output: Channel(output.reading),
-            complaint: Channel(complaint.reading), lines: Channel(lines.reading))
+            standardError: Channel(standardError.reading), lines: Channel(lines.reading))
     }
 
-    private struct Watch {
+    private struct ProcessMonitor {
         let child: pid_t
         let flag: CancellationFlag
         var input: Channel
         var output: Channel
-        var complaint: Channel
+        var standardError: Channel
         var lines: Channel
         /// When it was told to end.
-        var toldAt: ContinuousClock.Instant?
+        var terminationRequestedAt: ContinuousClock.Instant?
 
-        mutating func end(of program: ChildProgram) throws -> End {
-            var rest = program.input[...]
+        mutating func waitForExit(of program: ChildProgram) throws -> Termination {
+            var remainingInput = program.input[...]
             var status: Int32?
-            defer { if status == nil { _ = finish() } }
+            defer { if status == nil { _ = killGroupAndReap() } }
             while !child_has_ended(child) {
-                if flag.isCancelled { tellToEnd() }
-                wait(hasInput: !rest.isEmpty)
-                feed(&rest)
-                try take(program)
+                if flag.isCancelled { terminate() }
+                pollPipes(hasInput: !remainingInput.isEmpty)
+                writeInput(&remainingInput)
+                try readPipes(program)
             }
             // What it has started holds up nobody: it is ended, and what is there by now is read.
-            let end = finish()
+            let end = killGroupAndReap()
             status = end
-            while try take(program) {}
+            while try readPipes(program) {}
             if !lines.bytes.isEmpty { program.onLine(lines.bytes) }
-            return End(status: end, output: output.bytes, complaint: program.mask.applied(to: complaint.bytes))
+            return Termination(
+                status: end, output: output.bytes, standardError: program.mask.applied(to: standardError.bytes))
         }
 
-        private func finish() -> Int32 {
+        private func killGroupAndReap() -> Int32 {
             ProgramGroups.shared.remove(child)
             return child_end(child)
         }
 
-        private mutating func tellToEnd() {
-            guard let toldAt else {
-                toldAt = .now
+        private mutating func terminate() {
+            guard let terminationRequestedAt else {
+                terminationRequestedAt = .now
                 kill(-child, SIGTERM)
                 return
             }
-            if .now - toldAt > HandlerLimits.programGrace { kill(-child, SIGKILL) }
+            if .now - terminationRequestedAt > HandlerLimits.programGracePeriod { kill(-child, SIGKILL) }
         }
 
         /// Its end shows as the end of its pipes, or, if others hold those, a moment later.
-        private func wait(hasInput: Bool) {
+        private func pollPipes(hasInput: Bool) {
             func entry(_ channel: Channel, _ events: Int32) -> pollfd {
                 pollfd(fd: channel.descriptor?.number ?? -1, events: Int16(events), revents: 0)
             }
             var entries = [
-                entry(output, POLLIN), entry(complaint, POLLIN), entry(lines, POLLIN),
+                entry(output, POLLIN), entry(standardError, POLLIN), entry(lines, POLLIN),
                 entry(input, hasInput ? POLLOUT : 0),
             ]
             poll(&entries, nfds_t(entries.count), 20)
         }
 
-        private mutating func feed(_ rest: inout ArraySlice<UInt8>) {
+        private mutating func writeInput(_ remainingInput: inout ArraySlice<UInt8>) {
             guard let number = input.descriptor?.number else { return }
-            let count = rest.withUnsafeBytes { Foundation.write(number, $0.baseAddress, $0.count) }
-            if count > 0 { rest = rest.dropFirst(count) }
+            let count = remainingInput.withUnsafeBytes { Foundation.write(number, $0.baseAddress, $0.count) }
+            if count > 0 { remainingInput = remainingInput.dropFirst(count) }
             // It need not read what it is given.
-            if rest.isEmpty || count < 0 && errno != EAGAIN && errno != EINTR { input.descriptor = nil }
+            if remainingInput.isEmpty || count < 0 && errno != EAGAIN && errno != EINTR { input.descriptor = nil }
         }
 
         /// - Returns: false: there is nothing more now.
         @discardableResult
-        private mutating func take(_ program: ChildProgram) throws -> Bool {
-            let isMore = [output.read(), complaint.read(), lines.read()].contains(true)
+        private mutating func readPipes(_ program: ChildProgram) throws -> Bool {
+            let didRead = [output.read(), standardError.read(), lines.read()].contains(true)
             guard output.bytes.count <= program.outputBytes else {
                 throw HandlerError(
                     type: "result_too_large",
@@ -201,8 +204,8 @@ struct ChildProgram: Sendable {
                     isRetryable: false)
             }
             let kept = max(Limits.errorBytes, program.mask.longestBytes)
-            if complaint.bytes.count > 2 * kept {
-                complaint.bytes = Array(program.mask.applied(to: complaint.bytes).suffix(kept))
+            if standardError.bytes.count > 2 * kept {
+                standardError.bytes = Array(program.mask.applied(to: standardError.bytes).suffix(kept))
             }
             while let end = lines.bytes.firstIndex(of: UInt8(ascii: "\n")) {
                 program.onLine(Array(lines.bytes[..<end]))
@@ -217,7 +220,7 @@ struct ChildProgram: Sendable {
                         """,
                     isRetryable: false)
             }
-            return isMore
+            return didRead
         }
     }
 }

@@ -11,7 +11,7 @@ final class ProgramGroups: Sendable {
 
     private struct State {
         var groups: Set<pid_t> = []  // Bound: programs that run.
-        var keeper: pid_t = 0
+        var watchdog: pid_t = 0
         var pipe: Descriptor?
     }
 
@@ -34,12 +34,12 @@ final class ProgramGroups: Sendable {
     func add(_ group: pid_t) {
         state.withLock { state in
             state.groups.insert(group)
-            guard !Self.tell("+ \(group)\n", state.pipe) else { return }
+            guard !Self.sendToWatchdog("+ \(group)\n", state.pipe) else { return }
             // Nobody listens: it is the first one, or somebody has ended the shell.
-            if state.keeper > 0 { _ = child_end(state.keeper) }
-            (state.keeper, state.pipe) = Self.start()
+            if state.watchdog > 0 { _ = child_end(state.watchdog) }
+            (state.watchdog, state.pipe) = Self.startWatchdog()
             // Dropped: without a shell programs run all the same, and only their own children may stay.
-            _ = Self.tell(state.groups.map { "+ \($0)\n" }.joined(), state.pipe)
+            _ = Self.sendToWatchdog(state.groups.map { "+ \($0)\n" }.joined(), state.pipe)
         }
     }
 
@@ -48,20 +48,20 @@ final class ProgramGroups: Sendable {
         state.withLock { state in
             state.groups.remove(group)
             // Dropped: a shell that is gone ends nothing.
-            _ = Self.tell("- \(group)\n", state.pipe)
+            _ = Self.sendToWatchdog("- \(group)\n", state.pipe)
         }
     }
 
-    private static func tell(_ text: String, _ pipe: Descriptor?) -> Bool {
+    private static func sendToWatchdog(_ text: String, _ pipe: Descriptor?) -> Bool {
         guard let pipe else { return false }
         return Array(text.utf8).withUnsafeBytes { write(pipe.number, $0.baseAddress, $0.count) } == text.utf8.count
     }
 
-    private static func start() -> (pid_t, Descriptor?) {
+    private static func startWatchdog() -> (pid_t, Descriptor?) {
         var ends: [Int32] = [-1, -1]
-        let silence = open("/dev/null", O_RDWR | O_CLOEXEC)
-        defer { if silence >= 0 { close(silence) } }
-        guard silence >= 0, child_pipe(&ends) == 0 else { return (0, nil) }
+        let devNull = open("/dev/null", O_RDWR | O_CLOEXEC)
+        defer { if devNull >= 0 { close(devNull) } }
+        guard devNull >= 0, child_pipe(&ends) == 0 else { return (0, nil) }
         defer { close(ends[0]) }
         // Dropped: as where it is called.
         let pipe = try? Descriptor(ends[1], "create", "a pipe")
@@ -71,7 +71,7 @@ final class ProgramGroups: Sendable {
         var arguments = words.map { strdup($0) } + [nil]
         defer { for argument in arguments { free(argument) } }
         var environment: [UnsafeMutablePointer<CChar>?] = [nil]
-        let child = child_start("/bin/sh", &arguments, &environment, "/", [ends[0], silence, silence, silence], true)
+        let child = child_start("/bin/sh", &arguments, &environment, "/", [ends[0], devNull, devNull, devNull], true)
         return child > 0 ? (child, pipe) : (0, nil)
     }
 }

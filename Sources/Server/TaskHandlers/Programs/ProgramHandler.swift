@@ -21,81 +21,81 @@ import Foundation
 struct ProgramHandler: TaskHandler {
     let taskType = "exec"
     /// Only what is in it runs.
-    let folder: String
-    var secrets: SecretFolder?
+    let directory: String
+    var secrets: SecretDirectory?
 
-    private static let inherited = ["PATH", "HOME", "LANG", "LC_ALL", "TZ", "TMPDIR"]
-    private static let wrongData: Int32 = 65
+    private static let inheritedVariables = ["PATH", "HOME", "LANG", "LC_ALL", "TZ", "TMPDIR"]
+    private static let dataErrorExitCode: Int32 = 65
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        let payload = try JSONParser.parse(attempt.payload, handingOn: "input")
+        let payload = try JSONParser.parse(attempt.payload, verbatimMember: "input")
         let fields = try Fields(payload, at: "payload", known: ["program", "arguments", "input", "environment"])
         let name = try fields.required("program", try fields.string("program"))
         let arguments = try fields.strings("arguments", upTo: HandlerLimits.programArguments)
         guard !arguments.contains(where: { $0.utf8.contains(0) }) else {
-            throw fields.failure("arguments", "must not contain NUL characters")
+            throw fields.fieldError("arguments", "must not contain NUL characters")
         }
-        let path = try path(of: name, fields)
-        var named = AttemptSecrets(secrets, for: attempt)
-        let variables = try Self.variables(fields, of: name, &named)
-        let mask = named.mask
-        let (lines, told) = AsyncStream<[UInt8]>.makeStream(
+        let path = try executablePath(of: name, fields)
+        var attemptSecrets = AttemptSecrets(secrets, for: attempt)
+        let variables = try Self.secretVariables(fields, of: name, &attemptSecrets)
+        let mask = attemptSecrets.mask
+        let (lines, lineContinuation) = AsyncStream<[UInt8]>.makeStream(
             bufferingPolicy: .bufferingNewest(HandlerLimits.programLines))
         let program = ChildProgram(
             path: path, arguments: arguments,
             environment: environment(of: attempt).merging(variables) { own, _ in own },
-            folder: attempt.workDirectory,
-            input: try JSONParser.members(of: attempt.payload)["input"].map(Array.init) ?? [],
-            mask: mask, onLine: { told.yield(mask.applied(to: $0)) })
-        async let listening: Void = Self.listen(to: lines, attempt)
-        defer { told.finish() }
-        var end = try await program.run()
-        end.output = mask.applied(to: end.output)
-        told.finish()
+            directory: attempt.workDirectory,
+            input: try JSONParser.rawMembers(of: attempt.payload)["input"].map(Array.init) ?? [],
+            mask: mask, onLine: { lineContinuation.yield(mask.applied(to: $0)) })
+        async let listening: Void = Self.reportProgress(from: lines, attempt)
+        defer { lineContinuation.finish() }
+        var termination = try await program.run()
+        termination.output = mask.applied(to: termination.output)
+        lineContinuation.finish()
         try await listening
-        return try result(of: end, name)
+        return try result(of: termination, name)
     }
 
-    private static func variables(
+    private static func secretVariables(
         _ fields: Fields, of program: String, _ secrets: inout AttemptSecrets
     ) throws(HandlerError) -> [String: String] {
         guard let value = fields.value("environment") else { return [:] }
         guard case .object(let members) = value, members.count <= HandlerLimits.programVariables else {
-            throw fields.failure(
+            throw fields.fieldError(
                 "environment", "must be an object with at most \(HandlerLimits.programVariables) secrets")
         }
         var variables: [String: String] = [:]
         for member in members {
-            let (name, place) = (member.name, "environment.\(member.name.prefix(100))")
-            guard SecretRules.isVariable(name) else {
-                throw fields.failure(place, "is not a valid variable name; use \(SecretRules.variables)")
+            let (name, location) = (member.name, "environment.\(member.name.prefix(100))")
+            guard SecretRules.isValidVariableName(name) else {
+                throw fields.fieldError(location, "is not a valid variable name; use \(SecretRules.variableSyntax)")
             }
-            guard !inherited.contains(name), !name.hasPrefix("TASK_"), !name.hasPrefix("LD_") else {
-                throw fields.failure(place, "is reserved by the node or the operating system")
+            guard !inheritedVariables.contains(name), !name.hasPrefix("TASK_"), !name.hasPrefix("LD_") else {
+                throw fields.fieldError(location, "is reserved by the node or the operating system")
             }
             // A prefix would be a value of his own.
             guard case .object(let parts) = member.value, parts.map(\.name) == ["secret"] else {
-                throw fields.failure(place, "must be {\"secret\": NAME}; pass other values in input or arguments")
+                throw fields.fieldError(location, "must be {\"secret\": NAME}; pass other values in input or arguments")
             }
-            variables[name] = try secrets.text(
-                of: member.value, at: "\(fields.place).\(place)", to: .exec(program: program, variable: name))
+            variables[name] = try secrets.resolve(
+                member.value, at: "\(fields.location).\(location)", for: .exec(program: program, variable: name))
         }
         return variables
     }
 
-    private func path(of name: String, _ fields: Fields) throws(HandlerError) -> String {
+    private func executablePath(of name: String, _ fields: Fields) throws(HandlerError) -> String {
         guard !name.isEmpty, !name.hasPrefix("."), !name.utf8.contains(0), !name.contains("/") else {
-            throw fields.failure(
+            throw fields.fieldError(
                 "program", "is \"\(name)\", expected the name of a file in the node's --programs directory")
         }
-        let path = "\(folder)/\(name)"
+        let path = "\(directory)/\(name)"
         guard access(path, X_OK) == 0 else {
             // Dropped: only a hint is missing then.
-            let known = (try? FileManager.default.contentsOfDirectory(atPath: folder).sorted()) ?? []
+            let known = (try? FileManager.default.contentsOfDirectory(atPath: directory).sorted()) ?? []
             let hint = nearestName(to: name, among: known).map { "; did you mean \"\($0)\"?" } ?? ""
             // Another node may have it, or this one soon.
             throw HandlerError(
-                type: "unknown_program", message: "program \"\(name)\" not found in \(folder)\(hint)",
+                type: "unknown_program", message: "program \"\(name)\" not found in \(directory)\(hint)",
                 isRetryable: true)
         }
         return path
@@ -103,7 +103,7 @@ struct ProgramHandler: TaskHandler {
 
     private func environment(of attempt: TaskAttempt) -> [String: String] {
         let own = ProcessInfo.processInfo.environment
-        var environment = own.filter { Self.inherited.contains($0.key) }
+        var environment = own.filter { Self.inheritedVariables.contains($0.key) }
         environment["TASK_ID"] = "\(attempt.id)"
         environment["TASK_ATTEMPT"] = "\(attempt.number)"
         environment["TASK_TOKEN"] = "\(attempt.token)"
@@ -115,33 +115,34 @@ struct ProgramHandler: TaskHandler {
         return environment
     }
 
-    private static func listen(to lines: AsyncStream<[UInt8]>, _ attempt: TaskAttempt) async throws {
+    private static func reportProgress(from lines: AsyncStream<[UInt8]>, _ attempt: TaskAttempt) async throws {
         for await line in lines where !line.isEmpty {
             let fields = try Fields(
-                try JSONParser.parse(line, handingOn: "checkpoint"), at: "file descriptor 3",
+                try JSONParser.parse(line, verbatimMember: "checkpoint"), at: "file descriptor 3",
                 known: ["progress", "note", "checkpoint"])
             if let fraction = try fields.number("progress", in: 0...1) {
-                attempt.progress(fraction, try fields.string("note"))
+                attempt.reportProgress(fraction, try fields.string("note"))
             }
-            if let checkpoint = try JSONParser.members(of: line)["checkpoint"] {
-                try await attempt.save(checkpoint.elementsEqual("null".utf8) ? [] : Array(checkpoint))
+            if let checkpoint = try JSONParser.rawMembers(of: line)["checkpoint"] {
+                try await attempt.saveCheckpoint(checkpoint.elementsEqual("null".utf8) ? [] : Array(checkpoint))
             }
         }
     }
 
-    private func result(of end: ChildProgram.End, _ name: String) throws -> [UInt8] {
-        guard end.status != 0 else {
-            return JSONParser.result(of: end.output)
+    private func result(of termination: ChildProgram.Termination, _ name: String) throws -> [UInt8] {
+        guard termination.status != 0 else {
+            return JSONParser.taskResult(from: termination.output)
         }
         try Task.checkCancellation()
-        let signal = end.status & 0x7F
-        let code = end.status >> 8 & 0xFF
+        let signal = termination.status & 0x7F
+        let code = termination.status >> 8 & 0xFF
         let how = signal == 0 ? "exited with code \(code)" : "was killed by signal \(signal)"
-        let complaint = String(decoding: end.complaint, as: UTF8.self).trimmingCharacters(in: .whitespacesAndNewlines)
+        let errorText = String(decoding: termination.standardError, as: UTF8.self).trimmingCharacters(
+            in: .whitespacesAndNewlines)
         throw HandlerError(
             type: signal == 0 ? "program_failed" : "program_killed",
-            message: (complaint.isEmpty ? "\(name) \(how)" : "\(name) \(how): \(complaint)").end(
-                upTo: Limits.errorBytes),
-            isRetryable: signal != 0 || code != Self.wrongData)
+            message: (errorText.isEmpty ? "\(name) \(how)" : "\(name) \(how): \(errorText)").truncatedSuffix(
+                maxBytes: Limits.errorBytes),
+            isRetryable: signal != 0 || code != Self.dataErrorExitCode)
     }
 }

@@ -23,7 +23,7 @@ struct SecretMask: Sendable, CustomReflectable {
         // Of `Bearer TOKEN` servers repeat the token.
         let words = secret.split(separator: " ")
         for text in [secret] + (words.count == 2 ? [String(words[1])] : [])
-        where text.utf8.count >= HandlerLimits.maskedBytes {
+        where text.utf8.count >= HandlerLimits.minMaskedSecretBytes {
             let escaped = text.unicodeScalars.map(Self.spellings)
             // Two backslashes as they stand would be taken for an escaped one.
             patterns += [text.unicodeScalars.map { [Array(String($0).utf8)] }, escaped]
@@ -43,11 +43,11 @@ struct SecretMask: Sendable, CustomReflectable {
                 }.joined()
             }
         }
-        let own = String(scalar)
-        var all = escaped(own.utf16.map { Int($0) }, "\\u", digits: 4)
-        all += escaped(own.utf8.map { Int($0) }, "%", digits: 2)
+        let literal = String(scalar)
+        var all = escaped(literal.utf16.map { Int($0) }, "\\u", digits: 4)
+        all += escaped(literal.utf8.map { Int($0) }, "%", digits: 2)
         if let short = shortSpellings[scalar] { all.append(short) }
-        return (all + [own]).map { Array($0.utf8) }
+        return (all + [literal]).map { Array($0.utf8) }
     }
 
     private static let shortSpellings: [Unicode.Scalar: String] = [
@@ -56,12 +56,14 @@ struct SecretMask: Sendable, CustomReflectable {
     ]
 
     /// - Parameter isCut: there was more, so the bytes may end with the beginning of a secret.
-    func applied(to bytes: [UInt8], isCut: Bool = false) -> [UInt8] {
+    func applied(to bytes: [UInt8], isTruncated: Bool = false) -> [UInt8] {
         guard !isEmpty else { return bytes }
         var masked: [UInt8] = []
         var (copied, position) = (0, 0)
         while position < bytes.count {
-            guard isStart[Int(bytes[position])], let end = endOfSecret(in: bytes, at: position, isCut: isCut) else {
+            guard isStart[Int(bytes[position])],
+                let end = endOfSecret(in: bytes, at: position, isTruncated: isTruncated)
+            else {
                 position += 1
                 continue
             }
@@ -77,7 +79,7 @@ struct SecretMask: Sendable, CustomReflectable {
     }
 
     /// Runs `body`, and masks the message of its failure.
-    func hiding<Value>(_ body: () async throws -> Value) async throws -> Value {
+    func maskingErrors<Value>(_ body: () async throws -> Value) async throws -> Value {
         do {
             return try await body()
         } catch var error as HandlerError {
@@ -87,14 +89,14 @@ struct SecretMask: Sendable, CustomReflectable {
     }
 
     /// The longest counts: one secret may begin with another.
-    private func endOfSecret(in bytes: [UInt8], at start: Int, isCut: Bool) -> Int? {
+    private func endOfSecret(in bytes: [UInt8], at start: Int, isTruncated: Bool) -> Int? {
         var longest: Int?
         search: for pattern in patterns {
             var position = start
             for spellings in pattern {
-                let rest = bytes[position...]
-                guard let found = spellings.first(where: { rest.starts(with: $0) }) else {
-                    if isCut, spellings.contains(where: { $0.starts(with: rest) }) { return bytes.count }
+                let remaining = bytes[position...]
+                guard let found = spellings.first(where: { remaining.starts(with: $0) }) else {
+                    if isTruncated, spellings.contains(where: { $0.starts(with: remaining) }) { return bytes.count }
                     continue search
                 }
                 position += found.count

@@ -19,9 +19,9 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
         func covers(_ other: Destination) -> Bool {
             switch (self, other) {
             case (.http(let site), .http(let address)): site.isSameOrigin(as: address)
-            case (.exec(let program, let variable), .exec(let asked, let name)):
+            case (.exec(let program, let variable), .exec(let requestedProgram, let name)):
                 // Texts that Swift takes for equal may be the names of two files.
-                program.utf8.elementsEqual(asked.utf8) && (variable == nil || variable == name)
+                program.utf8.elementsEqual(requestedProgram.utf8) && (variable == nil || variable == name)
             case (.email, .email): true
             default: false
             }
@@ -42,26 +42,26 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
     }
 
     static let fileName = "allow"
-    static let names = """
+    static let nameSyntax = """
         1 to \(HandlerLimits.secretNameBytes) letters, digits, dots, underscores or hyphens (not starting with a \
         dot, and not "allow")
         """
-    static let variables = "letters, digits and underscores (not starting with a digit)"
+    static let variableSyntax = "letters, digits and underscores (not starting with a digit)"
 
     private var rules: [Rule] = []
 
     /// Its errors quote no line: somebody may have written a secret there.
-    init(_ text: String) throws(SecretFolder.Invalid) {
+    init(_ text: String) throws(SecretDirectory.Invalid) {
         for (index, line) in text.fileLines.enumerated() {
-            func expected(_ what: String) -> SecretFolder.Invalid {
-                SecretFolder.Invalid(description: "line \(index + 1): expected \(what)")
+            func expected(_ what: String) -> SecretDirectory.Invalid {
+                SecretDirectory.Invalid(description: "line \(index + 1): expected \(what)")
             }
             if line.unicodeScalars.first(where: { !$0.properties.isWhitespace }) ?? "#" == "#" { continue }
             let sides = line.unicodeScalars.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
                 .map { $0.split { $0.properties.isWhitespace }.map { String($0) } }
             guard sides.count == 2, sides[0].count == 1 else { throw expected("NAME = WHERE") }
             let (name, words) = (sides[0][0], sides[1])
-            guard Self.isName(name) else { throw expected("a secret name of \(Self.names)") }
+            guard Self.isValidName(name) else { throw expected("a secret name of \(Self.nameSyntax)") }
             let destination: Destination
             switch (words.first ?? "", words.count) {
             case ("email", 1): destination = .email
@@ -75,8 +75,8 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
                 guard !words[1].utf8.contains(UInt8(ascii: "/")) else {
                     throw expected("a program name without a directory")
                 }
-                guard words.dropFirst(2).allSatisfy(Self.isVariable) else {
-                    throw expected("a variable name of \(Self.variables)")
+                guard words.dropFirst(2).allSatisfy(Self.isValidVariableName) else {
+                    throw expected("a variable name of \(Self.variableSyntax)")
                 }
                 destination = .exec(program: words[1], variable: words.dropFirst(2).first)
             default: throw expected("`http SITE`, `exec PROGRAM`, `exec PROGRAM VARIABLE` or `email` after the =")
@@ -92,16 +92,16 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
     var description: String { rules.map { "\($0.name) = \($0.destination)\n" }.joined() }
 
     /// Such a name leads to no file outside of the folder.
-    static func isName(_ text: String) -> Bool {
+    static func isValidName(_ text: String) -> Bool {
         (1...HandlerLimits.secretNameBytes).contains(text.utf8.count) && !text.hasPrefix(".") && text != fileName
-            && text.utf8.allSatisfy { isOfWord($0) || $0 == UInt8(ascii: ".") || $0 == UInt8(ascii: "-") }
+            && text.utf8.allSatisfy { isWordCharacter($0) || $0 == UInt8(ascii: ".") || $0 == UInt8(ascii: "-") }
     }
 
-    static func isVariable(_ text: String) -> Bool {
-        text.utf8.allSatisfy(isOfWord) && text.utf8.first.map { $0 > UInt8(ascii: "9") } == true
+    static func isValidVariableName(_ text: String) -> Bool {
+        text.utf8.allSatisfy(isWordCharacter) && text.utf8.first.map { $0 > UInt8(ascii: "9") } == true
     }
 
-    private static func isOfWord(_ byte: UInt8) -> Bool {
+    private static func isWordCharacter(_ byte: UInt8) -> Bool {
         (0x30...0x39).contains(byte) || (0x61...0x7A).contains(byte | 0x20) || byte == UInt8(ascii: "_")
     }
 }

@@ -40,7 +40,7 @@ package final class APICluster: @unchecked Sendable {
         if waitsForReplicas { try start() } else { for node in world.nodes { node.start() } }
     }
 
-    deinit { world.end() }
+    deinit { world.shutDown() }
 
     private func start() throws {
         for node in world.nodes { node.start() }
@@ -59,24 +59,24 @@ package final class APICluster: @unchecked Sendable {
     /// Waits until all running nodes have the same view, in which each ledger has a running primary and its backup.
     package func waitUntilReplicated() throws {
         try wait(for: "a replicated cluster") {
-            let views = world.running.map { $0.look { $0.mayStart ? $0.view : nil } ?? nil }
+            let views = world.runningNodes.map { $0.inspect { $0.mayStart ? $0.view : nil } ?? nil }
             guard let view = views.first ?? nil, views.allSatisfy({ $0?.digest == view.digest }) else { return false }
-            return Set(view.members.map(\.id)) == Set(world.running.compactMap(\.identity))
-                && world.running.allSatisfy { node in
+            return Set(view.members.map(\.id)) == Set(world.runningNodes.compactMap(\.identity))
+                && world.runningNodes.allSatisfy { node in
                     view.ledgers.contains { $0.founder.name == node.name && $0.primary == $0.founder }
                 }
-                && (world.running.count < 2 || world.settings.copies < 2
+                && (world.runningNodes.count < 2 || world.settings.copies < 2
                     || view.ledgers.allSatisfy { !$0.backups.isEmpty })
         }
     }
 
-    private final class Slot<Value>: @unchecked Sendable { var value: Value? }
+    private final class ResultBox<Value>: @unchecked Sendable { var value: Value? }
 
     /// - Parameter index: of the node; nil: the running nodes take turns.
     package func call<Value: Sendable>(
         at index: Int? = nil, _ body: @escaping @Sendable (any ClusterService) async -> Value
     ) throws -> Value {
-        let slot = Slot<Value>()
+        let slot = ResultBox<Value>()
         node(index).call(body) { slot.value = $0 }
         requests += 1
         world.run(until: { slot.value != nil }, atMost: .seconds(20))
@@ -85,7 +85,7 @@ package final class APICluster: @unchecked Sendable {
     }
 
     private func node(_ index: Int?) -> SimulatedNode {
-        index.map { world.nodes[$0] } ?? world.running[requests % world.running.count]
+        index.map { world.nodes[$0] } ?? world.runningNodes[requests % world.runningNodes.count]
     }
 
     /// - Parameter token: an API token to authenticate with; nil: the request has full access.
@@ -96,7 +96,7 @@ package final class APICluster: @unchecked Sendable {
         let api = token == nil ? direct : direct.requiringTokens
         let headers = token.map { ["Authorization": "Bearer \($0)"] } ?? [:]
         let (status, bytes) = try call(at: index) { _ in
-            await api.answer(method, path, Array(body.utf8), headers: headers)
+            await api.sendRequest(method, path, Array(body.utf8), headers: headers)
         }
         return Response(status: status, body: bytes)
     }
@@ -104,13 +104,13 @@ package final class APICluster: @unchecked Sendable {
     /// Leases every ready task of `workType`, without waiting.
     package func lease(for duration: Duration = .seconds(600), at index: Int? = nil) throws -> [LeasedTask] {
         guard let worker = NodeName("worker") else { preconditionFailure("it is a valid name") }
-        let request = LeaseRequest(worker: worker, taskTypes: [Self.workType], limit: 100, silence: duration)
-        guard case .tasks(let tasks, _) = try call(at: index, { await $0.lease(request) }) else { return [] }
+        let request = LeaseRequest(worker: worker, taskTypes: [Self.workType], limit: 100, leaseDuration: duration)
+        guard case .tasks(let tasks, _) = try call(at: index, { await $0.leaseTasks(request) }) else { return [] }
         return tasks
     }
 
     package func finish(_ lease: WorkerLease, _ outcome: LeaseOutcome) throws {
-        guard case .settled(true, _, _)? = try call({ await $0.settle([(lease, outcome)]).first }) else {
+        guard case .settled(true, _, _)? = try call({ await $0.reportOutcomes([(lease, outcome)]).first }) else {
             throw Failure("the outcome of \(lease.attempt.id) was not recorded")
         }
     }
@@ -128,7 +128,7 @@ package final class APICluster: @unchecked Sendable {
         var (lines, cursor): ([UInt8], String?) = ([], nil)
         repeat {
             let page = try call { [cursor] service in
-                await Self.attempt { try await service.export(after: cursor, onlySettings: false) }
+                await Self.captureResult { try await service.exportBackup(after: cursor, onlySettings: false) }
             }.get()
             (lines, cursor) = (lines + page.lines, page.next)
         } while cursor != nil
@@ -142,17 +142,19 @@ package final class APICluster: @unchecked Sendable {
         settings.seed &+= 1 << 32
         settings.nodes = nodes
         let time = world.nodes[0].clock.microsecondsSince1970
-        world.end()
+        world.shutDown()
         world = World(settings)
         for node in world.nodes {
-            node.clock.jumpWall(by: .microseconds(Int64(time) - Int64(node.clock.microsecondsSince1970)))
+            node.clock.jumpWallClock(by: .microseconds(Int64(time) - Int64(node.clock.microsecondsSince1970)))
         }
         try start()
-        _ = try call { [lines] service in await Self.attempt { try await service.restore(lines, RestoreOptions()) } }
-            .get()
+        _ = try call { [lines] service in
+            await Self.captureResult { try await service.restoreBackup(lines, RestoreOptions()) }
+        }
+        .get()
     }
 
-    private static func attempt<Value>(_ body: () async throws -> Value) async -> Result<Value, any Error> {
+    private static func captureResult<Value>(_ body: () async throws -> Value) async -> Result<Value, any Error> {
         do { return .success(try await body()) } catch { return .failure(error) }
     }
 }

@@ -17,7 +17,7 @@ final class ModelComparison {
 
     /// Waits until every task has the model's status, then leases exactly what the model allows.
     func check(within limit: Duration) throws {
-        model.settle()
+        model.applyConsequences()
         var difference: String?
         do {
             try cluster.wait(for: "the model's state", upTo: limit) {
@@ -40,8 +40,8 @@ final class ModelComparison {
         var actual: [String: TaskStatus] = [:]
         for isOfWorkflows in [false, true] {
             var query = TaskQuery(limit: Limits.pageTasks)
-            query.isOfWorkflows = isOfWorkflows
-            for task in try cluster.call({ [query] in await $0.tasks(query) }).tasks {
+            query.listsWorkflows = isOfWorkflows
+            for task in try cluster.call({ [query] in await $0.tasks(matching: query) }).tasks {
                 guard let name = Self.name(of: task.spec) else { continue }
                 guard actual[name] == nil else {
                     if !task.status.isFinal { return "\(name) exists twice" }

@@ -42,7 +42,7 @@ package final class ModelRun {
         var run: ModelRun?
         do {
             run = try ModelRun(seed: seed)
-            for _ in 0..<actionsPerRun { try run?.step() }
+            for _ in 0..<actionsPerRun { try run?.performRandomAction() }
             return nil
         } catch {
             return (["seed \(seed): \(error), after:"] + (run?.log ?? [])).joined(separator: "\n  ")
@@ -59,7 +59,7 @@ package final class ModelRun {
         generator = ModelGenerator(random: SeededGenerator(seed: seed, for: "model"), model: model)
     }
 
-    private func step() throws {
+    private func performRandomAction() throws {
         let began = cluster.world.now
         // No timer may fire in the middle of an action.
         var action: Action? = timersSince.map { began - $0 > .seconds(2) } == true ? .advanceTime : nil
@@ -76,7 +76,7 @@ package final class ModelRun {
         }
     }
 
-    private func pick(_ isEligible: (ModelTask) -> Bool) -> ModelTask? {
+    private func pickTask(_ isEligible: (ModelTask) -> Bool) -> ModelTask? {
         model.tasks.filter(isEligible).randomElement(using: &generator.random)
     }
 
@@ -99,12 +99,12 @@ package final class ModelRun {
     private func perform(_ action: Action) throws -> Bool {
         switch action {
         case .submitTask:
-            let task = generator.single()
+            let task = generator.drawSingleTask()
             try send("POST", "/api/tasks", task.json { id($0.name) })
             _ = model.submit(task)
         case .submitWorkflow:
             guard model.roots.count(where: { !$0.status.isFinal }) < 2 else { return false }
-            let workflow = generator.workflow()
+            let workflow = generator.drawWorkflow()
             let steps = workflow.steps.map { $0.json() }.joined(separator: ",\n    ")
             try send(
                 "POST", "/api/workflows",
@@ -112,16 +112,17 @@ package final class ModelRun {
             model.roots.append(workflow)
         case .submitNestedAndCancel: try submitNestedAndCancel()
         case .complete, .fail:
-            guard let task = pick({ $0.status == .running }) else { return false }
+            guard let task = pickTask({ $0.status == .running }) else { return false }
             try finish(task, succeeding: action == .complete)
         case .approve:
-            guard let task = pick({ $0.kind == .approval && model.isReady($0) }) else { return false }
-            let result = "\(1000 + model.tick())"
+            guard let task = pickTask({ $0.kind == .approval && model.isReady($0) }) else { return false }
+            let result = "\(1000 + model.nextSequenceNumber())"
             try send("POST", "/api/tasks/\(id(task.name))/complete", #"{"result": \#(result)}"#, task.name)
-            model.end(task, .completed, result: result)
+            model.finish(task, .completed, result: result)
         case .signal:
             let (name, value) = (
-                ModelGenerator.signals.randomElement(using: &generator.random) ?? "", "\(1000 + model.tick())"
+                ModelGenerator.signals.randomElement(using: &generator.random) ?? "",
+                "\(1000 + model.nextSequenceNumber())"
             )
             let response = try send("POST", "/api/signals/\(name)", value)
             guard response["recorded"] == "\(model.signals[name] == nil)" else {
@@ -144,7 +145,7 @@ package final class ModelRun {
             cluster.world.run(for: .seconds(3))
         case .restore:
             // A task that loses its lease after its deadline may expire or be cancelled, whichever comes first.
-            guard !model.hasTimers, pick({ $0.status == .running && $0.expiry == .elapsed }) == nil else {
+            guard !model.hasTimers, pickTask({ $0.status == .running && $0.expiry == .elapsed }) == nil else {
                 return false
             }
             log.append("back up, and restore into a new cluster")
@@ -158,12 +159,12 @@ package final class ModelRun {
 
     /// The cancellation arrives before, during or after the attempt that submits the workflow.
     private func submitNestedAndCancel() throws {
-        let task = generator.nested()
+        let task = generator.drawNestedTask()
         let id = try send("POST", "/api/tasks", task.json())["id"] ?? ""
-        cluster.world.run(for: .microseconds(generator.random.logarithmic(1...20_000)))
+        cluster.world.run(for: .microseconds(generator.random.logUniform(1...20_000)))
         try send("DELETE", "/api/tasks/\(id)")
         _ = model.submit(task)
-        model.settle()
+        model.applyConsequences()
         model.cancel(task)
         // A workflow that is submitted late must show up in the comparison.
         cluster.world.run(for: .milliseconds(100))
@@ -172,26 +173,26 @@ package final class ModelRun {
     private func finish(_ task: ModelTask, succeeding: Bool) throws {
         guard let lease = comparison.leases[task.name] else { throw APICluster.Failure("\(task.name) has no lease") }
         if succeeding, task.kind == .adder, let workflow = task.workflow, !workflow.status.isFinal {
-            let steps = generator.steps(addedBy: task)
+            let steps = generator.drawSteps(addedBy: task)
             let body =
                 #"{"added_by": "\#(id(task.name))", "tasks": [\#(steps.map { $0.json() }.joined(separator: ","))]}"#
             try send("POST", "/api/workflows/\(id(workflow.name))/tasks", body, succeeds: workflow.acceptsSteps)
             if workflow.acceptsSteps { workflow.steps += steps }
         }
         log.append("\(succeeding ? "complete" : "fail") \(task.name)")
-        let result = "\(1000 + model.tick())"
+        let result = "\(1000 + model.nextSequenceNumber())"
         try cluster.finish(
             lease,
             succeeding
                 ? .completed(Array(result.utf8))
                 : .failed(TaskFailure(type: "test", message: "failed", isRetryable: false)))
-        model.end(task, succeeding ? .completed : .failed, result: succeeding ? result : nil)
+        model.finish(task, succeeding ? .completed : .failed, result: succeeding ? result : nil)
     }
 
     private func cancel(_ action: Action) throws -> Bool {
         switch action {
         case .cancelTask:
-            guard let task = pick({ !$0.status.isFinal }) else { return false }
+            guard let task = pickTask({ !$0.status.isFinal }) else { return false }
             try send("DELETE", "/api/tasks/\(id(task.name))", succeeds: model.cancel(task), task.name)
         case .cancelWorkflow:
             guard let workflow = model.roots.randomElement(using: &generator.random) else { return false }
@@ -211,7 +212,7 @@ package final class ModelRun {
         switch action {
         case .retryTask:
             // A step that runs alone in a cancelled nested workflow is left out: the workflow can then start over, or continue.
-            let task = pick {
+            let task = pickTask {
                 $0.status.isUnsuccessful && $0.kind != .compensation
                     && ($0.workflow?.startingTask == nil || $0.workflow?.status != .cancelled)
             }
@@ -225,18 +226,19 @@ package final class ModelRun {
                 "POST", "/api/workflows/\(id(workflow.name))/retry", succeeds: model.retry(workflow), workflow.name)
         default:
             guard
-                let queue = pick({
+                let queue = pickTask({
                     $0.status == .failed && $0.kind != .compensation && $0.workflow?.startingTask == nil
                 })?.queue
             else { return false }
-            let letters = (model.singles + model.roots.flatMap(\.steps)).filter {
+            let deadLetters = (model.singles + model.roots.flatMap(\.steps)).filter {
                 $0.status == .failed && $0.queue == queue
             }.sorted { $0.endedAt < $1.endedAt }
-            let ids = letters.map { #""\#(id($0.name))""# }.joined(separator: ",")
+            let ids = deadLetters.map { #""\#(id($0.name))""# }.joined(separator: ",")
             try send(
                 "POST", "/api/dead-letters/retry",
-                action == .retryByIDs ? #"{"ids": [\#(ids)]}"# : #"{"queue": "\#(queue)"}"#, "\(letters.map(\.name))")
-            for letter in letters where letter.status == .failed { model.retry(letter) }
+                action == .retryByIDs ? #"{"ids": [\#(ids)]}"# : #"{"queue": "\#(queue)"}"#,
+                "\(deadLetters.map(\.name))")
+            for deadLetter in deadLetters where deadLetter.status == .failed { model.retry(deadLetter) }
         }
         return true
     }

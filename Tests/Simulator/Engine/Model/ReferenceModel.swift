@@ -7,7 +7,7 @@ final class ReferenceModel {
     var roots: [ModelWorkflow] = []
     var signals: [String: String] = [:]  // Bound: the names that the test uses.
     /// Open tasks with the unique key, in the order in which they run.
-    private var lane: [ModelTask] = []
+    private var uniqueKeyTasks: [ModelTask] = []
     private var clock = 0
 
     var workflows: [ModelWorkflow] {
@@ -18,14 +18,14 @@ final class ReferenceModel {
     var leasable: [ModelTask] { tasks.filter { $0.isLeasable && isReady($0) } }
     var hasTimers: Bool { tasks.contains { $0.delay.isShort || $0.expiry.isShort } }
 
-    func tick() -> Int {
+    func nextSequenceNumber() -> Int {
         clock += 1
         return clock
     }
 
     func isReady(_ task: ModelTask) -> Bool {
         guard task.status == .waiting, task.delay == .none || task.delay == .elapsed else { return false }
-        if task.hasUniqueKey, lane.first !== task { return false }
+        if task.hasUniqueKey, uniqueKeyTasks.first !== task { return false }
         if let signal = task.signal, signals[signal] == nil { return false }
         return (task.parents + members(joinedBy: task)).allSatisfy { $0.status == .completed }
     }
@@ -38,19 +38,19 @@ final class ReferenceModel {
 
     /// - Returns: whether the task is new, and not merged into one with the same unique key.
     func submit(_ task: ModelTask) -> Bool {
-        if task.hasUniqueKey, let last = lane.last, last.run == 1, !last.hasStarted {
+        if task.hasUniqueKey, let last = uniqueKeyTasks.last, last.run == 1, !last.hasStarted {
             (last.payload, last.delay, last.expiry) = (task.payload, task.delay, task.expiry)
             return false
         }
         singles.append(task)
-        if task.hasUniqueKey { lane.append(task) }
+        if task.hasUniqueKey { uniqueKeyTasks.append(task) }
         return true
     }
 
-    func end(_ task: ModelTask, _ status: ModelStatus, result: String? = nil) {
+    func finish(_ task: ModelTask, _ status: ModelStatus, result: String? = nil) {
         task.status = status == .failed && task.isCancelRequested ? .cancelled : status
-        (task.result, task.endedAt) = (result, tick())
-        lane.removeAll { $0 === task }
+        (task.result, task.endedAt) = (result, nextSequenceNumber())
+        uniqueKeyTasks.removeAll { $0 === task }
         if status == .completed { task.undoes?.isUndone = true }
         if let nested = task.nestedWorkflow, !nested.status.isFinal { nested.isCancelRequested = true }
     }
@@ -59,7 +59,7 @@ final class ReferenceModel {
     @discardableResult
     func cancel(_ task: ModelTask) -> Bool {
         guard !task.status.isFinal else { return false }
-        if task.status == .running { task.isCancelRequested = true } else { end(task, .cancelled) }
+        if task.status == .running { task.isCancelRequested = true } else { finish(task, .cancelled) }
         return true
     }
 
@@ -115,7 +115,7 @@ final class ReferenceModel {
         (task.status, task.result, task.isUndone, task.isCancelRequested) = (.waiting, nil, false, false)
         (task.hasStarted, task.hasStartedWorkflow) = (false, false)
         task.run += 1
-        if task.hasUniqueKey { lane.append(task) }
+        if task.hasUniqueKey { uniqueKeyTasks.append(task) }
     }
 
     /// Fires all short timers in the order of their starts.
@@ -124,20 +124,20 @@ final class ReferenceModel {
         let timers = tasks.compactMap { task in if case .short(let start) = task.expiry { (start, task) } else { nil } }
         for (_, task) in timers.sorted(by: { $0.0 < $1.0 }) {
             task.expiry = .elapsed
-            settle()
+            applyConsequences()
         }
     }
 
     /// A restored cluster has no leases.
     func loseLeases() {
         for task in tasks where task.status == .running {
-            if task.isCancelRequested { end(task, .cancelled) } else { task.status = .waiting }
+            if task.isCancelRequested { finish(task, .cancelled) } else { task.status = .waiting }
         }
     }
 
     // MARK: Consequences
 
-    func settle() {
+    func applyConsequences() {
         while tasks.contains(where: advance) || workflows.contains(where: advance) {}
     }
 
@@ -145,15 +145,15 @@ final class ReferenceModel {
     private func advance(_ task: ModelTask) -> Bool {
         guard task.status == .waiting else { return false }
         if task.expiry == .elapsed {
-            end(task, .expired)
+            finish(task, .expired)
         } else if (task.parents + members(joinedBy: task)).contains(where: \.status.isUnsuccessful) {
-            end(task, .cancelled)
+            finish(task, .cancelled)
         } else if !isReady(task) {
             return false
         } else if task.kind == .automatic {
-            end(task, .completed, result: "\(task.run)")
+            finish(task, .completed, result: "\(task.run)")
         } else if task.hasResponseWindow, task.expiry == .none {
-            task.expiry = .short(tick())
+            task.expiry = .short(nextSequenceNumber())
         } else if case .nested(let count, let hasCompensation) = task.kind {
             return advance(nested: task, steps: count, hasCompensation: hasCompensation)
         } else {
@@ -177,9 +177,9 @@ final class ReferenceModel {
         }
         guard nested.status.isFinal else { return false }
         if nested.status == .completed {
-            end(task, .completed)
+            finish(task, .completed)
         } else if task.hasStartedWorkflow {
-            end(task, .failed)
+            finish(task, .failed)
         } else {
             task.hasStartedWorkflow = retry(nested)
         }
@@ -190,7 +190,7 @@ final class ReferenceModel {
         guard !workflow.status.isFinal else { return false }
         if workflow.policy == .stop, workflow.hasFailure { workflow.isFailing = true }
         if !workflow.acceptsSteps, let step = workflow.steps.first(where: { $0.status == .waiting }) {
-            end(step, .cancelled)
+            finish(step, .cancelled)
             return true
         }
         guard (workflow.steps + workflow.compensations).allSatisfy(\.status.isFinal) else { return false }

@@ -1,8 +1,8 @@
 import ApusEventLoop
 package import ApusHTTPAPI
+import ApusHistory
 import ApusJournal
 package import ApusNodeCore
-import ApusHistory
 import ApusPeers
 package import ApusPrimitives
 import ApusRegistry
@@ -18,8 +18,8 @@ import Logging
 ///
 /// `@unchecked`: only touched by the world's thread.
 package final class SimulatedNode: @unchecked Sendable {
-    package enum Life: Hashable, Sendable {
-        case down(Downfall)
+    package enum State: Hashable, Sendable {
+        case down(DownReason)
         /// The disk was read; the journal, links and gossip are being opened.
         case starting
         case up
@@ -27,7 +27,7 @@ package final class SimulatedNode: @unchecked Sendable {
         case leaving
     }
 
-    package enum Downfall: Hashable, Sendable {
+    package enum DownReason: Hashable, Sendable {
         case neverStarted
         case crashed(CrashKind)
         /// It ended by itself. `toldToLeave` and `NodeCore.askedToLeave`: in good order. Anything else is why it could
@@ -47,22 +47,22 @@ package final class SimulatedNode: @unchecked Sendable {
 
     static let cluster = "simulated"
     /// Why a node ended that was told to by `leave`.
-    package static let toldToLeave = "stopping"
+    package static let requestedLeaveReason = "stopping"
 
     package let index: Int
     package let name: NodeName
     package let disk: VirtualDisk
     /// The history and the register. Nothing of them is synced, and their files take no time.
-    let past = MemoryFolder()
+    let historyDirectory = InMemoryHistoryDirectory()
     /// The clocks of this machine: jumps and drift.
     package let clock: VirtualClock
     package let gossip: Address
     package let peer: Address
     package let http: Address
 
-    package private(set) var life = Life.down(.neverStarted)
+    package private(set) var state = State.down(.neverStarted)
     /// How often it was started.
-    package private(set) var starts = 0
+    package private(set) var startCount = 0
     /// The composed node; nil while it is down.
     package private(set) var core: NodeCore?
     private(set) var process: VirtualProcess?
@@ -79,36 +79,36 @@ package final class SimulatedNode: @unchecked Sendable {
     /// What its file has.
     private var keys: KeyRing?
     private var isPowered = true
-    private var patience = Duration.seconds(25)
+    private var leaveTimeout = Duration.seconds(25)
     /// Calls of clients that have no answer; what to do if the process ends.
     private var calls: [UInt64: () -> Void] = [:]
     private var lastCall: UInt64 = 0
 
     /// It belongs to another cluster of the same name, and uses the machine of a node that is down.
-    private let isStranger: Bool
+    private let isForeign: Bool
 
     /// - Parameter isStranger: it is one of another cluster on the machine `index`, and not the world's own node there.
-    init(index: Int, name: NodeName?, world: World, seeds: [Address], seed: UInt64, isStranger: Bool = false) {
+    init(index: Int, name: NodeName?, world: World, seeds: [Address], seed: UInt64, isForeign: Bool = false) {
         self.index = index
         self.world = world
         self.seeds = seeds
-        self.isStranger = isStranger
-        keys = isStranger ? nil : world.keys
+        self.isForeign = isForeign
+        keys = isForeign ? nil : world.keys
         var random = SeededGenerator(seed: seed)
         guard let name = name ?? NodeName("n\(index + 1)") else { preconditionFailure("n1 is a name") }
         self.name = name
         disk = VirtualDisk(settings: world.settings.disk, seed: random.next())
-        clock = VirtualClock(timeline: world.timeline, greatestDrift: world.settings.drift, seed: random.next())
+        clock = VirtualClock(timeline: world.timeline, maxDrift: world.settings.drift, seed: random.next())
         gossip = VirtualNetwork.gossipAddress(index)
         peer = VirtualNetwork.peerAddress(index)
         http = VirtualNetwork.httpAddress(index)
         self.random = random
-        if !isStranger { world.network.addHost() }
+        if !isForeign { world.network.addHost() }
     }
 
     /// This life of the node; nil while it is down.
     package var identity: NodeID? { core?.identity }
-    package var isPaused: Bool { process?.life == .paused }
+    package var isPaused: Bool { process?.state == .paused }
     package var isUp: Bool { core != nil }
     /// Tasks of processes that ended which never came to an end: what they hold is leaked.
     package private(set) var leakedJobs = 0
@@ -117,60 +117,61 @@ package final class SimulatedNode: @unchecked Sendable {
 
     /// Starts the process from what the disk holds, under a new generation. Nothing if it is not down.
     package func start() {
-        guard case .down = life else { return }
-        assertOutside()
+        guard case .down = state else { return }
+        assertOutsideProcess()
         if !isPowered {
             isPowered = true
             clock.reboot()
             world.network.powerOn(index)
         }
-        starts += 1
-        world.timeline.trace.fold(.start, node: index, at: world.now, UInt64(starts))
+        startCount += 1
+        world.timeline.trace.record(.start, node: index, at: world.now, UInt64(startCount))
         let process = VirtualProcess(
             timeline: world.timeline, clock: clock, index: index, stepCost: world.settings.stepCost, seed: random.next()
         )
         let volume = VirtualVolume(disk, process: process)
-        let configuration = configuration()
+        let configuration = makeConfiguration()
         let seed = random.next()
         let logger = world.logger(for: self)
         let recovered = Result {
-            try world.timeline.enter(process, isOnLoop: true) {
+            try world.timeline.runInProcess(process, isOnLoop: true) {
                 let stored = try StoredNode(configuration, volume: volume, on: process, seed: seed, logger: logger)
-                return (stored, try Door(configuration, view: stored.record.view, scheduler: process))
+                return (stored, try PeerAuthenticator(configuration, view: stored.record.view, scheduler: process))
             }
         }
         switch recovered {
         // Nothing here writes what cannot be read: a closed ledger is as bad as a refusal.
-        case .success((let stored, _)) where !stored.closed.isEmpty: refuse("\(stored.closed)", process)
-        case .success((let stored, let door)): compose(configuration, process, volume, stored, door, logger)
-        case .failure(let error): refuse("\(error)", process)
+        case .success((let stored, _)) where !stored.closed.isEmpty: failStart("\(stored.closed)", process)
+        case .success((let stored, let authenticator)):
+            assembleNode(configuration, process, volume, stored, authenticator, logger)
+        case .failure(let error): failStart("\(error)", process)
         }
     }
 
-    private func refuse(_ reason: String, _ process: VirtualProcess) {
-        world.timeline.trace.note("refuses to start: \(reason)", node: index, at: world.now)
-        life = .down(.refused(reason))
-        process.die()
-        process.bury()
+    private func failStart(_ reason: String, _ process: VirtualProcess) {
+        world.timeline.trace.logText("refuses to start: \(reason)", node: index, at: world.now)
+        state = .down(.refused(reason))
+        process.markDying()
+        process.markDead()
     }
 
-    private func configuration() -> NodeConfiguration {
+    private func makeConfiguration() -> NodeConfiguration {
         let settings = world.settings
         var configuration = NodeConfiguration(
             name: name, cluster: Self.cluster, http: http, peer: peer, gossip: gossip, advertise: gossip.host,
             dataDirectory: "/data", workDirectory: "/work", seeds: seeds.map { Seed($0) }, slots: settings.slots,
-            maxQueued: settings.maxQueued, copies: settings.copies, sync: settings.sync, onSplit: settings.onSplit)
+            maxQueued: settings.maxQueued, copies: settings.copies, sync: settings.sync, onPartition: settings.onSplit)
         configuration.journalSegmentBytes = settings.journalSegmentBytes
         configuration.inlineResultBytes = settings.inlineResultBytes
-        configuration.typeMemory = settings.typeMemory
-        configuration.memberMemory = settings.memberMemory
-        configuration.firingMemory = settings.firingMemory
+        configuration.typeRetention = settings.workerTypeRetention
+        configuration.memberRetention = settings.memberRetention
+        configuration.firingKeyRetention = settings.firingRetention
         configuration.queues = settings.queues[index] ?? []
         configuration.scrubInterval = settings.scrubInterval
         configuration.signsCallbacks = true
         configuration.keys = keys
         configuration.tasksPerStep = settings.tasksPerStep
-        configuration.readsBack = true
+        configuration.verifiesEncoding = true
         configuration.maxKeyBytes = settings.maxKeyBytes
         configuration.retention = settings.retention
         configuration.spareLedgers = settings.spareLedgers
@@ -178,86 +179,89 @@ package final class SimulatedNode: @unchecked Sendable {
         return configuration
     }
 
-    private func compose(
+    private func assembleNode(
         _ configuration: NodeConfiguration, _ process: VirtualProcess, _ volume: VirtualVolume, _ stored: StoredNode,
-        _ door: Door, _ logger: Logger
+        _ authenticator: PeerAuthenticator, _ logger: Logger
     ) {
         let network = world.network
         let index = index
-        network.processStarted(process, on: index)
+        network.handleProcessStart(process, on: index)
         var linkSettings = PeerLinks.Settings(
             address: peer, clusterName: configuration.cluster, node: NodeCore.identity(configuration, stored),
             cluster: stored.record.view?.cluster, seed: random.next())
         linkSettings.tuning = world.settings.links
         let links = PeerLinks(
-            linkSettings, on: VirtualStreams(on: index, process: process, network: network), scheduler: process)
+            linkSettings, on: VirtualStreamNetwork(on: index, process: process, network: network), scheduler: process)
         let results = VirtualVolume(disk, process: process)
-        registry = (isStranger ? nil : world.redis).map {
+        registry = (isForeign ? nil : world.redis).map {
             VirtualRegistry($0, on: index, process: process, seed: random.next())
         }
         let platform = NodePlatform(
-            scheduler: process, transport: links, door: door, registry: registry ?? StaticRegistry(scheduler: process),
-            volume: volume, results: results, past: PastPlatform(folder: past) { _, job in job() },
+            scheduler: process, transport: links, authenticator: authenticator,
+            registry: registry ?? StaticRegistry(scheduler: process),
+            volume: volume, results: results, history: HistoryPlatform(directory: historyDirectory) { _, job in job() },
             openGossip: { received, unreachable in
                 VirtualDatagramChannel(
                     process, on: index, network: network, receive: received, unreachable: unreachable)
             }, observePauses: { process.observePauses(longerThan: $0, $1) }, lastTurn: { process.lastTurn },
-            turns: { LoopTurns() }, discard: { $0.free() }, ownHosts: world.settings.areApart ? [gossip.host] : nil,
+            turns: { LoopTurnStats() }, discard: { $0.release() },
+            ownHosts: world.settings.usesSeparateMachines ? [gossip.host] : nil,
             handlerExecutor: process.poolExecutor, seed: random.next())
         var handlers: [any TaskHandler] = [SimulatedHandler.taskType, SimulatedHandler.rareType].compactMap { type in
-            guard type == SimulatedHandler.taskType || index != world.settings.lacking else { return nil }
+            guard type == SimulatedHandler.taskType || index != world.settings.nodeWithoutRareType else { return nil }
             return SimulatedHandler(
-                type, process: process, observations: world.observations, node: index, start: starts)
+                type, process: process, observations: world.observations, node: index, start: startCount)
         }
-        let receiver = SimulatedReceiver(process: process, observations: world.observations, node: index, start: starts)
+        let receiver = SimulatedCallbackHandler(
+            process: process, observations: world.observations, node: index, start: startCount)
         let nested = NestedWorkflowHandler()
         handlers += [receiver, nested, RunNumberHandler()]
-        let core = world.timeline.enter(process, isOnLoop: true) {
+        let core = world.timeline.runInProcess(process, isOnLoop: true) {
             NodeCore(configuration, on: platform, stored: stored, handlers: handlers, logger: logger)
         }
         let api = DirectAPI(service: core.service, logger: logger) { [clock] in
             Timestamp(milliseconds: Int64(clock.microsecondsSince1970 / 1000))
         }
-        nested.open(api)
+        nested.attach(to: api)
         (self.api, nestedHandler) = (api, nested)
         self.process = process
         self.links = links
         self.volume = volume
         self.results = results
         self.core = core
-        life = .starting
-        Task.detached(executorPreference: process.poolExecutor) { await self.live(core, process) }
+        state = .starting
+        Task.detached(executorPreference: process.poolExecutor) { await self.runUntilExit(core, process) }
     }
 
     /// As the command line's `NodeLife`: runs until it is told to leave, or cannot go on and ends at once.
-    private func live(_ core: NodeCore, _ process: VirtualProcess) async {
+    private func runUntilExit(_ core: NodeCore, _ process: VirtualProcess) async {
         do {
             try await core.start()
         } catch {
-            return finishSoon("cannot start: \(error)", process)
+            return scheduleExit("cannot start: \(error)", process)
         }
         guard process.isAlive else { return }
-        if life == .starting { life = .up }
-        let reason = await core.failure()
+        if state == .starting { state = .up }
+        let reason = await core.waitForStopReason()
         guard process.isAlive else { return }
-        if core.breakdown == nil {
-            life = .leaving
-            world.timeline.trace.note("leaves: \(reason)", node: index, at: world.now)
-            await core.leave(within: patience)
+        if core.fatalFailure == nil {
+            state = .leaving
+            world.timeline.trace.logText("leaves: \(reason)", node: index, at: world.now)
+            await core.leave(within: leaveTimeout)
             guard process.isAlive else { return }
         }
-        if let breakdown = core.breakdown { return finishSoon(breakdown, process) }
+        if let breakdown = core.fatalFailure { return scheduleExit(breakdown, process) }
         await core.stop()
-        finishSoon(reason == NodeCore.askedToLeave ? reason : Self.toldToLeave, process)
+        scheduleExit(reason == NodeCore.leaveRequestedByClient ? reason : Self.requestedLeaveReason, process)
     }
 
     /// Not from within the process that ends.
-    private func finishSoon(_ reason: String, _ process: VirtualProcess) {
+    private func scheduleExit(_ reason: String, _ process: VirtualProcess) {
         guard process.isAlive else { return }
         world.timeline.schedule(after: .zero) { [self] in
             guard self.process === process else { return }
-            world.timeline.trace.note("ends: \(reason)", node: index, at: world.now)
-            end(.ended(reason), keepsPower: true)
+            world.timeline.trace.logText("ends: \(reason)", node: index, at: world.now)
+            terminateProcess(.ended(reason), keepsPower: true)
         }
     }
 
@@ -265,45 +269,45 @@ package final class SimulatedNode: @unchecked Sendable {
 
     /// Ends the process at once. Nothing if it is down; a loss of power then still takes what is not synced.
     package func crash(_ kind: CrashKind) {
-        assertOutside()
-        world.timeline.trace.fold(.crash, node: index, at: world.now, kind == .kill ? 0 : 1)
+        assertOutsideProcess()
+        world.timeline.trace.record(.crash, node: index, at: world.now, kind == .kill ? 0 : 1)
         let wasUp = core != nil
-        if wasUp { end(.crashed(kind), keepsPower: kind == .kill) }
+        if wasUp { terminateProcess(.crashed(kind), keepsPower: kind == .kill) }
         guard kind == .powerLoss else { return }
         disk.losePower()
         // Each file is torn somewhere in its last bytes. The time says where, so that no other draw changes.
         let torn = Int(world.now.nanoseconds.magnitude % 400)
-        past.change { files in files = files.mapValues { Array($0.dropLast(torn)) } }
-        if !wasUp, isPowered { world.network.processEnded(on: index, isPowered: false) }
+        historyDirectory.modifyFiles { files in files = files.mapValues { Array($0.dropLast(torn)) } }
+        if !wasUp, isPowered { world.network.handleProcessExit(on: index, isPowered: false) }
         isPowered = false
     }
 
     /// Stops the process (SIGSTOP), or puts the machine to sleep: then its monotonic clock stands still too. What comes
     /// from the network waits. Nothing if it is down or paused.
     package func pause(_ kind: PauseKind = .stopped) {
-        assertOutside()
-        world.beforeChange()
+        assertOutsideProcess()
+        world.beforeProcessStops()
         process?.pause(kind)
     }
 
     /// The process goes on: its pause observer is told before anything else. Nothing if it is not paused.
     package func resume() {
-        assertOutside()
+        assertOutsideProcess()
         process?.resume()
     }
 
     /// SIGTERM: hands over and leaves, as the command line's `NodeLife` does. A paused process hears of it when it goes
     /// on.
     package func leave(within limit: Duration = .seconds(25)) {
-        assertOutside()
-        patience = limit
+        assertOutsideProcess()
+        leaveTimeout = limit
         guard let process, let core else { return }
-        process.perform { core.stopWaiting() }
+        process.perform { core.cancelStopWait() }
     }
 
     /// Writes the file of the keys. A paused process reads it when it goes on.
     func setKeys(_ keys: KeyRing) {
-        assertOutside()
+        assertOutsideProcess()
         self.keys = keys
         guard let process, let core else { return }
         process.perform { core.setKeys(.success(keys)) }
@@ -313,10 +317,10 @@ package final class SimulatedNode: @unchecked Sendable {
     package func loseDisk() {
         if core != nil { crash(.kill) }
         disk.wipe()
-        past.change { $0 = [:] }
+        historyDirectory.modifyFiles { $0 = [:] }
     }
 
-    private func assertOutside() {
+    private func assertOutsideProcess() {
         precondition(
             world.timeline.current == nil,
             "Nodes are not interfered with from within a process: use `World.after` from an observer.")
@@ -324,25 +328,25 @@ package final class SimulatedNode: @unchecked Sendable {
 
     // MARK: The end
 
-    private func end(_ downfall: Downfall, keepsPower: Bool) {
+    private func terminateProcess(_ downReason: DownReason, keepsPower: Bool) {
         guard let core, let process else { return }
-        world.beforeChange()
-        life = .down(downfall)
-        world.observations.cutOff(node: index)
-        process.die()
-        world.network.processEnded(on: index, isPowered: keepsPower)
-        world.timeline.enter(process, isOnLoop: true) { links?.abandon() }
+        world.beforeProcessStops()
+        state = .down(downReason)
+        world.observations.recordProcessExit(node: index)
+        process.markDying()
+        world.network.handleProcessExit(on: index, isPowered: keepsPower)
+        world.timeline.runInProcess(process, isOnLoop: true) { links?.closeAllLinks() }
         volume?.detach(&random)
         results?.detach(&random)
         registry?.detach()
         // Unseen by anybody: whatever waits for something is told that it will not come.
-        core.stopWaiting()
+        core.cancelStopWait()
         Task.detached(executorPreference: process.poolExecutor) { await core.stop() }
-        process.runOut()
-        core.dissolve()
-        process.bury()
+        process.drainJobs()
+        core.releaseComponents()
+        process.markDead()
         leakedJobs += process.lostJobs
-        nestedHandler?.close()
+        nestedHandler?.detachFromAPI()
         (api, nestedHandler) = (nil, nil)
         self.core = nil
         self.process = nil
@@ -379,21 +383,25 @@ package final class SimulatedNode: @unchecked Sendable {
     }
 
     /// Looks into the node, whether it is paused or not, without being noticed; nil while it is down.
-    package func look<Value>(_ body: (NodeCore) -> Value) -> Value? {
+    package func inspect<Value>(_ body: (NodeCore) -> Value) -> Value? {
         guard let core, let process else { return nil }
-        assertOutside()
-        return world.timeline.enter(process, isOnLoop: true) { body(core) }
+        assertOutsideProcess()
+        return world.timeline.runInProcess(process, isOnLoop: true) { body(core) }
     }
 }
 
 extension ClusterService {
     /// An answer as a value, since checkers judge what is thrown as well. Swift infers no type for what a closure throws.
-    package func result<Value>(of question: (any ClusterService) async throws -> Value) async -> Result<Value, Untold> {
+    package func result<Value>(of request: (any ClusterService) async throws -> Value) async -> Result<
+        Value, TaskLookupError
+    > {
         do {
-            return .success(try await question(self))
+            return .success(try await request(self))
         } catch {
-            guard let untold = error as? Untold else { preconditionFailure("a service throws Untold, not \(error)") }
-            return .failure(untold)
+            guard let lookupError = error as? TaskLookupError else {
+                preconditionFailure("a service throws Untold, not \(error)")
+            }
+            return .failure(lookupError)
         }
     }
 }

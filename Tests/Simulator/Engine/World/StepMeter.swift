@@ -11,25 +11,25 @@ enum StepMeter {
 
     private static let isInstalled: Bool = {
         _ = key
-        Footsteps.listener = { count in StepMeter.set(StepMeter.count + count) }
+        IterationCounter.listener = { count in StepMeter.setCount(StepMeter.count + count) }
         return true
     }()
 
     static func install() { _ = isInstalled }
 
     private static var count: Int { Int(bitPattern: pthread_getspecific(key)) }
-    private static func set(_ count: Int) { pthread_setspecific(key, UnsafeRawPointer(bitPattern: count)) }
+    private static func setCount(_ count: Int) { pthread_setspecific(key, UnsafeRawPointer(bitPattern: count)) }
 
     /// What a checker goes through is no work of the node at whose answer it looks.
-    static func uncounted<Value>(_ body: () -> Value) -> Value {
+    static func withoutCounting<Value>(_ body: () -> Value) -> Value {
         let before = count
-        defer { set(before) }
+        defer { setCount(before) }
         return body()
     }
 
     /// Since it was last taken.
-    static func take() -> Int {
-        defer { set(0) }
+    static func takeCount() -> Int {
+        defer { setCount(0) }
         return count
     }
 }

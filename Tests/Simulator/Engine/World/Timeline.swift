@@ -25,13 +25,13 @@ package final class Timeline: @unchecked Sendable {
     private(set) var current: VirtualProcess?
     private(set) var isOnLoop = false
     /// Processes that ended: jobs may still refer to their executors. A few hundred bytes each.
-    private var graveyard: [VirtualProcess] = []
+    private var deadProcesses: [VirtualProcess] = []
 
     init(seed: UInt64, trace: TraceOutput, yieldChance: Double) {
         random = SeededGenerator(seed: seed)
         self.trace = Trace(trace)
         yieldThreshold = yieldChance >= 1 ? .max : UInt64(max(0, yieldChance) * 0x1p64)
-        PoolGuard.install()
+        GlobalPoolGuard.install()
         StepMeter.install()
     }
 
@@ -62,7 +62,7 @@ package final class Timeline: @unchecked Sendable {
     /// Again, at its changed `due`.
     func reschedule(_ timer: VirtualTimer) { heap.push(timer, due: timer.due) }
 
-    func cancelled() { heap.cancelled() }
+    func handleTimerCancelled() { heap.handleTimerCancelled() }
 
     // MARK: Running
 
@@ -72,10 +72,10 @@ package final class Timeline: @unchecked Sendable {
         assertThread()
         precondition(!isRunning, "A world is not run from within an event.")
         isRunning = true
-        PoolGuard.enter()
+        GlobalPoolGuard.enterSimulation()
         defer {
             isRunning = false
-            PoolGuard.leave()
+            GlobalPoolGuard.leaveSimulation()
         }
         if condition() { return true }
         while let timer = heap.pop(dueBy: limit) {
@@ -89,25 +89,25 @@ package final class Timeline: @unchecked Sendable {
 
     private func dispatch(_ timer: VirtualTimer) {
         guard let process = timer.process else {
-            guard let action = timer.take() else { return }
-            note(timer, node: timer.node)
+            guard let action = timer.takeAction() else { return }
+            recordEvent(timer, node: timer.node)
             action()
             afterEvent?()
             return
         }
-        guard process.admits(timer), let action = timer.take() else { return }
-        note(timer, node: process.index)
+        guard process.admitEvent(timer), let action = timer.takeAction() else { return }
+        recordEvent(timer, node: process.index)
         process.handle(timer.kind, action)
         afterEvent?()
     }
 
-    private func note(_ timer: VirtualTimer, node: Int) {
+    private func recordEvent(_ timer: VirtualTimer, node: Int) {
         eventCount += 1
-        trace.fold(timer.kind, node: node, at: now, timer.detail)
+        trace.record(timer.kind, node: node, at: now, timer.detail)
     }
 
     /// Runs code of a process, in place.
-    func enter<Value>(_ process: VirtualProcess?, isOnLoop: Bool, _ body: () throws -> Value) rethrows -> Value {
+    func runInProcess<Value>(_ process: VirtualProcess?, isOnLoop: Bool, _ body: () throws -> Value) rethrows -> Value {
         let outer = (current, self.isOnLoop)
         current = process
         self.isOnLoop = isOnLoop
@@ -118,9 +118,9 @@ package final class Timeline: @unchecked Sendable {
     /// The most that any step of a loop has gone through in ledgers, and whose it was.
     private(set) var longestStep = (tasks: 0, node: 0)
 
-    func noteSteps(_ count: Int, of node: Int) { if count > longestStep.tasks { longestStep = (count, node) } }
+    func recordStepLength(_ count: Int, of node: Int) { if count > longestStep.tasks { longestStep = (count, node) } }
 
-    func drawsYield() -> Bool { random.next() < yieldThreshold }
+    func shouldYield() -> Bool { random.next() < yieldThreshold }
 
     /// Takes back what a process has been waiting for.
     func removeEvents(of process: VirtualProcess) -> [VirtualTimer] {
@@ -128,13 +128,13 @@ package final class Timeline: @unchecked Sendable {
     }
 
     /// Nothing of this process happens any more.
-    func bury(_ process: VirtualProcess) {
+    func retireProcess(_ process: VirtualProcess) {
         withExtendedLifetime(removeEvents(of: process)) {}
-        graveyard.append(process)
+        deadProcesses.append(process)
     }
 
     /// Nothing happens any more at all.
-    func end() {
+    func removeAllEvents() {
         let dropped = heap.removeAll { _ in true }
         withExtendedLifetime(dropped) {}
         afterEvent = nil

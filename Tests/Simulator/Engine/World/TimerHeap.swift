@@ -30,15 +30,15 @@ package final class VirtualTimer: ScheduledAction, @unchecked Sendable {
         self.timeline = timeline
     }
 
-    var isWaiting: Bool { action != nil }
+    var isPending: Bool { action != nil }
 
     package func cancel() {
         guard action != nil else { return }
         action = nil
-        timeline.cancelled()
+        timeline.handleTimerCancelled()
     }
 
-    func take() -> (() -> Void)? {
+    func takeAction() -> (() -> Void)? {
         defer { action = nil }
         return action
     }
@@ -66,7 +66,7 @@ struct TimerHeap {
         siftUp(entries.count - 1)
     }
 
-    mutating func cancelled() {
+    mutating func handleTimerCancelled() {
         cancelledCount += 1
         if cancelledCount > 256, cancelledCount > entries.count / 2 { _ = removeAll { _ in false } }
     }
@@ -80,7 +80,7 @@ struct TimerHeap {
                 siftDown(0)
             }
             let timer = first.timer.takeRetainedValue()
-            if timer.isWaiting { return timer }
+            if timer.isPending { return timer }
             cancelledCount -= 1
         }
         return nil
@@ -93,7 +93,7 @@ struct TimerHeap {
         var dropped: [VirtualTimer] = []
         kept.reserveCapacity(entries.count)
         for entry in entries {
-            let isKept = entry.timer._withUnsafeGuaranteedRef { $0.isWaiting && !condition($0) }
+            let isKept = entry.timer._withUnsafeGuaranteedRef { $0.isPending && !condition($0) }
             if isKept { kept.append(entry) } else { dropped.append(entry.timer.takeRetainedValue()) }
         }
         entries = kept

@@ -25,20 +25,20 @@ package struct Trace: Sendable {
     package init(_ output: TraceOutput) { self.output = output }
 
     @inline(__always)
-    mutating func fold(_ word: UInt64) {
+    mutating func mix(_ word: UInt64) {
         hash = (hash ^ word) &* 0x9E37_79B9_7F4A_7C15
         hash ^= hash >> 29
     }
 
     @inline(__always)
-    mutating func fold(_ kind: Kind, node: Int, at now: Instant, _ detail: UInt64 = 0) {
-        fold(UInt64(bitPattern: now.nanoseconds))
-        fold(UInt64(kind.rawValue) << 56 | UInt64(truncatingIfNeeded: node & 0xFF_FFFF) << 32 ^ detail)
+    mutating func record(_ kind: Kind, node: Int, at now: Instant, _ detail: UInt64 = 0) {
+        mix(UInt64(bitPattern: now.nanoseconds))
+        mix(UInt64(kind.rawValue) << 56 | UInt64(truncatingIfNeeded: node & 0xFF_FFFF) << 32 ^ detail)
         if case .text = output { write("\(kind)", node: node, at: now, String(detail, radix: 16)) }
     }
 
     /// Only into the text.
-    func note(_ what: @autoclosure () -> String, node: Int, at now: Instant) {
+    func logText(_ what: @autoclosure () -> String, node: Int, at now: Instant) {
         if case .text = output { write(what(), node: node, at: now, "") }
     }
 

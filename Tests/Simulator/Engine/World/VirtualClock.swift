@@ -9,7 +9,7 @@ package final class VirtualClock: @unchecked Sendable {
     static let epoch: Int64 = 1_767_225_600_000_000
 
     /// How wrong a wall clock is from the beginning, in microseconds, if clocks may drift.
-    private static let greatestOffset: Int64 = 5_000_000
+    private static let maxOffsetMicroseconds: Int64 = 5_000_000
 
     private let timeline: Timeline
     private var random: SeededGenerator
@@ -24,19 +24,20 @@ package final class VirtualClock: @unchecked Sendable {
     /// Since it was switched on.
     private var slept = Duration.zero
 
-    init(timeline: Timeline, greatestDrift: Double, seed: UInt64) {
+    init(timeline: Timeline, maxDrift: Double, seed: UInt64) {
         self.timeline = timeline
         random = SeededGenerator(seed: seed)
-        let bound = Int64(greatestDrift * 1_000_000)
+        let bound = Int64(maxDrift * 1_000_000)
         drift = bound > 0 ? Int64.random(in: -bound...bound, using: &random) : 0
         local = Int64.random(in: 1...1_000_000_000_000_000, using: &random)
-        wallOffset = bound > 0 ? Int64.random(in: -Self.greatestOffset...Self.greatestOffset, using: &random) : 0
+        wallOffset =
+            bound > 0 ? Int64.random(in: -Self.maxOffsetMicroseconds...Self.maxOffsetMicroseconds, using: &random) : 0
     }
 
     /// CLOCK_MONOTONIC.
     package var now: Instant {
         let elapsed = (asleepSince ?? timeline.now).nanoseconds - base
-        return Instant(nanoseconds: local + elapsed + scaled(elapsed))
+        return Instant(nanoseconds: local + elapsed + driftOffset(elapsed))
     }
 
     /// CLOCK_BOOTTIME: goes on while the machine sleeps.
@@ -45,11 +46,11 @@ package final class VirtualClock: @unchecked Sendable {
     /// CLOCK_REALTIME.
     package var microsecondsSince1970: UInt64 {
         let elapsed = timeline.now.nanoseconds
-        return UInt64(max(0, Self.epoch + (elapsed + scaled(elapsed)) / 1000 + wallOffset))
+        return UInt64(max(0, Self.epoch + (elapsed + driftOffset(elapsed)) / 1000 + wallOffset))
     }
 
     /// What a wall clock that is right says at some true time.
-    static func rightTimestamp(_ instant: Instant) -> Timestamp {
+    static func trueTimestamp(_ instant: Instant) -> Timestamp {
         Timestamp(milliseconds: (epoch + instant.nanoseconds / 1000) / 1000)
     }
 
@@ -58,9 +59,9 @@ package final class VirtualClock: @unchecked Sendable {
         .microseconds(abs(Int64(microsecondsSince1970) - Self.epoch - timeline.now.nanoseconds / 1000))
     }
 
-    private func scaled(_ nanoseconds: Int64) -> Int64 { Self.scaled(nanoseconds, by: drift) }
+    private func driftOffset(_ nanoseconds: Int64) -> Int64 { Self.driftOffset(nanoseconds, by: drift) }
 
-    private static func scaled(_ nanoseconds: Int64, by drift: Int64) -> Int64 {
+    private static func driftOffset(_ nanoseconds: Int64, by drift: Int64) -> Int64 {
         (1_000_000 as Int64).dividingFullWidth(nanoseconds.multipliedFullWidth(by: drift)).quotient
     }
 
@@ -72,14 +73,14 @@ package final class VirtualClock: @unchecked Sendable {
     }
 
     /// The wall clock is set. The monotonic one does not notice.
-    package func jumpWall(by duration: Duration) { wallOffset += duration.nanoseconds / 1000 }
+    package func jumpWallClock(by duration: Duration) { wallOffset += duration.nanoseconds / 1000 }
 
     /// - Parameter drift: in millionths; -10,000 is 1 % too slow.
     package func setDrift(_ drift: Int64) {
         let now = now
         base = timeline.now.nanoseconds
         local = now.nanoseconds
-        wallOffset += (scaled(base) - Self.scaled(base, by: drift)) / 1000
+        wallOffset += (driftOffset(base) - Self.driftOffset(base, by: drift)) / 1000
         self.drift = drift
     }
 

@@ -77,7 +77,7 @@ package final class VirtualDisk: @unchecked Sendable {
     /// The operation after the next `count` fails with EIO. Afterwards all is well again.
     package func failOperation(after count: Int) { failure = (count, EIO) }
     /// What was to fail and has not failed yet will not.
-    package func failNoMore() { failure = nil }
+    package func cancelPendingFailure() { failure = nil }
 
     package enum Part: Sendable, CaseIterable {
         /// What is not synced yet.
@@ -149,11 +149,11 @@ package final class VirtualDisk: @unchecked Sendable {
 
     /// What was not synced is lost, or a part of it.
     func losePower() {
-        losePowerOfNames()
-        for number in contents.keys.sorted() { losePower(of: number) }
+        loseUnsyncedNames()
+        for number in contents.keys.sorted() { loseUnsyncedWrites(of: number) }
     }
 
-    private func losePowerOfNames() {
+    private func loseUnsyncedNames() {
         guard !nameChanges.isEmpty else { return }
         counters.unsyncedNames += nameChanges.count
         let isOrdered = random.next() & 3 != 0
@@ -173,10 +173,10 @@ package final class VirtualDisk: @unchecked Sendable {
         }
         nameChanges = []
         durableNames = names
-        dropNameless()
+        removeUnlinkedFiles()
     }
 
-    private func losePower(of number: Int) {
+    private func loseUnsyncedWrites(of number: Int) {
         guard var file = contents[number], !file.changes.isEmpty else { return }
         let kept = Int(random.next() % UInt64(file.changes.count + 1))
         counters.lostWrites += file.changes.count - kept
@@ -186,7 +186,7 @@ package final class VirtualDisk: @unchecked Sendable {
             case .append(let count):
                 let written = Array(file.bytes.suffix(count))
                 file.bytes.removeLast(count)
-                if index == kept { file.bytes += torn(written) }
+                if index == kept { file.bytes += drawTornWrite(written) }
             }
         }
         file.changes = []
@@ -195,7 +195,7 @@ package final class VirtualDisk: @unchecked Sendable {
     }
 
     /// What is there of a write that was under way.
-    private func torn(_ written: [UInt8]) -> [UInt8] {
+    private func drawTornWrite(_ written: [UInt8]) -> [UInt8] {
         let reached = Int(random.next() % UInt64(written.count + 1))
         guard reached > 0 else { return [] }
         counters.tornWrites += 1
@@ -216,7 +216,7 @@ package final class VirtualDisk: @unchecked Sendable {
     }
 
     /// Files that have no name, neither now nor after a loss of power, are gone.
-    private func dropNameless() {
+    private func removeUnlinkedFiles() {
         var named = Set(names.values).union(durableNames.values)
         for case .create(_, let number) in nameChanges { named.insert(number) }
         contents = contents.filter { named.contains($0.key) }
@@ -228,7 +228,7 @@ package final class VirtualDisk: @unchecked Sendable {
     func drawLatency(_ operation: FileOperation) -> Duration {
         let base: Duration =
             switch operation {
-            case .sync, .syncFolder: settings.syncLatency
+            case .sync, .syncDirectory: settings.syncLatency
             case .create, .append, .truncate, .pad, .rewrite, .rename, .remove: settings.syncLatency / 10
             }
         return base + random.exponential(settings.jitter)
@@ -243,26 +243,26 @@ package final class VirtualDisk: @unchecked Sendable {
         switch operation {
         case .create(let name, let reserving):
             guard names[name] == nil else { throw SystemError(operation: "create \(name)", code: EEXIST) }
-            guard usedBytes + reserving <= settings.capacity else { throw full("create \(name)") }
+            guard usedBytes + reserving <= settings.capacity else { throw diskFullError("create \(name)") }
             lastFile += 1
             contents[lastFile] = File(reserved: reserving)
             names[name] = lastFile
             nameChanges.append(.create(name, lastFile))
         case .append(let name, let bytes):
-            let number = try number(of: name, "write")
+            let number = try fileNumber(of: name, "write")
             let length = contents[number]?.bytes.count ?? 0
             // Files that are replaced have room for their next content.
-            let kept = name.hasSuffix(DurableFile.temporarySuffix) ? DurableFile.room : 0
-            let room = max(max(contents[number]?.reserved ?? 0, kept) - length, 0)
+            let kept = name.hasSuffix(DurableFile.temporarySuffix) ? DurableFile.reservedBytes : 0
+            let reservedSpace = max(max(contents[number]?.reserved ?? 0, kept) - length, 0)
             let left = max(settings.capacity - usedBytes, 0)
-            let allowed = left >= bytes.count ? left : room + left
+            let allowed = left >= bytes.count ? left : reservedSpace + left
             append(bytes.prefix(allowed), to: number)
-            if allowed < bytes.count { throw full("write \(name)") }
+            if allowed < bytes.count { throw diskFullError("write \(name)") }
         case .pad(let name, _):
-            let number = try number(of: name, "pad")
+            let number = try fileNumber(of: name, "pad")
             contents[number]?.isPadded = true
         case .truncate(let name, let length):
-            let number = try number(of: name, "truncate")
+            let number = try fileNumber(of: name, "truncate")
             if contents[number]?.isPadded == true {
                 // A write that was cut short lacked only zeros, and has been read as whole: those stay.
                 let missing = length - (contents[number]?.bytes.count ?? 0)
@@ -278,26 +278,26 @@ package final class VirtualDisk: @unchecked Sendable {
             // What is cut gives its room back.
             contents[number]?.reserved = length
         case .rewrite(let name, let offset):
-            let number = try number(of: name, "write")
+            let number = try fileNumber(of: name, "write")
             if let file = contents[number], offset <= file.durableBytes { contents[number]?.isPoisoned = false }
         case .sync(let name):
             counters.syncs += 1
-            let number = try number(of: name, "sync")
+            let number = try fileNumber(of: name, "sync")
             if contents[number]?.isPoisoned == false { contents[number]?.changes = [] }
         case .rename(let old, let new):
-            let number = try number(of: old, "rename")
+            let number = try fileNumber(of: old, "rename")
             names[old] = nil
             names[new] = number
             nameChanges.append(.rename(old, new))
         case .remove(let name):
-            _ = try number(of: name, "remove")
+            _ = try fileNumber(of: name, "remove")
             names[name] = nil
             nameChanges.append(.remove(name))
-        case .syncFolder:
+        case .syncDirectory:
             counters.syncs += 1
             nameChanges = []
             durableNames = names
-            dropNameless()
+            removeUnlinkedFiles()
         }
     }
 
@@ -308,13 +308,13 @@ package final class VirtualDisk: @unchecked Sendable {
         contents[number]?.changes.append(.append(count: bytes.count))
     }
 
-    private func number(of name: String, _ verb: String) throws(SystemError) -> Int {
-        guard let number = names[name] else { throw SystemError(operation: "\(verb) \(name)", code: ENOENT) }
+    private func fileNumber(of name: String, _ operationName: String) throws(SystemError) -> Int {
+        guard let number = names[name] else { throw SystemError(operation: "\(operationName) \(name)", code: ENOENT) }
         return number
     }
 
-    private func full(_ what: String) -> SystemError {
-        counters.shortages += 1
+    private func diskFullError(_ what: String) -> SystemError {
+        counters.diskFullErrors += 1
         return SystemError(operation: what, code: ENOSPC)
     }
 
@@ -328,9 +328,9 @@ package final class VirtualDisk: @unchecked Sendable {
             }
         case .sync(let name):
             if settings.failedSyncsPoison, let number = names[name] { contents[number]?.isPoisoned = true }
-        case .create, .truncate, .pad, .rewrite, .rename, .remove, .syncFolder: break
+        case .create, .truncate, .pad, .rewrite, .rename, .remove, .syncDirectory: break
         }
-        throw SystemError(operation: operation.brief, code: code)
+        throw SystemError(operation: operation.shortDescription, code: code)
     }
 
     /// A process was killed in the middle of an operation: a write may have been carried out in part, the rest whole or
@@ -339,24 +339,24 @@ package final class VirtualDisk: @unchecked Sendable {
         switch operation {
         case .append(let name, let bytes):
             guard let number = names[name] else { return }
-            let room = max((contents[number]?.reserved ?? 0) - (contents[number]?.bytes.count ?? 0), 0)
-            let allowed = min(room + max(settings.capacity - usedBytes, 0), bytes.count)
+            let reservedSpace = max((contents[number]?.reserved ?? 0) - (contents[number]?.bytes.count ?? 0), 0)
+            let allowed = min(reservedSpace + max(settings.capacity - usedBytes, 0), bytes.count)
             append(bytes.prefix(Int(random.next() % UInt64(allowed + 1))), to: number)
-        case .create, .truncate, .pad, .rewrite, .sync, .rename, .remove, .syncFolder:
+        case .create, .truncate, .pad, .rewrite, .sync, .rename, .remove, .syncDirectory:
             if random.next() & 1 == 0 { try? apply(operation) }  // Dropped: the process that would hear of it is dead.
         }
     }
 
     /// A small file is replaced by way of a new one beside it, as `DurableFile` does. Removes the new one if that
     /// fails.
-    func replacement(of name: String, with bytes: [UInt8]) -> [FileOperation] {
+    func replacementOperations(of name: String, with bytes: [UInt8]) -> [FileOperation] {
         let temporary = name + DurableFile.temporarySuffix
         var operations: [FileOperation] = []
         operations.append(names[temporary] == nil ? .create(temporary, reserving: 0) : .truncate(temporary, to: 0))
-        return operations + [.append(temporary, bytes), .sync(temporary), .rename(temporary, to: name), .syncFolder]
+        return operations + [.append(temporary, bytes), .sync(temporary), .rename(temporary, to: name), .syncDirectory]
     }
 
-    func cleanUp(after name: String) {
+    func removeTemporaryFile(for name: String) {
         let temporary = name + DurableFile.temporarySuffix
         // Dropped: that it is not there is what is wanted.
         if names[temporary] != nil { try? apply(.remove(temporary)) }
@@ -382,7 +382,7 @@ package final class VirtualDisk: @unchecked Sendable {
 
 extension FileOperation {
     /// What it does, and to which file.
-    var brief: String {
+    var shortDescription: String {
         switch self {
         case .create(let name, _): "create \(name)"
         case .append(let name, _): "write \(name)"
@@ -392,7 +392,7 @@ extension FileOperation {
         case .sync(let name): "sync \(name)"
         case .rename(let name, _): "rename \(name)"
         case .remove(let name): "remove \(name)"
-        case .syncFolder: "sync the folder"
+        case .syncDirectory: "sync the folder"
         }
     }
 }
@@ -415,7 +415,7 @@ package struct DiskCounters: Hashable, Sendable {
     package internal(set) var operations = 0
     package internal(set) var syncs = 0
     package internal(set) var bytes = 0
-    package internal(set) var shortages = 0
+    package internal(set) var diskFullErrors = 0
     package internal(set) var errors = 0
     package internal(set) var flips = 0
     package internal(set) var wipes = 0

@@ -16,7 +16,7 @@ struct VirtualLog: LogHandler {
 
     func log(event: LogEvent) {
         let words = (event.metadata ?? [:]).sorted { $0.key < $1.key }.map { " \($0.key)=\($0.value)" }.joined()
-        timeline.trace.note("\(event.level): \(event.message)\(words)", node: node, at: timeline.now)
+        timeline.trace.logText("\(event.level): \(event.message)\(words)", node: node, at: timeline.now)
         sink?(node, event.level, "\(event.message)\(words)")
     }
 }

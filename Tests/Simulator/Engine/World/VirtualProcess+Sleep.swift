@@ -10,7 +10,7 @@ extension VirtualProcess {
         let isDone = await withTaskCancellationHandler {
             // Unchecked: of a process that was killed some tasks never go on, as in reality.
             await withUnsafeContinuation { (continuation: UnsafeContinuation<Bool, Never>) in
-                guard life == .alive || life == .paused, !sleeper.isCancelled else {
+                guard state == .alive || state == .paused, !sleeper.isCancelled else {
                     return continuation.resume(returning: false)
                 }
                 sleeper.continuation = continuation

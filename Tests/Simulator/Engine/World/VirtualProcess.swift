@@ -28,28 +28,28 @@ package enum PauseKind: Equatable, Sendable {
 ///
 /// `@unchecked`: only touched by the world's thread.
 final class VirtualProcess: Scheduler, @unchecked Sendable {
-    enum Life { case alive, paused, dying, dead }
+    enum State { case alive, paused, dying, dead }
 
-    enum Place { case actor, loopTask, pool }
+    enum ExecutorKind { case actor, loopTask, pool }
 
     private enum Job {
-        case task(UnownedJob, Place)
+        case task(UnownedJob, ExecutorKind)
         case action(() -> Void)
     }
 
     /// Jobs of one instant; more, and something spins.
     static let spinLimit = 5_000_000
     /// Jobs and timers that a dying process may still run.
-    static let dyingJobs = 1_000_000
-    static let dyingTimers = 10_000
+    static let maxDyingJobs = 1_000_000
+    static let maxDyingTimers = 10_000
     /// How far a dying process's clock jumps: whatever waits for a deadline has met it.
-    private static let afterlife = Duration.seconds(1_000_000)
+    private static let dyingClockJump = Duration.seconds(1_000_000)
 
     let timeline: Timeline
     let clock: VirtualClock
     /// Of its node; for the trace.
     let index: Int
-    private(set) var life = Life.alive
+    private(set) var state = State.alive
     private var jobs: [Job] = []
     private var head = 0
     private var turnEnd = TurnEnd()
@@ -57,7 +57,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     private var turnEndSince = Instant.zero
     /// The task that runs, and where it wants to go on.
     private var running: UInt = 0
-    private var hop: (job: UnownedJob, place: Place)?
+    private var hop: (job: UnownedJob, place: ExecutorKind)?
     /// The loop has yielded, and goes on later.
     private var isYielding = false
     private var parked: [VirtualTimer] = []
@@ -74,7 +74,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     private let jitterSeed: UInt64
     var random: SeededGenerator
     /// What a dying process wanted to do later.
-    private var lastTimers: [VirtualTimer] = []
+    private var timersToDrain: [VirtualTimer] = []
     /// By number; never iterated without sorting.
     var sleepers: [UInt64: Sleeper] = [:]
     var lastSleeper: UInt64 = 0
@@ -105,8 +105,8 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     var taskExecutor: any TaskExecutor { loopTaskExecutor }
     /// For handlers, and for calls of clients.
     var poolExecutor: any TaskExecutor { pool }
-    var now: Instant { life == .dying ? clock.now + Self.afterlife : clock.now }
-    var boottime: Instant { life == .dying ? clock.boottime + Self.afterlife : clock.boottime }
+    var now: Instant { state == .dying ? clock.now + Self.dyingClockJump : clock.now }
+    var boottime: Instant { state == .dying ? clock.boottime + Self.dyingClockJump : clock.boottime }
     var microsecondsSince1970: UInt64 { clock.microsecondsSince1970 }
 
     func execute(_ job: @escaping @Sendable () -> Void) { enqueue(.action(job)) }
@@ -131,12 +131,12 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     func schedule(
         _ kind: Trace.Kind, after delay: Duration, _ action: @escaping () -> Void
     ) -> VirtualTimer {
-        guard delay > .zero, life == .alive || life == .paused else {
+        guard delay > .zero, state == .alive || state == .paused else {
             let timer = VirtualTimer(kind, self, due: timeline.now, detail: 0, timeline: timeline, action)
-            switch life {
-            case .alive, .paused: execute { timer.take()?() }
-            case .dying: lastTimers.append(timer)
-            case .dead: _ = timer.take()
+            switch state {
+            case .alive, .paused: execute { timer.takeAction()?() }
+            case .dying: timersToDrain.append(timer)
+            case .dead: _ = timer.takeAction()
             }
             return timer
         }
@@ -157,13 +157,13 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     }
 
     /// Whether what it does has any effect.
-    var isAlive: Bool { life == .alive || life == .paused }
+    var isAlive: Bool { state == .alive || state == .paused }
 
     var isCurrent: Bool { timeline.isOnLoop && timeline.current === self }
 
     // MARK: Jobs
 
-    func enqueue(_ job: UnownedJob, on place: Place) {
+    func enqueue(_ job: UnownedJob, on place: ExecutorKind) {
         timeline.assertThread()
         if running != 0, Self.identity(of: job) == running {
             hop = (job, place)
@@ -180,7 +180,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     private func enqueue(_ job: Job) {
         timeline.assertThread()
-        guard life != .dead else {
+        guard state != .dead else {
             lostJobs += 1
             return
         }
@@ -197,11 +197,11 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     }
 
     /// Until the task ends or waits.
-    private func run(_ job: UnownedJob, on place: Place) {
-        var next: (job: UnownedJob, place: Place)? = (job, place)
+    private func run(_ job: UnownedJob, on place: ExecutorKind) {
+        var next: (job: UnownedJob, place: ExecutorKind)? = (job, place)
         running = Self.identity(of: job)
         while let (job, place) = next {
-            timeline.enter(self, isOnLoop: place != .pool) {
+            timeline.runInProcess(self, isOnLoop: place != .pool) {
                 switch place {
                 case .actor: job.runSynchronously(on: serialExecutor)
                 case .loopTask: job.runSynchronously(on: loopTaskExecutor.asUnownedTaskExecutor())
@@ -221,7 +221,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     /// Something from outside arrives now, in an event that is not the process's own.
     func deliver(_ kind: Trace.Kind, _ action: @escaping () -> Void) {
-        switch life {
+        switch state {
         case .alive: handle(kind, action)
         case .paused:
             parked.append(VirtualTimer(kind, self, due: timeline.now, detail: 0, timeline: timeline, action))
@@ -231,8 +231,8 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     }
 
     /// Whether an event may happen now. If not it was parked or dropped.
-    func admits(_ timer: VirtualTimer) -> Bool {
-        switch life {
+    func admitEvent(_ timer: VirtualTimer) -> Bool {
+        switch state {
         case .dead, .dying: return false
         case .paused:
             parked.append(timer)
@@ -259,28 +259,28 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         case .slice:
             isYielding = false
             if isBusy { return yield(for: (busyUntil - timeline.now).nanoseconds) }
-            tellOverrun()
+            reportOverrun()
         case .timer:
-            timed { timeline.enter(self, isOnLoop: true, action) }
+            runMetered { timeline.runInProcess(self, isOnLoop: true, action) }
         default:
             if isYielding {
                 jobs.append(.action(action))
             } else {
-                timed { timeline.enter(self, isOnLoop: true, action) }
+                runMetered { timeline.runInProcess(self, isOnLoop: true, action) }
             }
         }
-        if !isYielding { turn() }
+        if !isYielding { runTurn() }
     }
 
     private var isBusy: Bool { busyUntil > timeline.now }
 
     /// Something runs on the loop, and keeps it for as long as its work takes.
-    private func timed(_ work: () -> Void) {
-        _ = StepMeter.take()
+    private func runMetered(_ work: () -> Void) {
+        _ = StepMeter.takeCount()
         work()
-        let steps = StepMeter.take()
+        let steps = StepMeter.takeCount()
         guard steps > 0, isAlive else { return }
-        timeline.noteSteps(steps, of: index)
+        timeline.recordStepLength(steps, of: index)
         guard stepCost > .zero else { return }
         let length = stepCost * steps
         busyUntil = max(busyUntil, timeline.now) + length
@@ -288,15 +288,15 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         yield(for: (busyUntil - timeline.now).nanoseconds)
     }
 
-    private func tellOverrun() {
+    private func reportOverrun() {
         guard let length = overrun.take(), let pauseObserver else { return }
-        timeline.enter(self, isOnLoop: true) { pauseObserver.report(length) }
+        timeline.runInProcess(self, isOnLoop: true) { pauseObserver.report(length) }
     }
 
     /// What is due of the turn's end becomes a job.
-    private func endTurn() {
+    private func enqueueTurnEndJobs() {
         guard let next = turnEnd.nextPhase else { return }
-        let isOverdue = timeline.now - turnEndSince >= TurnEnd.patience
+        let isOverdue = timeline.now - turnEndSince >= TurnEnd.maxDelay
         guard isOverdue || head == jobs.count else { return }
         if isOverdue { turnEndSince = timeline.now }
         for phase in isOverdue ? TurnPhase.allCases : [next] {
@@ -304,26 +304,26 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         }
     }
 
-    private func turn() {
+    private func runTurn() {
         lastTurn = clock.now
-        endTurn()
+        enqueueTurnEndJobs()
         guard head < jobs.count else { return }
         let first = head
-        timeline.enter(self, isOnLoop: true) {
+        timeline.runInProcess(self, isOnLoop: true) {
             while head < jobs.count {
                 let job = jobs[head]
                 head += 1
-                timed { run(job) }
+                runMetered { run(job) }
                 if isYielding { break }
-                endTurn()
+                enqueueTurnEndJobs()
                 precondition(head - first < Self.spinLimit, "Node \(index) spins: its jobs beget jobs without end.")
-                if head < jobs.count, timeline.drawsYield() {
+                if head < jobs.count, timeline.shouldYield() {
                     yield(for: Int64(1000 + timeline.random.next() % 30_000))
                     break
                 }
             }
         }
-        timeline.trace.fold(UInt64(head - first))
+        timeline.trace.mix(UInt64(head - first))
         if head == jobs.count {
             jobs.removeAll(keepingCapacity: jobs.count <= 1024)
             head = 0
@@ -334,7 +334,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     }
 
     private func yield(for nanoseconds: Int64) {
-        guard !isYielding, life == .alive || life == .paused else { return }
+        guard !isYielding, state == .alive || state == .paused else { return }
         isYielding = true
         timeline.schedule(.slice, for: self, at: timeline.now + .nanoseconds(nanoseconds)) {}
     }
@@ -342,24 +342,24 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     // MARK: Pauses
 
     func pause(_ kind: PauseKind) {
-        guard life == .alive else { return }
-        life = .paused
+        guard state == .alive else { return }
+        state = .paused
         pausedAt = (timeline.now, kind)
         if kind == .asleep { clock.fallAsleep() }
-        timeline.trace.fold(.pause, node: index, at: timeline.now)
+        timeline.trace.record(.pause, node: index, at: timeline.now)
     }
 
     func resume() {
-        guard life == .paused, let (since, kind) = pausedAt else { return }
-        life = .alive
+        guard state == .paused, let (since, kind) = pausedAt else { return }
+        state = .alive
         pausedAt = nil
-        timeline.trace.fold(.resume, node: index, at: timeline.now)
+        timeline.trace.record(.resume, node: index, at: timeline.now)
         let length = timeline.now - since
         if kind == .asleep { suspendedFor += clock.wakeUp() }
         // The last sign of life was up to a heartbeat before the pause.
         let gap = length + .nanoseconds(Int64(timeline.random.next() % 100_000_000))
         if let pauseObserver, gap > pauseObserver.threshold {
-            timeline.enter(self, isOnLoop: true) { pauseObserver.report(gap) }
+            timeline.runInProcess(self, isOnLoop: true) { pauseObserver.report(gap) }
         }
         let waiting = parked
         parked = []
@@ -367,16 +367,16 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         // Timers come before what has arrived, or everything comes as it would have: both happen.
         let timersFirst = timeline.random.next() & 1 == 0
         if timersFirst {
-            for timer in waiting where timer.kind == .timer { retake(timer, kind, since) }
-            for timer in waiting where timer.kind != .timer { retake(timer, kind, since) }
+            for timer in waiting where timer.kind == .timer { rescheduleParkedEvent(timer, kind, since) }
+            for timer in waiting where timer.kind != .timer { rescheduleParkedEvent(timer, kind, since) }
         } else {
-            for timer in waiting { retake(timer, kind, since) }
+            for timer in waiting { rescheduleParkedEvent(timer, kind, since) }
         }
         yield(for: 1000)
     }
 
-    private func retake(_ timer: VirtualTimer, _ kind: PauseKind, _ since: Instant) {
-        guard timer.isWaiting else { return }
+    private func rescheduleParkedEvent(_ timer: VirtualTimer, _ kind: PauseKind, _ since: Instant) {
+        guard timer.isPending else { return }
         if timer.kind == .timer, kind == .asleep {
             // It had so long to go when the machine fell asleep.
             timer.due = timeline.now + max(timer.due - since, .zero)
@@ -391,18 +391,18 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     /// From now on nothing that it does reaches anybody. Those who serve the process have been told, and fail what it
     /// has asked of them.
-    func die() {
-        guard life == .alive || life == .paused else { return }
+    func markDying() {
+        guard state == .alive || state == .paused else { return }
         if case (_, .asleep)? = pausedAt { _ = clock.wakeUp() }
         pausedAt = nil
-        life = .dying
+        state = .dying
         pauseObserver = nil
         let waiting = timeline.removeEvents(of: self) + parked
         parked = []
         for timer in waiting {
             switch timer.kind {
-            case .timer: lastTimers.append(timer)
-            case .pool: if let action = timer.take() { jobs.append(.action(action)) }
+            case .timer: timersToDrain.append(timer)
+            case .pool: if let action = timer.takeAction() { jobs.append(.action(action)) }
             default: break
             }
         }
@@ -412,37 +412,37 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     /// Runs what a dying process still has to run, timers as well, until nothing is left: every task that waits for
     /// something comes to an end.
-    func runOut() {
-        precondition(life == .dying, "Only the dying run out.")
-        PoolGuard.enter()
-        defer { PoolGuard.leave() }
-        var budget = Self.dyingJobs
+    func drainJobs() {
+        precondition(state == .dying, "Only the dying run out.")
+        GlobalPoolGuard.enterSimulation()
+        defer { GlobalPoolGuard.leaveSimulation() }
+        var budget = Self.maxDyingJobs
         var timers = 0
-        timeline.enter(self, isOnLoop: true) {
+        timeline.runInProcess(self, isOnLoop: true) {
             while budget > 0 {
                 budget -= 1
                 if head < jobs.count {
                     head += 1
                     run(jobs[head - 1])
-                } else if timers < lastTimers.count, timers < Self.dyingTimers {
+                } else if timers < timersToDrain.count, timers < Self.maxDyingTimers {
                     timers += 1
-                    lastTimers[timers - 1].take()?()
+                    timersToDrain[timers - 1].takeAction()?()
                 } else {
                     break
                 }
             }
         }
-        lastTimers = []
+        timersToDrain = []
         jobs.removeSubrange(..<head)
         head = 0
     }
 
     /// Nothing of it runs any more.
-    func bury() {
-        life = .dead
+    func markDead() {
+        state = .dead
         lostJobs += jobs.count
         jobs = []
         sleepers = [:]
-        timeline.bury(self)
+        timeline.retireProcess(self)
     }
 }

@@ -15,21 +15,21 @@ package final class VirtualRedis: @unchecked Sendable {
     package var latency = Duration.microseconds(150)
     package private(set) var isUp = true
     /// `full` refuses writes for lack of memory, a `replica` refuses them and is given up by its clients.
-    package enum Condition { case fine, replica, full }
-    package var condition = Condition.fine
+    package enum Condition { case healthy, replica, full }
+    package var condition = Condition.healthy
     package private(set) var counters = RedisCounters()
     /// Who does not reach it. Never iterated.
-    private var cutOff: Set<Int> = []
+    private var unreachableNodes: Set<Int> = []
     private var clients: [VirtualRegistry] = []
 
     private(set) var runID: UInt64
     private var sentinel: UInt64?
-    private var permanent: ClusterID?
+    private var confirmedCluster: ClusterID?
     private var founder: (id: ClusterID, until: Instant)?
     /// By name, by number, by task; iterated only in sorted order.
     private var members: [NodeName: (entry: RegisteredMember, until: Instant)] = [:]
     private var views: [UInt64: (node: NodeName, until: Instant)] = [:]
-    private var stored: [TaskID: (token: Token, document: [UInt8], until: Instant)] = [:]
+    private var stored: [TaskID: (token: FencingToken, document: [UInt8], until: Instant)] = [:]
 
     init(timeline: Timeline, seed: UInt64) {
         self.timeline = timeline
@@ -44,7 +44,7 @@ package final class VirtualRedis: @unchecked Sendable {
         guard isUp else { return }
         isUp = false
         counters.stops += 1
-        for client in clients { client.connectionLost() }
+        for client in clients { client.handleConnectionLoss() }
     }
 
     /// Starts it again under a new run id: with what it had, or empty.
@@ -59,7 +59,7 @@ package final class VirtualRedis: @unchecked Sendable {
     package func flush() {
         counters.flushes += 1
         clear()
-        for client in clients { client.storeChanged() }
+        for client in clients { client.handleFlush() }
     }
 
     /// Gives up some of the results, as with a policy for caches.
@@ -76,7 +76,7 @@ package final class VirtualRedis: @unchecked Sendable {
 
     private func clear() {
         sentinel = nil
-        permanent = nil
+        confirmedCluster = nil
         founder = nil
         members = [:]
         views = [:]
@@ -85,34 +85,34 @@ package final class VirtualRedis: @unchecked Sendable {
 
     /// Whether the node reaches it: what it sends vanishes otherwise.
     package func setReachable(_ isReachable: Bool, from node: Int) {
-        if isReachable { cutOff.remove(node) } else { cutOff.insert(node) }
-        for client in clients where client.node == node { client.pathChanged() }
+        if isReachable { unreachableNodes.remove(node) } else { unreachableNodes.insert(node) }
+        for client in clients where client.node == node { client.handlePathChange() }
     }
 
-    package func isReachable(from node: Int) -> Bool { !cutOff.contains(node) }
+    package func isReachable(from node: Int) -> Bool { !unreachableNodes.contains(node) }
 
     // MARK: Looking
 
     /// Outcomes by task: token and document, without those whose time is up. For checkers.
-    package var results: [TaskID: (token: Token, document: [UInt8])] {
+    package var results: [TaskID: (token: FencingToken, document: [UInt8])] {
         stored.filter { $0.value.until > timeline.now }.mapValues { ($0.token, $0.document) }
     }
 
     /// All that were ever written, those included that are gone by now. For checkers.
-    package private(set) var writes: [(id: TaskID, token: Token)] = []
+    package private(set) var writes: [(id: TaskID, token: FencingToken)] = []
 
-    package var cluster: ClusterID? { permanent }
+    package var cluster: ClusterID? { confirmedCluster }
 
     // MARK: Clients
 
     func add(_ client: VirtualRegistry) { clients.append(client) }
     func remove(_ client: VirtualRegistry) { clients.removeAll { $0 === client } }
-    func drawLatency() -> Duration { latency + latency * random.unit() }
+    func drawLatency() -> Duration { latency + latency * random.uniformFraction() }
 
     // MARK: Commands
 
     /// `SET sentinel NX`, `GET sentinel`. Whether it was set now, and what is there.
-    func lookAtSentinel() -> (isNew: Bool, value: UInt64) {
+    func readOrCreateSentinel() -> (isNew: Bool, value: UInt64) {
         if let sentinel { return (false, sentinel) }
         let new = random.next()
         sentinel = new
@@ -141,15 +141,15 @@ package final class VirtualRedis: @unchecked Sendable {
     }
 
     func claimFounder(_ candidate: ClusterID, _ ttl: Duration) -> FounderClaim {
-        if let permanent { return FounderClaim(id: permanent, isConfirmed: true) }
+        if let confirmedCluster { return FounderClaim(id: confirmedCluster, isConfirmed: true) }
         if let founder, founder.until > timeline.now { return FounderClaim(id: founder.id, isConfirmed: false) }
         founder = (candidate, timeline.now + lifetime(ttl))
         return FounderClaim(id: candidate, isConfirmed: false)
     }
 
     func confirm(_ id: ClusterID) -> ClusterID {
-        if let permanent { return permanent }
-        permanent = id
+        if let confirmedCluster { return confirmedCluster }
+        confirmedCluster = id
         return id
     }
 

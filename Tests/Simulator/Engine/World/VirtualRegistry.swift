@@ -11,7 +11,7 @@ import ApusRegistry
 ///
 /// `@unchecked`: only touched by the world's thread.
 final class VirtualRegistry: Registry, @unchecked Sendable {
-    private enum State { case idle, connecting, open, resting, stopped }
+    private enum State { case idle, connecting, open, backingOff, stopped }
 
     private struct Call {
         let number: UInt64
@@ -33,8 +33,8 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
     private var calls: [Call] = []
     private var lastCall: UInt64 = 0
     private var lastArrival = Instant.zero
-    private var lastAnswer = Instant.zero
-    private var watch: VirtualTimer?
+    private var lastResponse = Instant.zero
+    private var timeoutTimer: VirtualTimer?
     private var probe: VirtualTimer?
     private var openedAt = Instant.zero
     private var runID: UInt64?
@@ -64,7 +64,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         state = .stopped
         observer = { _ in }
         redis.remove(self)
-        giveUp(.stopped)
+        closeConnection(.stopped)
     }
 
     /// The process has died.
@@ -78,10 +78,10 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         let connection = connection
         // To connect, and to be greeted.
         let greeting = redis.drawLatency() * 2
-        let answer = redis.drawLatency() * 2
-        guard redis.isReachable(from: node), greeting + answer <= settings.timeout else {
-            return later(settings.timeout) { [self] in
-                if connection == self.connection { rest(after: .timedOut("Redis did not answer in time")) }
+        let responseLatency = redis.drawLatency() * 2
+        guard redis.isReachable(from: node), greeting + responseLatency <= settings.timeout else {
+            return scheduleTimer(settings.timeout) { [self] in
+                if connection == self.connection { backOff(after: .timedOut("Redis did not answer in time")) }
             }
         }
         // From the network's side: a paused process hears of it later.
@@ -90,18 +90,18 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
             guard redis.isUp else {
                 return process.deliver(.registry) { [self] in
                     guard connection == self.connection else { return }
-                    rest(after: .unavailable("cannot connect to Redis: connection refused"))
+                    backOff(after: .unavailable("cannot connect to Redis: connection refused"))
                 }
             }
             if redis.condition == .replica {
                 return process.deliver(.registry) { [self] in
                     guard connection == self.connection else { return }
-                    rest(after: Self.readOnly)
+                    backOff(after: Self.readOnly)
                 }
             }
             let runID = redis.runID
-            let (isNew, sentinel) = redis.lookAtSentinel()
-            process.timeline.schedule(.registry, for: process, at: process.timeline.now + answer) { [self] in
+            let (isNew, sentinel) = redis.readOrCreateSentinel()
+            process.timeline.schedule(.registry, for: process, at: process.timeline.now + responseLatency) { [self] in
                 guard connection == self.connection, state == .connecting else { return }
                 let isFresh =
                     isNew || self.sentinel.map { $0 != sentinel } ?? false || self.runID.map { $0 != runID } ?? false
@@ -110,34 +110,34 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
                 state = .open
                 failures = 0
                 openedAt = process.now
-                if !redis.isUp || !redis.isReachable(from: node) { return connectionLost() }
+                if !redis.isUp || !redis.isReachable(from: node) { return handleConnectionLoss() }
                 observer(.connected(isFresh: isFresh))
             }
         }
     }
 
-    private func later(_ delay: Duration, _ action: @escaping () -> Void) {
+    private func scheduleTimer(_ delay: Duration, _ action: @escaping () -> Void) {
         _ = process.schedule(.timer, after: delay, action)
     }
 
-    private func rest(after error: RegistryError) {
+    private func backOff(after error: RegistryError) {
         guard state != .stopped else { return }
-        state = .resting
+        state = .backingOff
         connection += 1
         lastError = error
-        let doubled = settings.firstRest * (1 << min(failures, 20))
-        let rest = min(doubled, settings.longestRest) * Double.random(in: 0.5...1, using: &random)
+        let doubled = settings.initialBackoff * (1 << min(failures, 20))
+        let delay = min(doubled, settings.maxBackoff) * Double.random(in: 0.5...1, using: &random)
         failures += 1
         let connection = connection
-        later(rest) { [self] in if connection == self.connection, state == .resting { connect() } }
+        scheduleTimer(delay) { [self] in if connection == self.connection, state == .backingOff { connect() } }
         observer(.disconnected(error))
     }
 
     /// The connection ends: what waits fails, later, and in order.
-    private func giveUp(_ error: RegistryError) {
+    private func closeConnection(_ error: RegistryError) {
         connection += 1
-        watch?.cancel()
-        watch = nil
+        timeoutTimer?.cancel()
+        timeoutTimer = nil
         probe?.cancel()
         probe = nil
         let pending = calls
@@ -145,7 +145,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         let now = process.now
         guard !pending.isEmpty || state != .stopped else { return }
         // Whose call fails may call again at once: that call is not of this connection, nor of the next one.
-        if state != .stopped { state = .resting }
+        if state != .stopped { state = .backingOff }
         process.perform { [self] in
             for call in pending {
                 if case .timedOut = error, call.deadline > now {
@@ -154,52 +154,52 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
                     call.fail(error)
                 }
             }
-            rest(after: error)
+            backOff(after: error)
         }
     }
 
     // MARK: What happens to the other side
 
     /// Redis has stopped: the connection is reset.
-    func connectionLost() {
+    func handleConnectionLoss() {
         guard state == .open || state == .connecting else { return }
         let connection = connection
         let arrival = process.timeline.now + redis.drawLatency()
-        guard redis.isReachable(from: node) else { return pathChanged() }
+        guard redis.isReachable(from: node) else { return handlePathChange() }
         process.timeline.schedule(.registry, for: process, at: arrival) { [self] in
             guard connection == self.connection, state == .open else { return }
-            giveUp(.disconnected("the connection to Redis broke"))
+            closeConnection(.disconnected("the connection to Redis broke"))
         }
     }
 
     /// An open connection notices that nothing comes any more when it looks at the store, and that something does.
-    func pathChanged() {
+    func handlePathChange() {
         guard state == .open else { return }
-        lookLater()
+        scheduleProbe()
     }
 
     /// The store was emptied: noticed at the next look.
-    func storeChanged() {
+    func handleFlush() {
         guard state == .open else { return }
-        lookLater()
+        scheduleProbe()
     }
 
     /// The looks are at whole multiples of `probeEvery` since the connection was made; only those that would see
     /// something are carried out.
-    private func lookLater() {
+    private func scheduleProbe() {
         guard probe == nil else { return }
-        let every = settings.probeEvery
-        let past = (process.now - openedAt) / every
-        let wait = every * (past.rounded(.down) + 1) - (process.now - openedAt)
+        let every = settings.probeInterval
+        let elapsedIntervals = (process.now - openedAt) / every
+        let wait = every * (elapsedIntervals.rounded(.down) + 1) - (process.now - openedAt)
         probe = process.schedule(.timer, after: max(wait, .milliseconds(1))) { [self] in
             probe = nil
-            look()
+            probeSentinel()
         }
     }
 
-    private func look() {
+    private func probeSentinel() {
         guard state == .open else { return }
-        send({ $0.lookAtSentinel() }) { [self] result in
+        send({ $0.readOrCreateSentinel() }) { [self] result in
             // Dropped: the connection reports its end.
             guard case .success(let (isNew, value)) = result else { return }
             let isFresh = isNew || sentinel != value
@@ -220,11 +220,11 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         switch state {
         case .open: break
         case .stopped: return process.perform { completion(.failure(.stopped)) }
-        case .idle, .connecting, .resting:
+        case .idle, .connecting, .backingOff:
             let error = RegistryError.unavailable("there is no connection to Redis: \(lastError)")
             return process.perform { completion(.failure(error)) }
         }
-        guard calls.count < Self.waitingCalls else {
+        guard calls.count < Self.maxPendingCalls else {
             let error = RegistryError.overloaded("\(calls.count) commands wait for Redis: try again later")
             return process.perform { completion(.failure(error)) }
         }
@@ -232,48 +232,48 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         let number = lastCall
         calls.append(
             Call(number: number, deadline: process.now + settings.timeout, fail: { completion(.failure($0)) }))
-        watchLater()
+        scheduleTimeoutCheck()
         guard redis.isReachable(from: node) else { return }
         let timeline = process.timeline
         let connection = connection
         lastArrival = max(timeline.now + redis.drawLatency(), lastArrival + .nanoseconds(1))
         timeline.schedule(.registry, for: nil, node: node, at: lastArrival) { [self] in
             guard connection == self.connection, redis.isUp, redis.isReachable(from: node) else { return }
-            let condition = writes ? redis.condition : .fine
+            let condition = writes ? redis.condition : .healthy
             let result: Result<Value, RegistryError> =
                 switch condition {
-                case .fine: .success(command(redis))
+                case .healthy: .success(command(redis))
                 case .replica: .failure(Self.readOnly)
                 case .full: .failure(.refused("OOM: Redis has no memory left"))
                 }
-            lastAnswer = max(timeline.now + redis.drawLatency(), lastAnswer + .nanoseconds(1))
-            timeline.schedule(.registry, for: process, at: lastAnswer) { [self] in
+            lastResponse = max(timeline.now + redis.drawLatency(), lastResponse + .nanoseconds(1))
+            timeline.schedule(.registry, for: process, at: lastResponse) { [self] in
                 guard connection == self.connection, calls.first?.number == number, redis.isReachable(from: node) else {
                     return
                 }
                 calls.removeFirst()
                 completion(result)
                 // The next address may have what takes its place.
-                if condition == .replica, state == .open { giveUp(Self.readOnly) }
+                if condition == .replica, state == .open { closeConnection(Self.readOnly) }
             }
         }
     }
 
-    private static let waitingCalls = 8192
+    private static let maxPendingCalls = 8192
 
     /// The oldest call that waits must not wait for longer than the timeout.
-    private func watchLater() {
-        guard watch == nil, let first = calls.first else { return }
-        watch = process.schedule(.timer, after: max(first.deadline - process.now, .milliseconds(1))) { [self] in
-            watch = nil
+    private func scheduleTimeoutCheck() {
+        guard timeoutTimer == nil, let first = calls.first else { return }
+        timeoutTimer = process.schedule(.timer, after: max(first.deadline - process.now, .milliseconds(1))) { [self] in
+            timeoutTimer = nil
             guard state == .open, let first = calls.first else { return }
-            guard first.deadline <= process.now else { return watchLater() }
+            guard first.deadline <= process.now else { return scheduleTimeoutCheck() }
             // If it was this process that stood still, then the answers are here, and come first.
-            watch = process.schedule(.timer, after: .milliseconds(1)) { [self] in
-                watch = nil
+            timeoutTimer = process.schedule(.timer, after: .milliseconds(1)) { [self] in
+                timeoutTimer = nil
                 guard state == .open, let first = calls.first else { return }
-                guard first.deadline <= process.now else { return watchLater() }
-                giveUp(.timedOut("Redis did not answer within \(settings.timeout)"))
+                guard first.deadline <= process.now else { return scheduleTimeoutCheck() }
+                closeConnection(.timedOut("Redis did not answer within \(settings.timeout)"))
             }
         }
     }

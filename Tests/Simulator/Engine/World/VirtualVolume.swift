@@ -20,7 +20,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     /// When each of some operations is done.
     private struct Progress {
         var ends: [Instant] = []
-        var isCarriedOut = false
+        var isApplied = false
     }
 
     private struct Replacing {
@@ -33,7 +33,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     }
 
     /// Calls that wait for one file at most, as in `DiskVolume`.
-    static let waiters = 4096
+    static let maxWaiters = 4096
 
     private let disk: VirtualDisk
     private let process: VirtualProcess
@@ -60,15 +60,15 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         return bytes
     }
 
-    func performNow(_ operations: [FileOperation]) throws(SystemError) {
+    func performBlocking(_ operations: [FileOperation]) throws(SystemError) {
         for operation in operations { try disk.apply(operation) }
     }
 
-    func replaceNow(_ name: String, with bytes: [UInt8]) throws(SystemError) {
+    func replaceBlocking(_ name: String, with bytes: [UInt8]) throws(SystemError) {
         do throws(SystemError) {
-            for operation in disk.replacement(of: name, with: bytes) { try disk.apply(operation) }
+            for operation in disk.replacementOperations(of: name, with: bytes) { try disk.apply(operation) }
         } catch {
-            disk.cleanUp(after: name)
+            disk.removeTemporaryFile(for: name)
             throw error
         }
     }
@@ -79,35 +79,35 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         _ operations: [FileOperation], completion: @escaping @Sendable (Result<Void, FileFailure>) -> Void
     ) {
         guard !isDetached else {
-            return process.perform { completion(.failure(FileFailure(index: 0, error: Self.gone))) }
+            return process.perform { completion(.failure(FileFailure(index: 0, error: Self.detachedError))) }
         }
         lastNumber += 1
         batches.append(Batch(number: lastNumber, operations: operations, completion: completion))
-        if batches.count == 1 { begin() }
+        if batches.count == 1 { startNextBatch() }
     }
 
     /// The first batch is carried out once its time is over.
-    private func begin() {
+    private func startNextBatch() {
         guard let batch = batches.first else { return }
-        batches[0].progress = progress(of: batch.operations)
+        batches[0].progress = drawProgress(of: batch.operations)
         // Not an event of the process: what the kernel has begun it ends, even if the process is stopped.
         process.timeline.schedule(
             .disk, for: nil, node: process.index, at: batches[0].progress.ends.last ?? process.timeline.now,
             detail: Self.digest(batch.operations)
         ) { [self] in
             guard !isDetached, batches.first?.number == batch.number else { return }
-            let result = carryOut(batch.operations)
-            batches[0].progress.isCarriedOut = true
+            let result = applyOperations(batch.operations)
+            batches[0].progress.isApplied = true
             process.deliver(.disk) { [self] in
                 guard !isDetached else { return }
                 batches.removeFirst()
-                begin()
+                startNextBatch()
                 batch.completion(result)
             }
         }
     }
 
-    private func progress(of operations: [FileOperation]) -> Progress {
+    private func drawProgress(of operations: [FileOperation]) -> Progress {
         var at = process.timeline.now
         return Progress(
             ends: operations.map { operation in
@@ -116,7 +116,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
             })
     }
 
-    private func carryOut(_ operations: [FileOperation]) -> Result<Void, FileFailure> {
+    private func applyOperations(_ operations: [FileOperation]) -> Result<Void, FileFailure> {
         for (index, operation) in operations.enumerated() {
             do throws(SystemError) { try disk.apply(operation) } catch {
                 return .failure(FileFailure(index: index, error: error))
@@ -128,10 +128,10 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     func replace(
         _ name: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void
     ) {
-        guard !isDetached else { return process.perform { completion(.failure(Self.gone)) } }
+        guard !isDetached else { return process.perform { completion(.failure(Self.detachedError)) } }
         guard var file = replacing[name] else { return write(name, bytes, [completion]) }
         var completions = file.next?.completions ?? []
-        guard completions.count < Self.waiters else {
+        guard completions.count < Self.maxWaiters else {
             return process.perform { completion(.failure(SystemError(operation: "write \(name)", code: EBUSY))) }
         }
         completions.append(completion)
@@ -143,7 +143,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         _ name: String, from offset: Int, count: Int,
         completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
     ) {
-        guard !isDetached else { return process.perform { completion(.failure(Self.gone)) } }
+        guard !isDetached else { return process.perform { completion(.failure(Self.detachedError)) } }
         lastNumber += 1
         let number = lastNumber
         loads[number] = completion
@@ -157,7 +157,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         }
     }
 
-    func room(completion: @escaping @Sendable (Int?) -> Void) {
+    func freeBytes(completion: @escaping @Sendable (Int?) -> Void) {
         process.perform { [disk] in completion(max(0, disk.settings.capacity - disk.usedBytes)) }
     }
 
@@ -166,8 +166,8 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     ) {
         lastNumber += 1
         let number = lastNumber
-        let operations = disk.replacement(of: name, with: bytes)
-        let progress = progress(of: operations)
+        let operations = disk.replacementOperations(of: name, with: bytes)
+        let progress = drawProgress(of: operations)
         replacing[name] = Replacing(
             operations: operations, completions: completions, number: number, progress: progress)
         process.timeline.schedule(
@@ -175,9 +175,9 @@ final class VirtualVolume: Volume, @unchecked Sendable {
             detail: Self.digest(operations)
         ) { [self] in
             guard !isDetached, replacing[name]?.number == number else { return }
-            let result = carryOut(operations).mapError(\.error)
-            if case .failure = result { disk.cleanUp(after: name) }
-            replacing[name]?.progress.isCarriedOut = true
+            let result = applyOperations(operations).mapError(\.error)
+            if case .failure = result { disk.removeTemporaryFile(for: name) }
+            replacing[name]?.progress.isApplied = true
             process.deliver(.disk) { [self] in
                 guard !isDetached else { return }
                 let next = replacing.removeValue(forKey: name)?.next
@@ -193,35 +193,36 @@ final class VirtualVolume: Volume, @unchecked Sendable {
             switch operation {
             case .append(_, let bytes): digest &* 31 &+ UInt64(bytes.count)
             case .truncate(_, let length): digest &* 37 &+ UInt64(length)
-            case .create, .pad, .rewrite, .sync, .rename, .remove, .syncFolder: digest &* 41
+            case .create, .pad, .rewrite, .sync, .rename, .remove, .syncDirectory: digest &* 41
             }
         } & 0xFFFF_FFFF
     }
 
     // MARK: The end
 
-    private static let gone = SystemError(operation: "use the disk of a process that has died", code: ESHUTDOWN)
+    private static let detachedError = SystemError(
+        operation: "use the disk of a process that has died", code: ESHUTDOWN)
 
     /// The process has died: of what was under way a prefix was carried out.
     func detach(_ random: inout SeededGenerator) {
         guard !isDetached else { return }
         isDetached = true
         let names = replacing.keys.sorted()
-        if let batch = batches.first { cutOff(batch.operations, batch.progress, &random) }
+        if let batch = batches.first { applyRandomPrefix(batch.operations, batch.progress, &random) }
         for name in names {
-            if let file = replacing[name] { cutOff(file.operations, file.progress, &random) }
+            if let file = replacing[name] { applyRandomPrefix(file.operations, file.progress, &random) }
         }
         for batch in batches {
-            process.perform { batch.completion(.failure(FileFailure(index: 0, error: Self.gone))) }
+            process.perform { batch.completion(.failure(FileFailure(index: 0, error: Self.detachedError))) }
         }
         for name in names {
             guard let file = replacing[name] else { continue }
             for completion in file.completions + (file.next?.completions ?? []) {
-                process.perform { completion(.failure(Self.gone)) }
+                process.perform { completion(.failure(Self.detachedError)) }
             }
         }
         for (_, completion) in loads.sorted(by: { $0.key < $1.key }) {
-            process.perform { completion(.failure(Self.gone)) }
+            process.perform { completion(.failure(Self.detachedError)) }
         }
         batches = []
         replacing = [:]
@@ -229,8 +230,9 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     }
 
     /// Either as much as there was time for, or anything: a disk may be done with one thing long before the next.
-    private func cutOff(_ operations: [FileOperation], _ progress: Progress, _ random: inout SeededGenerator) {
-        guard !progress.isCarriedOut else { return }
+    private func applyRandomPrefix(_ operations: [FileOperation], _ progress: Progress, _ random: inout SeededGenerator)
+    {
+        guard !progress.isApplied else { return }
         let now = process.timeline.now
         let whole =
             random.chance(0.5)

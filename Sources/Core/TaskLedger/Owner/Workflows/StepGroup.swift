@@ -26,7 +26,7 @@ struct StepGroup: Sendable {
     private(set) var members = SortedChunks<TaskID>()  // Bound: `Limits.groupedSteps`.
     private var refs = SortedChunks<Ref>()  // Bound: `members`.
     /// Those whose end is not committed.
-    private var open = SortedChunks<TaskID>()  // Bound: `members`.
+    private var uncommitted = SortedChunks<TaskID>()  // Bound: `members`.
     /// Each member is in one of these four, or has completed.
     private(set) var waiting = SortedChunks<TaskID>()  // Bound: `members`.
     private var running = SortedChunks<TaskID>()  // Bound: `members`.
@@ -36,9 +36,9 @@ struct StepGroup: Sendable {
     init(name: String) { self.name = name }
 
     /// All ends are committed.
-    var isOver: Bool { open.isEmpty }
+    var isComplete: Bool { uncommitted.isEmpty }
     /// Some have not ended.
-    var hasWork: Bool { !waiting.isEmpty || !running.isEmpty }
+    var hasUnfinishedSteps: Bool { !waiting.isEmpty || !running.isEmpty }
 
     var counts: GroupCounts {
         var counts = GroupCounts(name: name)
@@ -52,28 +52,28 @@ struct StepGroup: Sendable {
 
     /// Those that people look for first; `Limits.toldOfGroup` at most.
     var samples: [TaskID] {
-        let some = [failed, running, waiting, cancelled, members].flatMap { $0.prefix(Limits.toldOfGroup) }
-        var met: Set<TaskID> = []
-        return Array(some.filter { met.insert($0).inserted }.prefix(Limits.toldOfGroup))
+        let some = [failed, running, waiting, cancelled, members].flatMap { $0.prefix(Limits.sampledStepsPerGroup) }
+        var seen: Set<TaskID> = []
+        return Array(some.filter { seen.insert($0).inserted }.prefix(Limits.sampledStepsPerGroup))
     }
 
     /// One that has ended without success, committed: rather one that has failed than one that was cancelled.
     var failure: TaskID? {
-        failed.first { open.place(of: $0) == nil } ?? cancelled.first { open.place(of: $0) == nil }
+        failed.first { uncommitted.position(of: $0) == nil } ?? cancelled.first { uncommitted.position(of: $0) == nil }
     }
 
-    func step(_ ref: String) -> TaskID? { refs.place(of: ref).map { refs[$0].id } }
+    func stepID(forRef ref: String) -> TaskID? { refs.position(of: ref).map { refs[$0].id } }
 
     /// A step came, or changed its status.
-    mutating func note(_ record: TaskRecord) {
+    mutating func updateStep(_ record: TaskRecord) {
         let id = record.id
-        if members.place(of: id) == nil {
+        if members.position(of: id) == nil {
             members.insert(id)
-            refs.include(Ref(key: record.spec.workflow?.ref ?? "", id: id))
+            refs.insertIfAbsent(Ref(key: record.spec.workflow?.ref ?? "", id: id))
         } else {
-            unlist(id)
+            removeFromStatusLists(id)
         }
-        open.include(id)
+        uncommitted.insertIfAbsent(id)
         switch record.status {
         case .blocked, .scheduled, .pending: waiting.insert(id)
         case .processing: running.insert(id)
@@ -83,49 +83,51 @@ struct StepGroup: Sendable {
         }
     }
 
-    mutating func close(_ id: TaskID) { open.remove(id) }
+    mutating func markOutcomeCommitted(_ id: TaskID) { uncommitted.remove(id) }
 
     mutating func remove(_ record: TaskRecord) {
         members.remove(record.id)
         refs.remove(record.spec.workflow?.ref ?? "")
-        open.remove(record.id)
-        unlist(record.id)
+        uncommitted.remove(record.id)
+        removeFromStatusLists(record.id)
     }
 
-    private mutating func unlist(_ id: TaskID) {
+    private mutating func removeFromStatusLists(_ id: TaskID) {
         _ = waiting.remove(id) || running.remove(id) || failed.remove(id) || cancelled.remove(id)
     }
 }
 
-extension TaskOwner.Roster {
+extension TaskOwner.WorkflowIndex {
     func group(_ name: String) -> StepGroup? { groups.first { $0.name == name } }
 
-    mutating func change(group name: String, _ change: (inout StepGroup) -> Void) {
-        let place = groups.firstIndex { $0.name >= name } ?? groups.count
-        if place == groups.count || groups[place].name != name { groups.insert(StepGroup(name: name), at: place) }
-        change(&groups[place])
+    mutating func updateGroup(named name: String, _ change: (inout StepGroup) -> Void) {
+        let position = groups.firstIndex { $0.name >= name } ?? groups.count
+        if position == groups.count || groups[position].name != name {
+            groups.insert(StepGroup(name: name), at: position)
+        }
+        change(&groups[position])
     }
 
     /// The end of a task is committed.
     ///
     /// - Returns: whether it was the last one of its group, or of those outside of groups.
-    mutating func close(_ record: TaskRecord) -> Bool {
+    mutating func markOutcomeCommitted(_ record: TaskRecord) -> Bool {
         guard let name = record.spec.group else {
-            open.remove(record.id)
-            return open.isEmpty
+            uncommitted.remove(record.id)
+            return uncommitted.isEmpty
         }
-        change(group: name) { $0.close(record.id) }
-        return group(name)?.isOver ?? true
+        updateGroup(named: name) { $0.markOutcomeCommitted(record.id) }
+        return group(name)?.isComplete ?? true
     }
 
     mutating func remove(_ record: TaskRecord) {
-        if let name = record.spec.group { return change(group: name) { $0.remove(record) } }
+        if let name = record.spec.group { return updateGroup(named: name) { $0.remove(record) } }
         members.remove(record.id)
-        open.remove(record.id)
+        uncommitted.remove(record.id)
     }
 }
 
 extension Limits {
     /// Steps of each group that are told with their workflow.
-    public static let toldOfGroup = 20
+    public static let sampledStepsPerGroup = 20
 }

@@ -12,7 +12,7 @@ struct WorkflowRetry: Sendable {
     fileprivate enum Phase {
         case marking
         case restarting
-        case restartingUndone
+        case restartingCompensated
     }
 
     fileprivate var phase: Phase
@@ -20,7 +20,7 @@ struct WorkflowRetry: Sendable {
     /// The tasks outside of groups.
     fileprivate var members = SortedChunks<TaskID>()  // Bound: `Roster.members`.
     /// Ordered by their ends. The latest restarts first.
-    fileprivate var undone: [TaskID]
+    fileprivate var compensatedSteps: [TaskID]
     fileprivate var stale: Set<TaskID>  // Bound: steps of the workflow.
     fileprivate var staleGroups: Set<String> = []  // Bound: `Limits.workflowGroups`.
     fileprivate var obsolete: Set<TaskID> = []  // Bound: steps of the workflow.
@@ -40,14 +40,14 @@ struct WorkflowRetry: Sendable {
             else { return nil }
             return (end, step)
         }
-        undone = compensated.sorted { $0 < $1 }.map(\.step)
-        stale = Set(undone)
-        phase = undone.isEmpty ? .restarting : .marking
+        compensatedSteps = compensated.sorted { $0 < $1 }.map(\.step)
+        stale = Set(compensatedSteps)
+        phase = compensatedSteps.isEmpty ? .restarting : .marking
     }
 
-    fileprivate mutating func mark(_ step: TaskRecord, in state: LedgerState) {
+    fileprivate mutating func markIfStale(_ step: TaskRecord, in state: LedgerState) {
         let before = stale.count + obsolete.count
-        if let adder = step.spec.addedBy, stale.contains(adder) || !state.has(adder) { obsolete.insert(step.id) }
+        if let adder = step.spec.addedBy, stale.contains(adder) || !state.contains(adder) { obsolete.insert(step.id) }
         if obsolete.contains(step.id) || step.spec.dependencies.parents.contains(where: stale.contains)
             || step.spec.join?.group.map(staleGroups.contains) == true
         {
@@ -58,7 +58,7 @@ struct WorkflowRetry: Sendable {
     }
 
     fileprivate mutating func endPass() {
-        if phase == .restarting { phase = .restartingUndone } else if !hasMarked { phase = .restarting }
+        if phase == .restarting { phase = .restartingCompensated } else if !hasMarked { phase = .restarting }
         (cursor, hasMarked) = (nil, false)
     }
 }
@@ -77,8 +77,8 @@ extension TaskOwner {
         // Writing an entry costs about four times as much as reading a record.
         var budget = settings.tasksPerStep
         while budget > 0, !ledgers[index].primary.isCongested {
-            let isLastPhase = retry.phase == .restartingUndone
-            guard let id = isLastPhase ? retry.undone.last : nextTask(of: root, retry, in: index) else {
+            let isLastPhase = retry.phase == .restartingCompensated
+            guard let id = isLastPhase ? retry.compensatedSteps.last : nextTask(of: root, retry, in: index) else {
                 if isLastPhase { return true }
                 retry.endPass()
                 continue
@@ -86,14 +86,14 @@ extension TaskOwner {
             budget -= 1
             if let task = ledgers[index].primary.state[id] {
                 if retry.phase == .marking {
-                    if task.spec.workflow?.isStep == true { retry.mark(task, in: ledgers[index].primary.state) }
-                } else if needsChange(task, retry) {
-                    guard isTellable(task), !task.owesCallback else { break }
+                    if task.spec.workflow?.isStep == true { retry.markIfStale(task, in: ledgers[index].primary.state) }
+                } else if needsRestartOrRemoval(task, retry) {
+                    guard isVisible(task), !task.hasPendingCallback else { break }
                     budget -= 3
                     restartOrRemove(task, retry, in: index, at: now, timestamp)
                 }
             }
-            if isLastPhase { retry.undone.removeLast() } else { retry.cursor = id }
+            if isLastPhase { retry.compensatedSteps.removeLast() } else { retry.cursor = id }
         }
         ledgers[index].workflows[root]?.retry = retry
         return false
@@ -101,28 +101,28 @@ extension TaskOwner {
 
     private func nextTask(of root: TaskID, _ retry: WorkflowRetry, in index: Int) -> TaskID? {
         let lists = [retry.members] + (ledgers[index].workflows[root]?.groups.map(\.members) ?? [])
-        return lists.compactMap { ids in ids.place(after: retry.cursor).map { ids[$0] } }.min()
+        return lists.compactMap { ids in ids.position(after: retry.cursor).map { ids[$0] } }.min()
     }
 
-    private func needsChange(_ task: TaskRecord, _ retry: WorkflowRetry) -> Bool {
+    private func needsRestartOrRemoval(_ task: TaskRecord, _ retry: WorkflowRetry) -> Bool {
         guard task.status.isFinal else { return false }
-        guard task.spec.workflow?.isStep == true else { return task.isLetter }
+        guard task.spec.workflow?.isStep == true else { return task.isDeadLetter }
         guard task.status == .completed, retry.phase == .restarting else { return true }
-        let isUndone = task.spec.workflow?.compensation != nil && retry.undone.contains(task.id)
-        return retry.obsolete.contains(task.id) || retry.stale.contains(task.id) && !isUndone
+        let isCompensated = task.spec.workflow?.compensation != nil && retry.compensatedSteps.contains(task.id)
+        return retry.obsolete.contains(task.id) || retry.stale.contains(task.id) && !isCompensated
     }
 
     private mutating func restartOrRemove(
         _ task: TaskRecord, _ retry: WorkflowRetry, in index: Int, at now: Instant, _ timestamp: Timestamp
     ) {
         guard task.spec.workflow?.isStep == true, !retry.obsolete.contains(task.id) else {
-            return discard(task, in: index)
+            return evict(task, in: index)
         }
         // A parent in a later run may have completed again already, with another result than the one recorded here.
         let outdated = zip(task.spec.dependencies.parents, task.parents).filter { parent, outcome in
             guard outcome?.end == .completed, !retry.obsolete.contains(parent) else { return false }
             return retry.stale.contains(parent)
-                || ledgers[index].primary.state.tasks.look(parent) {
+                || ledgers[index].primary.state.tasks.withRecord(parent) {
                     $0.run > 1 && $0.spec.workflow?.workflow == task.spec.workflow?.workflow
                 } == true
         }

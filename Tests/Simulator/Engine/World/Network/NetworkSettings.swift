@@ -65,12 +65,12 @@ extension SeededGenerator {
     /// Exponentially distributed, at most 20 times the mean.
     mutating func exponential(_ mean: Duration) -> Duration {
         guard mean > .zero else { return .zero }
-        return .nanoseconds(Int64(Double(mean.nanoseconds) * min(20, -log(unit()))))
+        return .nanoseconds(Int64(Double(mean.nanoseconds) * min(20, -log(uniformFraction()))))
     }
 
     /// In (0, 1].
-    mutating func unit() -> Double { Double((next() >> 11) + 1) * 0x1p-53 }
+    mutating func uniformFraction() -> Double { Double((next() >> 11) + 1) * 0x1p-53 }
 
     /// True with that chance. Draws nothing if there is none.
-    mutating func chance(_ probability: Double) -> Bool { probability > 0 && unit() <= probability }
+    mutating func chance(_ probability: Double) -> Bool { probability > 0 && uniformFraction() <= probability }
 }

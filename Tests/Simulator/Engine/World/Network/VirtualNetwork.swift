@@ -18,7 +18,7 @@ import Glibc
 /// `@unchecked`: only touched by the world's thread.
 package final class VirtualNetwork: @unchecked Sendable {
     /// How long data still arrives when no acknowledgement comes back.
-    static let unacknowledged = Duration.milliseconds(200)
+    static let unacknowledgedWindow = Duration.milliseconds(200)
     /// How long an idle connection to a machine that has vanished stands: keep-alive, as the real links have it.
     static let keepAlive = Duration.seconds(60)
     /// The first retransmission.
@@ -83,7 +83,7 @@ package final class VirtualNetwork: @unchecked Sendable {
 
     func host(_ node: Int) -> Host { hosts[node] }
 
-    func processStarted(_ process: VirtualProcess, on node: Int) { hosts[node].process = process }
+    func handleProcessStart(_ process: VirtualProcess, on node: Int) { hosts[node].process = process }
 
     func listen(_ port: VirtualPort, on node: Int) { hosts[node].port = port }
 
@@ -104,7 +104,7 @@ package final class VirtualNetwork: @unchecked Sendable {
     }
 
     /// The process is gone. The kernel closes what it had, if it still runs.
-    func processEnded(on node: Int, isPowered: Bool) {
+    func handleProcessExit(on node: Int, isPowered: Bool) {
         hosts[node].isPowered = isPowered
         // First the kernel's part: a process that was killed says nothing any more.
         let connections = hosts[node].connections
@@ -115,7 +115,9 @@ package final class VirtualNetwork: @unchecked Sendable {
         hosts[node].process = nil
         guard !isPowered else { return }
         let others = hosts.indices.filter { $0 != node }.flatMap { hosts[$0].connections }
-        for connection in others where connection.remote == node { connection.expire(after: Self.keepAlive) }
+        for connection in others where connection.remote == node {
+            connection.scheduleKeepAliveTimeout(after: Self.keepAlive)
+        }
     }
 
     /// The machine runs again. It resets the connections that others think they have with it as soon as they say
@@ -124,7 +126,9 @@ package final class VirtualNetwork: @unchecked Sendable {
         guard !hosts[node].isPowered else { return }
         hosts[node].isPowered = true
         for other in hosts.indices where other != node {
-            for connection in hosts[other].connections where connection.remote == node { connection.remoteIsBack() }
+            for connection in hosts[other].connections where connection.remote == node {
+                connection.handleRemoteReboot()
+            }
         }
     }
 
@@ -158,8 +162,12 @@ package final class VirtualNetwork: @unchecked Sendable {
         guard let since = paths[from * stride + to].cutSince else { return }
         paths[from * stride + to].cutSince = nil
         let length = timeline.now - since
-        for connection in hosts[from].connections where connection.remote == to { connection.healed(after: length) }
-        for connection in hosts[to].connections where connection.remote == from { connection.healed(after: length) }
+        for connection in hosts[from].connections where connection.remote == to {
+            connection.handlePathHealed(after: length)
+        }
+        for connection in hosts[to].connections where connection.remote == from {
+            connection.handlePathHealed(after: length)
+        }
     }
 
     /// Cuts every path between nodes of different groups; nodes that no group names are a group of their own each.
@@ -197,10 +205,10 @@ package final class VirtualNetwork: @unchecked Sendable {
     }
 
     /// Whether a connection gets data from one machine to the other.
-    func carries(from: Int, to: Int) -> Bool {
+    func canDeliver(from: Int, to: Int) -> Bool {
         guard !isCut(from: from, to: to), hosts[to].isPowered else { return false }
         guard let since = paths[to * stride + from].cutSince else { return true }
-        return timeline.now - since < Self.unacknowledged
+        return timeline.now - since < Self.unacknowledgedWindow
     }
 
     func drawLatency(from: Int, to: Int) -> Duration {
@@ -224,7 +232,7 @@ package final class VirtualNetwork: @unchecked Sendable {
     }
 
     /// Whether a packet that is not repeated gets through.
-    func drawsArrival(from: Int, to: Int, ofDatagram isDatagram: Bool = false) -> Bool {
+    func drawPacketArrival(from: Int, to: Int, ofDatagram isDatagram: Bool = false) -> Bool {
         let path = paths[from * stride + to]
         let firewall = isDatagram ? path.settings.passesDatagrams : nil
         return firewall ?? (path.cutSince == nil && !path.isRefusing) && !random.chance(path.settings.loss)
@@ -237,9 +245,9 @@ package final class VirtualNetwork: @unchecked Sendable {
         counters.datagramBytes += bytes.count
         if let target = host(of: address, port: 20_000), isRefusing(from: node, to: target) {
             counters.datagramsDropped += 1
-            return answerUnreachable(to: node, from: target)
+            return sendUnreachable(to: node, from: target)
         }
-        guard let target = host(of: address, port: 20_000), drawsArrival(from: node, to: target, ofDatagram: true)
+        guard let target = host(of: address, port: 20_000), drawPacketArrival(from: node, to: target, ofDatagram: true)
         else {
             counters.datagramsDropped += 1
             return
@@ -260,19 +268,19 @@ package final class VirtualNetwork: @unchecked Sendable {
             timeline.schedule(
                 .datagram, for: nil, node: target, at: timeline.now + delay,
                 detail: UInt64(truncatingIfNeeded: bytes.count)
-            ) { [self] in arrived(bytes, from: node, at: target) }
+            ) { [self] in deliverDatagram(bytes, from: node, at: target) }
         }
     }
 
     /// A datagram of somebody else, with the address of a node as its sender. Nothing comes back if nobody listens.
     func inject(_ bytes: [UInt8], from node: Int, at target: Int) {
-        if hosts[target].gossip != nil { arrived(bytes, from: node, at: target) }
+        if hosts[target].gossip != nil { deliverDatagram(bytes, from: node, at: target) }
     }
 
-    private func arrived(_ bytes: [UInt8], from node: Int, at target: Int) {
+    private func deliverDatagram(_ bytes: [UInt8], from node: Int, at target: Int) {
         guard hosts[target].isPowered else { return }
         guard let process = hosts[target].process, let channel = hosts[target].gossip else {
-            return comeBack(to: node, from: target)
+            return handleClosedPort(to: node, from: target)
         }
         guard process.parkedDatagrams < Self.receiveBuffer else {
             counters.datagramsDropped += 1
@@ -282,11 +290,11 @@ package final class VirtualNetwork: @unchecked Sendable {
     }
 
     /// ICMP: nobody listens there.
-    private func comeBack(to node: Int, from target: Int) {
-        if drawsArrival(from: target, to: node) { answerUnreachable(to: node, from: target) }
+    private func handleClosedPort(to node: Int, from target: Int) {
+        if drawPacketArrival(from: target, to: node) { sendUnreachable(to: node, from: target) }
     }
 
-    private func answerUnreachable(to node: Int, from target: Int) {
+    private func sendUnreachable(to node: Int, from target: Int) {
         guard let process = hosts[node].process else { return }
         counters.unreachables += 1
         timeline.schedule(

@@ -55,7 +55,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
     private var held: [Segment] = []
     private(set) var queuedBytes = 0
     /// Written before the connection was there.
-    private var early: [Segment] = []
+    private var writtenBeforeConnect: [Segment] = []
     /// Arrived, and not wanted yet.
     private var unread: [Segment] = []
     private var isReading = false
@@ -76,19 +76,19 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
 
     func setDelegate(_ delegate: any ByteStreamDelegate) { self.delegate = delegate }
 
-    func read(_ isWanted: Bool) {
+    func setReading(_ isWanted: Bool) {
         isReading = isWanted
         guard isWanted, !unread.isEmpty else { return }
-        process.perform { [self] in takeUnread() }
+        process.perform { [self] in deliverUnreadSegments() }
     }
 
     func write(_ bytes: [UInt8]) { if !bytes.isEmpty { send(Segment(bytes: bytes)) } }
 
-    func finish() { send(Segment(bytes: [], isLast: true)) }
+    func finishWriting() { send(Segment(bytes: [], isLast: true)) }
 
     func close() {
         guard isOpen else { return }
-        if isConnected { finish() } else { network.counters.connectionsGivenUp += 1 }
+        if isConnected { finishWriting() } else { network.counters.connectionsGivenUp += 1 }
         closeSocket()
     }
 
@@ -96,14 +96,14 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         guard isOpen else { return }
         isOpen = false
         delegate = nil
-        early = []
+        writtenBeforeConnect = []
         unread = []
         queuedBytes = 0
         isLingering = !held.isEmpty && !isBroken
-        if !isLingering { forget() }
+        if !isLingering { removeFromHost() }
     }
 
-    private func forget() {
+    private func removeFromHost() {
         isLingering = false
         held = []
         network.remove(self, on: node)
@@ -114,7 +114,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         guard isOpen else { return }
         let delegate = delegate
         closeSocket()
-        delegate?.failed(SystemError(operation: operation, code: code))
+        delegate?.didFail(SystemError(operation: operation, code: code))
     }
 
     // MARK: Connecting
@@ -125,22 +125,22 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         network.counters.connections += 1
         let arrival = network.timeline.now + network.drawLatency(from: node, to: remote)
         guard !network.isRefusing(from: node, to: remote) else {
-            network.timeline.schedule(.connect, for: process, at: arrival) { [self] in refused() }
+            network.timeline.schedule(.connect, for: process, at: arrival) { [self] in handleConnectionRefused() }
             return
         }
-        guard network.drawsArrival(from: node, to: remote) else { return }
-        network.timeline.schedule(.connect, for: nil, node: remote, at: arrival) { [self] in reachedHost() }
+        guard network.drawPacketArrival(from: node, to: remote) else { return }
+        network.timeline.schedule(.connect, for: nil, node: remote, at: arrival) { [self] in handleSYNArrival() }
     }
 
-    private func refused() {
+    private func handleConnectionRefused() {
         guard isOpen, !isConnected else { return }
         network.counters.connectionsRefused += 1
         fail(ECONNREFUSED, "connect")
     }
 
     /// The SYN is there.
-    private func reachedHost() {
-        guard isOpen, network.host(remote).isPowered, network.drawsArrival(from: remote, to: node) else { return }
+    private func handleSYNArrival() {
+        guard isOpen, network.host(remote).isPowered, network.drawPacketArrival(from: remote, to: node) else { return }
         let arrival = network.timeline.now + network.drawLatency(from: remote, to: node)
         let accepted = network.host(remote).port?.accept(from: self, on: node) { $0.lastArrival = arrival }
         network.timeline.schedule(.connect, for: process, at: arrival) { [self] in
@@ -148,12 +148,12 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
                 accepted?.reset()
                 return
             }
-            guard let accepted else { return refused() }
+            guard let accepted else { return handleConnectionRefused() }
             other = accepted
             isConnected = true
-            let segments = early
-            early = []
-            delegate?.connected()
+            let segments = writtenBeforeConnect
+            writtenBeforeConnect = []
+            delegate?.didConnect()
             for segment in segments { send(segment) }
         }
     }
@@ -162,10 +162,10 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
 
     private func send(_ segment: Segment) {
         guard isOpen, !hasSentLast, !isBroken else { return }
-        guard isConnected else { return early.append(segment) }
+        guard isConnected else { return writtenBeforeConnect.append(segment) }
         hasSentLast = segment.isLast
         if network.isRefusing(from: node, to: remote) { return reset(after: .microseconds(100)) }
-        guard network.carries(from: node, to: remote), held.isEmpty else {
+        guard network.canDeliver(from: node, to: remote), held.isEmpty else {
             network.counters.segmentsHeld += 1
             held.append(segment)
             queuedBytes += segment.bytes.count
@@ -182,63 +182,65 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         lastArrival = max(network.timeline.now + delay, lastArrival + .nanoseconds(1))
         network.timeline.schedule(
             .segment, for: nil, node: remote, at: lastArrival, detail: segment.digest
-        ) { [self] in other.arrived(segment, from: self) }
+        ) { [self] in other.handleSegment(segment, from: self) }
     }
 
     // MARK: Receiving
 
-    private func arrived(_ segment: Segment, from sender: VirtualStream) {
+    private func handleSegment(_ segment: Segment, from sender: VirtualStream) {
         guard network.host(node).isPowered else { return }
         guard isOpen else {
             // The kernel knows no such connection.
-            if !segment.isLast, network.drawsArrival(from: node, to: remote) { sender.reset(after: .milliseconds(1)) }
+            if !segment.isLast, network.drawPacketArrival(from: node, to: remote) {
+                sender.reset(after: .milliseconds(1))
+            }
             return
         }
         process.deliver(.segment) { [self] in
             unread.append(segment)
-            takeUnread()
+            deliverUnreadSegments()
         }
     }
 
-    private func takeUnread() {
+    private func deliverUnreadSegments() {
         while isOpen, isReading, !unread.isEmpty {
             let segment = unread.removeFirst()
-            if !segment.bytes.isEmpty { segment.bytes.withUnsafeBytes { delegate?.received($0) } }
-            if segment.isLast { delegate?.remoteFinished() }
+            if !segment.bytes.isEmpty { segment.bytes.withUnsafeBytes { delegate?.didReceive($0) } }
+            if segment.isLast { delegate?.remoteDidFinish() }
         }
     }
 
     // MARK: Losses
 
     /// The path is back: TCP tries again, after as long as it has been waiting at most.
-    func healed(after length: Duration) {
+    func handlePathHealed(after length: Duration) {
         guard isOpen || isLingering else { return }
-        let wait = min(length, .seconds(60)) * network.random.unit()
+        let wait = min(length, .seconds(60)) * network.random.uniformFraction()
         // The other end has closed it while nothing came through: its kernel goes on saying so.
         if other?.isAbandoned == true { return reset(after: wait) }
         guard !held.isEmpty else { return }
         network.timeline.schedule(.segment, for: nil, node: node, at: network.timeline.now + wait) { [self] in
-            guard isOpen || isLingering, network.carries(from: node, to: remote) else { return }
+            guard isOpen || isLingering, network.canDeliver(from: node, to: remote) else { return }
             let segments = held
             held = []
             queuedBytes = 0
             for segment in segments { transmit(segment) }
-            if isLingering { forget() }
+            if isLingering { removeFromHost() }
         }
     }
 
     /// An RST comes in from the network.
     func reset(after delay: Duration = .zero) {
         network.timeline.schedule(.segment, for: nil, node: node, at: network.timeline.now + delay) { [self] in
-            if isLingering { return forget() }
+            if isLingering { return removeFromHost() }
             guard isOpen, !isBroken else { return }
             network.counters.connectionsReset += 1
-            broken()
+            markBroken()
         }
     }
 
     /// Nothing more will come.
-    private func broken() {
+    private func markBroken() {
         guard isOpen, !isBroken else { return }
         isBroken = true
         network.remove(self, on: node)
@@ -254,14 +256,14 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         isLingering = isPowered && !held.isEmpty && !isBroken
         // The machine has just forgotten all connections of the process.
         if isLingering { network.add(self, on: node) } else { held = [] }
-        guard isPowered, let other, network.carries(from: node, to: remote) else { return }
+        guard isPowered, let other, network.canDeliver(from: node, to: remote) else { return }
         let arrival = network.timeline.now + network.drawLatency(from: node, to: remote)
         lastArrival = max(arrival, lastArrival + .nanoseconds(1))
-        network.timeline.schedule(.segment, for: nil, node: remote, at: lastArrival) { other.broken() }
+        network.timeline.schedule(.segment, for: nil, node: remote, at: lastArrival) { other.markBroken() }
     }
 
     /// The other machine lost its power: it is noticed in the end, if nothing is said before.
-    func expire(after delay: Duration) {
+    func scheduleKeepAliveTimeout(after delay: Duration) {
         let remote = remote
         network.timeline.schedule(.segment, for: nil, node: node, at: network.timeline.now + delay) { [self] in
             if isOpen, !network.host(remote).isPowered || other?.isOpen != true { reset() }
@@ -269,9 +271,9 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
     }
 
     /// The other machine is back, and does not know this connection: it says so when it hears of it.
-    func remoteIsBack() {
+    func handleRemoteReboot() {
         guard other?.isOpen != true else { return }
         let wait = held.isEmpty ? Duration.seconds(30) : .seconds(1)
-        reset(after: wait * network.random.unit())
+        reset(after: wait * network.random.uniformFraction())
     }
 }

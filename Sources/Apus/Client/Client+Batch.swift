@@ -1,0 +1,136 @@
+import Foundation
+
+extension Client {
+    /// Submits any number of tasks in order, and returns once all of them are durably stored.
+    ///
+    /// If a response is lost or a node is at capacity, the client resends the affected tasks without creating
+    /// duplicates.
+    ///
+    /// - Parameters:
+    ///   - tasks: The tasks to submit.
+    ///   - options: Options for every task. The index of each task is appended to `idempotencyKey` (`import-7/0`,
+    ///     `import-7/1` and so on), so a program can safely repeat the call after a crash.
+    /// - Throws: `PartlyRefused` if only some tasks were accepted, or the first task's error if none was.
+    @discardableResult
+    public func submit<Parameters: TaskParameters>(
+        contentsOf tasks: some Sequence<Parameters>, options: TaskOptions = TaskOptions()
+    ) async throws -> [TaskHandle<Parameters>] {
+        let options = options.merging(defaults: Parameters.options)
+        let all = try tasks.enumerated().map { index, parameters in
+            var options = options
+            options.idempotencyKey = options.idempotencyKey.map { "\($0)/\(index)" }
+            return BatchRequest.Body(
+                index: index, json: try Submission(parameters, options.withIdempotencyKey()).json())
+        }
+        var bodies = all[...]
+        var ids = [String?](repeating: nil, count: all.count)
+        var refused: [Int: any Error] = [:]
+        var backoff = ResubmitBackoff()
+        while !bodies.isEmpty {
+            let part = BatchRequest.nextBatch(from: bodies)
+            bodies = bodies.dropFirst(part.count)
+            let results: [BatchRequest.Response.Result]
+            do {
+                results = try await TracePropagation.withSubmitSpan(Parameters.taskType) {
+                    try await BatchRequest.submit(
+                        part.map(\.json), to: cluster, DeclaredTypes.header(of: Parameters.self))
+                }
+            } catch let error where !(error is CancellationError) {
+                for body in part + bodies { refused[body.index] = error }
+                break
+            }
+            var retryable: ArraySlice<BatchRequest.Body> = []
+            for (body, result) in zip(part, results) {
+                ids[body.index] = result.id
+                refused[body.index] =
+                    result.id == nil
+                    ? result.error?.error
+                        ?? Unavailable(reason: "the response has neither an ID nor an error for this task") : nil
+                if refused[body.index] is Unavailable { retryable.append(body) }
+            }
+            if try await backoff.waitBeforeRetry(pending: retryable.count, of: part.count) {
+                bodies = retryable + bodies
+            }
+        }
+        guard refused.isEmpty else {
+            let accepted = ids.enumerated().compactMap { index, id in id.map { (index, $0) } }
+            if accepted.isEmpty, let first = refused.min(by: { $0.key < $1.key }) { throw first.value }
+            throw PartlyRefused(accepted: Dictionary(uniqueKeysWithValues: accepted), refused: refused)
+        }
+        return ids.compactMap { $0 }.map { TaskHandle(id: $0, cluster: cluster) }
+    }
+}
+
+/// An error that reports that only some tasks of a batch were accepted. The accepted tasks run normally.
+public struct PartlyRefused: Error, Sendable, CustomStringConvertible {
+    /// The IDs of the accepted tasks, keyed by their index in the batch.
+    public let accepted: [Int: String]
+    /// The `Refused` or `Unavailable` error of each remaining task, keyed by its index in the batch.
+    public let refused: [Int: any Error]
+
+    public var description: String {
+        let first = refused.min { $0.key < $1.key }.map { "; the first error is at index \($0.key): \($0.value)" } ?? ""
+        return "\(refused.count) of \(accepted.count + refused.count) tasks were not accepted\(first)"
+    }
+}
+
+/// One request with many tasks.
+private enum BatchRequest {
+    struct Body {
+        let index: Int
+        let json: Data
+    }
+
+    struct Response: Decodable {
+        struct Result: Decodable {
+            var id: String?
+            var error: ProblemDetails?
+        }
+        var results: [Result]
+    }
+
+    /// What a node takes. Of its 16 MiB half is enough for one request.
+    private static let maxTasks = 10_000
+    private static let maxBytes = 8 << 20
+
+    /// The first of them, as many as go together: one at least.
+    static func nextBatch(from bodies: ArraySlice<Body>) -> ArraySlice<Body> {
+        var total = 0
+        let fitting = bodies.prefix(maxTasks).prefix { body in
+            total += body.json.count + 1
+            return total <= maxBytes
+        }
+        return bodies.prefix(max(1, fitting.count))
+    }
+
+    static func submit(
+        _ bodies: [Data], to cluster: any ClusterTransport, _ headers: [String: String]
+    ) async throws -> [Response.Result] {
+        let body = Data.jsonArray(of: bodies)
+        // Many tasks take a disk longer than one.
+        let response = try await cluster.sendWithRetry(
+            "POST", "/api/tasks/batch", body, headers: headers, wait: .seconds(20))
+        let results = try JSONDecoder().decode(Response.self, from: response).results
+        guard results.count == bodies.count else {
+            throw Unavailable(reason: "the batch response has \(results.count) results, expected \(bodies.count)")
+        }
+        return results
+    }
+}
+
+/// For how long tasks are sent again that a node did not take.
+private struct ResubmitBackoff {
+    private static let timeout = Duration.seconds(30)
+    private var delay = Duration.milliseconds(50)
+    private var deadline = ContinuousClock.now + timeout
+
+    /// Waits for a while if some are to be sent again. False: for too long none has been accepted.
+    mutating func waitBeforeRetry(pending count: Int, of all: Int) async throws -> Bool {
+        if count < all { self = ResubmitBackoff() }
+        guard count > 0 else { return true }
+        guard .now + delay < deadline else { return false }
+        try await Task.sleep(for: delay * Double.random(in: 0.5...1))
+        delay = min(.seconds(1), delay * 2)
+        return true
+    }
+}

@@ -1,0 +1,102 @@
+public import Foundation
+
+/// A task that waits until a client completes or fails it. No handler runs it.
+///
+/// Set `expiresIn` to limit how long it waits.
+///
+///     let approval = try await client.submit(Approval<Bool>("Buy the boat?"), options: TaskOptions(expiresIn: 86_400))
+///     try await client.complete(approval.id, with: true)
+public struct Approval<Output: Codable & Sendable>: TaskParameters {
+    public static var taskType: String { "apus.wait" }
+    /// The question shown to whoever reviews the task.
+    public var question: String?
+
+    public init(_ question: String? = nil) { self.question = question }
+}
+
+/// Approvals, signals and files. Dates in results and signal values are encoded as RFC 3339 strings.
+extension Client {
+    /// Completes an `Approval` with a result.
+    ///
+    /// - Returns: `false` if the task had already finished. This can also happen when the client retried the request
+    ///   after losing the first response.
+    /// - Throws: `Refused` if the task is not an `Approval`, or if its dependencies have not finished.
+    @discardableResult
+    public func complete(_ id: String, with result: some Encodable & Sendable = NoOutput()) async throws -> Bool {
+        try await postCompletion("/api/tasks/\(try Self.escapedPathSegment(id))/complete", ["result": result])
+    }
+
+    /// Fails an `Approval`. Returns and throws like `complete(_:with:)`.
+    ///
+    /// - Parameters:
+    ///   - id: The ID of the task.
+    ///   - message: The error message.
+    ///   - type: A machine-readable error type.
+    @discardableResult
+    public func fail(_ id: String, message: String, type: String = "rejected") async throws -> Bool {
+        try await postCompletion(
+            "/api/tasks/\(try Self.escapedPathSegment(id))/fail", ["type": type, "message": message])
+    }
+
+    /// Sends a signal to the tasks that are waiting for it, or that start waiting for it within `ttl`.
+    ///
+    /// - Parameters:
+    ///   - name: The name of the signal, 1 to 200 bytes long.
+    ///   - value: The value that waiting tasks receive.
+    ///   - ttl: How long the cluster keeps the signal. The default is one week.
+    /// - Returns: `false` if the signal had already been sent, in which case the new value is ignored.
+    @discardableResult
+    public func signal(_ name: String, _ value: some Encodable & Sendable = NoOutput(), ttl: Duration? = nil)
+        async throws -> Bool
+    {
+        let query = ttl.map { "?ttl=\($0.components.seconds)" } ?? ""
+        return try await postCompletion("/api/signals/\(try Self.escapedPathSegment(name))" + query, value)
+    }
+
+    /// Stores a file of up to 12 MB in the cluster, where every node and worker can read it.
+    ///
+    /// The file expires after `ttl`, which defaults to one day.
+    ///
+    /// - Returns: The ID of the file.
+    public func upload(
+        _ content: Data, name: String? = nil, contentType: String = "application/octet-stream", ttl: Duration? = nil
+    ) async throws -> String {
+        let fields = [
+            try name.map { "name=\(try Self.escapedPathSegment($0))" }, ttl.map { "ttl=\($0.components.seconds)" },
+        ]
+        let query = fields.compactMap { $0 }.joined(separator: "&")
+        let response = try await cluster.sendWithRetry(
+            "POST", "/api/files" + (query.isEmpty ? "" : "?" + query), content, headers: ["Content-Type": contentType],
+            wait: Self.fileTransferTimeout)
+        return try JSONDecoder().decode(AcceptedResponse.self, from: response).id
+    }
+
+    /// Returns the contents of an uploaded file.
+    ///
+    /// - Throws: `Refused` if the file does not exist or has expired.
+    public func download(_ id: String) async throws -> Data {
+        try await cluster.sendWithRetry(
+            "GET", "/api/files/\(try Self.escapedPathSegment(id))", wait: Self.fileTransferTimeout)
+    }
+
+    /// How much longer a file may be on its way than other requests.
+    private static let fileTransferTimeout = Duration.seconds(50)
+
+    private func postCompletion(_ path: String, _ body: some Encodable) async throws -> Bool {
+        let response = try await cluster.sendWithRetry("POST", path, try JSON.encoder(hasTextDates: true).encode(body))
+        return try JSONDecoder().decode(CompletionResponse.self, from: response).recorded
+    }
+
+    /// An id or a name as one part of a path. It may come from a stranger, as from the URL of a page.
+    static func escapedPathSegment(_ name: String) throws -> String {
+        let plain = CharacterSet(charactersIn: "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
+        // A proxy may undo the escapes, and then follows the dots to another route.
+        let hasDots = name.utf8.split(separator: UInt8(ascii: "/")).contains { "..".utf8.starts(with: $0) }
+        guard !name.isEmpty, !hasDots, let text = name.addingPercentEncoding(withAllowedCharacters: plain) else {
+            throw Refused(status: 0, detail: "\"\(name)\" is not a valid name or ID")
+        }
+        return text
+    }
+}
+
+private struct CompletionResponse: Decodable { var recorded: Bool }

@@ -1,0 +1,47 @@
+/// JSON of which only the handler knows what it is: it is kept, and written again.
+package enum AnyJSON: Codable, Sendable {
+    case null
+    case bool(Bool)
+    case integer(Int64)
+    /// Beyond `Int64`.
+    case unsigned(UInt64)
+    case number(Double)
+    case text(String)
+    case array([AnyJSON])
+    case object([String: AnyJSON])
+
+    package init(from decoder: any Decoder) throws {
+        let value = try decoder.singleValueContainer()
+        if value.decodeNil() {
+            self = .null
+        } else if let bool = value.decodeIfMatching(as: Bool.self) {
+            self = .bool(bool)
+        } else if let integer = value.decodeIfMatching(as: Int64.self) {
+            self = .integer(integer)
+        } else if let unsigned = value.decodeIfMatching(as: UInt64.self) {
+            self = .unsigned(unsigned)
+        } else if let number = value.decodeIfMatching(as: Double.self) {
+            self = .number(number)
+        } else if let text = value.decodeIfMatching(as: String.self) {
+            self = .text(text)
+        } else if let array = value.decodeIfMatching(as: [AnyJSON].self) {
+            self = .array(array)
+        } else {
+            self = .object(try value.decode([String: AnyJSON].self))
+        }
+    }
+
+    package func encode(to encoder: any Encoder) throws {
+        var container = encoder.singleValueContainer()
+        switch self {
+        case .null: try container.encodeNil()
+        case .bool(let bool): try container.encode(bool)
+        case .integer(let integer): try container.encode(integer)
+        case .unsigned(let unsigned): try container.encode(unsigned)
+        case .number(let number): try container.encode(number)
+        case .text(let text): try container.encode(text)
+        case .array(let array): try container.encode(array)
+        case .object(let object): try container.encode(object)
+        }
+    }
+}

@@ -1,0 +1,131 @@
+package import Foundation
+
+/// How the library reads and writes JSON.
+///
+/// Members are written in the order of their names: under one idempotency key, nodes take a request for the same only if the values of its
+/// fields are the same bytes.
+///
+/// Up to version 1.1 a `Date` was the number of seconds since 2001, which only Swift reads. Everybody else writes RFC 3339. This version reads
+/// both. What it writes depends on who may be of an older version on the other side:
+///
+/// | | is written by | is read by | so it has |
+/// | --- | --- | --- | --- |
+/// | payload | who submits | any worker, perhaps an older one | numbers, unless the type says `hasTextDates` |
+/// | result | a worker | who submitted the task | what the payload had: no older program can have sent a text |
+/// | checkpoint | an attempt | the next one, perhaps at an older worker | numbers |
+package enum JSON {
+    static func encoder(hasTextDates: Bool = false) -> JSONEncoder {
+        let encoder = JSONEncoder()
+        encoder.outputFormatting = .sortedKeys
+        if hasTextDates {
+            encoder.dateEncodingStrategy = .custom { date, encoder in
+                var container = encoder.singleValueContainer()
+                try container.encode(date.rfc3339)
+            }
+        }
+        return encoder
+    }
+
+    package static func decoder() -> JSONDecoder {
+        let decoder = JSONDecoder()
+        decoder.dateDecodingStrategy = .custom { decoder in
+            let value = try decoder.singleValueContainer()
+            if let seconds = value.decodeIfMatching(as: Double.self) {
+                return Date(timeIntervalSinceReferenceDate: seconds)
+            }
+            let text = try value.decode(String.self)
+            guard let date = Date(rfc3339: text) else {
+                throw DecodingError.dataCorruptedError(
+                    in: value,
+                    debugDescription: "must be a date and time such as \"2030-01-31T23:59:59Z\", got \"\(text)\"")
+            }
+            (decoder.userInfo[textDatesKey] as? AtomicFlag)?.set()
+            return date
+        }
+        return decoder
+    }
+
+    /// A `Flag` in the `userInfo` of a decoder: it has met dates as texts.
+    static let textDatesKey = userInfoKey("dates")
+
+    static func userInfoKey(_ name: String) -> CodingUserInfoKey {
+        guard let key = CodingUserInfoKey(rawValue: name) else {
+            preconditionFailure("every string is a valid CodingUserInfoKey")
+        }
+        return key
+    }
+}
+
+extension Data {
+    /// An array of JSON of these elements, which are JSON.
+    static func jsonArray(of elements: [Data]) -> Data {
+        var array = Data(capacity: 2 + elements.reduce(0) { $0 + $1.count + 1 })
+        array.append(UInt8(ascii: "["))
+        for (position, element) in elements.enumerated() {
+            if position > 0 { array.append(UInt8(ascii: ",")) }
+            array.append(element)
+        }
+        array.append(UInt8(ascii: "]"))
+        return array
+    }
+
+    /// This object of JSON with one more member.
+    ///
+    /// - Parameters:
+    ///   - name: needs no escapes.
+    ///   - value: JSON.
+    func addingJSONMember(_ name: String, _ value: Data) -> Data {
+        var object = Data(dropLast())
+        object.append(contentsOf: "\(count > 2 ? "," : "")\"\(name)\":".utf8)
+        object.append(value)
+        object.append(UInt8(ascii: "}"))
+        return object
+    }
+}
+
+extension Date {
+    /// To the microsecond, as Python has it.
+    package var rfc3339: String {
+        let microseconds = (timeIntervalSinceReferenceDate * 1e6).rounded()
+        let seconds = (microseconds / 1e6).rounded(.down)
+        let fraction = Int(microseconds - seconds * 1e6)
+        let text = Date(timeIntervalSinceReferenceDate: seconds).formatted(.iso8601)
+        return fraction == 0 ? text : text.dropLast() + "." + "\(1_000_000 + fraction)".dropFirst() + "Z"
+    }
+
+    package init?(rfc3339 text: String) {
+        let form = /(\d{4}-\d\d-\d\d)[Tt ]((?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d)(\.\d+)?([Zz]|[+-]\d\d:\d\d)/
+        guard let match = text.wholeMatch(of: form) else { return nil }
+        let (_, day, time, fraction, zone) = match.output
+        // Dropped: nil says so.
+        func parsed(_ text: String) -> Date? { try? Date(text, strategy: .iso8601) }
+        // The parser would take February 30 for a day in March.
+        guard let midnight = parsed("\(day)T00:00:00Z"), midnight.rfc3339.hasPrefix(day),
+            let date = parsed("\(day)T\(time)\(zone.uppercased())")
+        else { return nil }
+        self = date + (fraction.flatMap { Double("0\($0)") } ?? 0)
+    }
+}
+
+extension [any CodingKey] {
+    /// Where a value stands, below something that has a name: `result.prices[3]`.
+    func pathDescription(root name: String) -> String {
+        reduce(name) { position, key in key.intValue.map { "\(position)[\($0)]" } ?? "\(position).\(key.stringValue)" }
+    }
+}
+
+extension DecodingError {
+    /// What is wrong with a payload, and where.
+    var payloadErrorDescription: String {
+        let (context, key): (Context, [any CodingKey]) =
+            switch self {
+            case .keyNotFound(let key, let context): (context, [key])
+            case .typeMismatch(_, let context), .valueNotFound(_, let context), .dataCorrupted(let context):
+                (context, [])
+            @unknown default: (Context(codingPath: [], debugDescription: "\(self)"), [])
+            }
+        let path = context.codingPath.drop { $0.stringValue != "payload" }.dropFirst() + key
+        return
+            "\(Array(path).pathDescription(root: "payload")): \(key.isEmpty ? context.debugDescription : "is missing")"
+    }
+}

@@ -1,0 +1,51 @@
+import Tracing
+
+/// The trace that a submission is part of goes on where its task is handled. On its way it is in the header `traceparent` of the request, and
+/// then in the task's metadata, where nodes put it.
+package enum TracePropagation {
+    private struct DictionaryCarrier: Injector, Extractor {
+        func inject(_ value: String, forKey key: String, into carrier: inout [String: String]) { carrier[key] = value }
+        func extract(key: String, from carrier: [String: String]) -> String? { carrier[key] }
+    }
+
+    /// What the current span tells those that are asked. Empty without a tracer.
+    package static var headers: [String: String] {
+        guard let context = InstrumentationContext.current else { return [:] }
+        var headers: [String: String] = [:]
+        InstrumentationSystem.instrument.inject(context, into: &headers, using: DictionaryCarrier())
+        return headers
+    }
+
+    /// The span of a submission, around the request.
+    static func withSubmitSpan<Value>(_ taskType: String, _ request: () async throws -> Value) async throws -> Value {
+        try await withSpan("submit \(taskType)", ofKind: .producer) { span in
+            setMessagingAttributes(span, operation: "send", taskType)
+            return try await request()
+        }
+    }
+
+    /// The span of an attempt, around its handler.
+    static func withProcessSpan(_ task: LeasedTask, _ handler: () async -> HandlerOutcome) async -> HandlerOutcome {
+        var context = InstrumentationContext.topLevel
+        InstrumentationSystem.instrument.extract(task.metadata, into: &context, using: DictionaryCarrier())
+        return await withSpan("process \(task.taskType)", context: context, ofKind: .consumer) { span in
+            setMessagingAttributes(span, operation: "process", task.taskType)
+            span.attributes["messaging.message.id"] = task.id
+            span.attributes["apus.queue"] = task.queue
+            span.attributes["apus.attempt"] = task.attempt
+            let outcome = await handler()
+            if case .failed(let type, let message, _, _) = outcome {
+                span.attributes["error.type"] = type
+                span.setStatus(SpanStatus(code: .error, message: message))
+            }
+            return outcome
+        }
+    }
+
+    /// Names of OpenTelemetry's conventions for messaging.
+    private static func setMessagingAttributes(_ span: any Span, operation: String, _ taskType: String) {
+        span.attributes["messaging.system"] = "apus"
+        span.attributes["messaging.operation.type"] = operation
+        span.attributes["messaging.destination.name"] = taskType
+    }
+}

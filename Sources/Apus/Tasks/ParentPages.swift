@@ -1,0 +1,54 @@
+import Foundation
+
+extension TaskContext {
+    /// Returns all dependencies of the task, fetching them page by page.
+    ///
+    /// For a step that joins a group, these are the steps of the group. For a workflow callback, they are the
+    /// workflow's final steps. For any other task, they are the same as `parents`.
+    ///
+    ///     for try await page in context.results() { sum += try await page.result(Int.self) }
+    public func results() -> ParentPages {
+        ParentPages(
+            inlineParents: hasPagedParents ? [] : parents, path: hasPagedParents ? "/api/tasks/\(id)/parents" : nil,
+            cluster: client.cluster)
+    }
+}
+
+/// An asynchronous sequence of a task's dependencies, returned by `TaskContext.results()`.
+public struct ParentPages: AsyncSequence, Sendable {
+    let inlineParents: [Parent]
+    /// Nil: there are no others.
+    let path: String?
+    let cluster: any ClusterTransport
+
+    public struct AsyncIterator: AsyncIteratorProtocol {
+        let pages: ParentPages
+        var buffered: ArraySlice<Parent>
+        /// Of the next page; nil: there is none.
+        var nextPagePath: String?
+
+        public mutating func next() async throws -> Parent? {
+            while buffered.isEmpty, let nextPagePath, let path = pages.path {
+                let page = try JSONDecoder().decode(
+                    Page.self, from: try await pages.cluster.sendWithRetry("GET", nextPagePath))
+                buffered = page.parents.map { [pages] in Parent($0, at: pages.cluster) }[...]
+                self.nextPagePath = page.next.map { "\(path)?cursor=\($0)" }
+            }
+            return buffered.popFirst()
+        }
+    }
+
+    public func makeAsyncIterator() -> AsyncIterator {
+        AsyncIterator(pages: self, buffered: inlineParents[...], nextPagePath: path)
+    }
+}
+
+private struct Page: Decodable {
+    var parents: [Parent.Summary]
+    var next: String?
+
+    enum CodingKeys: String, CodingKey {
+        case parents
+        case next = "next_cursor"
+    }
+}

@@ -1,0 +1,65 @@
+import Foundation
+import Synchronization
+
+#if canImport(FoundationNetworking)
+import FoundationNetworking
+#endif
+
+/// One request and its answer. It ends as soon as its Swift task is cancelled, whatever the session does then: on Linux that sometimes
+/// never says how a cancelled request has ended.
+final class CancellableRequest: Sendable {
+    typealias Response = (Data, URLResponse)
+
+    private struct State {
+        var result: Result<Response, any Error>?
+        var waiter: CheckedContinuation<Response, any Error>?
+        var task: URLSessionDataTask?
+    }
+
+    private let request: URLRequest
+    private let session: URLSession
+    private let state = Mutex(State())
+
+    init(_ request: URLRequest, in session: URLSession) {
+        self.request = request
+        self.session = session
+    }
+
+    /// To be called once.
+    func send() async throws -> Response {
+        try await withTaskCancellationHandler {
+            try await withCheckedThrowingContinuation { continuation in
+                let earlyResult = state.withLock { state in
+                    if state.result == nil { state.waiter = continuation }
+                    return state.result
+                }
+                if let earlyResult { return continuation.resume(with: earlyResult) }
+                let task = session.dataTask(with: request) { [self] data, response, error in
+                    guard let data, let response else { return finish(.failure(error ?? URLError(.unknown))) }
+                    finish(.success((data, response)))
+                }
+                let shouldStart = state.withLock { state in
+                    if state.result == nil { state.task = task }
+                    return state.result == nil
+                }
+                if shouldStart { task.resume() } else { task.cancel() }
+            }
+        } onCancel: {
+            finish(.failure(CancellationError()))
+        }
+    }
+
+    /// The first end counts.
+    private func finish(_ result: Result<Response, any Error>) {
+        let (waiter, task) = state.withLock { state in
+            guard state.result == nil else {
+                return (nil, nil) as (CheckedContinuation<Response, any Error>?, URLSessionDataTask?)
+            }
+            state.result = result
+            defer { (state.waiter, state.task) = (nil, nil) }
+            return (state.waiter, state.task)
+        }
+        waiter?.resume(with: result)
+        if case .failure = result { task?.cancel() }
+    }
+}

@@ -1,0 +1,116 @@
+import Foundation
+import Synchronization
+
+#if canImport(FoundationNetworking)
+import FoundationNetworking
+#endif
+
+/// Asks whichever node answers, and the next one when one does not.
+final class HTTPTransport: ClusterTransport {
+    private let addresses: Result<[URL], Refused>
+    /// Empty: there is none.
+    private let token: String
+    private let currentIndex: Mutex<Int>
+    private let session: URLSession
+
+    /// - Parameters:
+    ///   - nodes: as `http://127.0.0.1:8000`; none: those of `APUS_URL`, separated by commas.
+    ///   - token: nil: that of `APUS_TOKEN`.
+    init(_ nodes: [String], token: String? = nil) {
+        // Files of secrets mostly end with a line end.
+        self.token = (token ?? ProcessInfo.processInfo.environment["APUS_TOKEN"] ?? "")
+            .trimmingCharacters(in: .whitespacesAndNewlines)
+        let urlList =
+            nodes.isEmpty ? (ProcessInfo.processInfo.environment["APUS_URL"] ?? "") : nodes.joined(separator: ",")
+        addresses = Result { () throws(Refused) in try Self.parseURLs(urlList) }
+        // Dropped: the first call tells of it.
+        currentIndex = Mutex((try? addresses.get()).map { Int.random(in: $0.indices) } ?? 0)
+        let settings = URLSessionConfiguration.ephemeral
+        settings.timeoutIntervalForRequest = 120
+        settings.httpMaximumConnectionsPerHost = 64
+        session = URLSession(configuration: settings)
+    }
+
+    /// - Returns: one at least.
+    private static func parseURLs(_ urlList: String) throws(Refused) -> [URL] {
+        var urls: [URL] = []
+        for text in urlList.split(separator: ",") {
+            let text = text.trimmingCharacters(in: .whitespaces.union(["/"]))
+            guard let url = URL(string: text), url.scheme == "http" || url.scheme == "https", url.host != nil else {
+                throw Refused(
+                    status: 0,
+                    detail: "\"\(text)\" is not a valid node URL; expected a URL such as http://127.0.0.1:8000")
+            }
+            urls.append(url)
+        }
+        guard !urls.isEmpty else {
+            throw Refused(
+                status: 0, detail: "no node URL is configured; pass one such as http://127.0.0.1:8000, or set APUS_URL")
+        }
+        return urls
+    }
+
+    package func sendOnce(
+        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration
+    ) async throws -> Data {
+        let urls = try addresses.get()
+        let index = currentIndex.withLock { $0 }
+        // A proxy may have the nodes below a path of its own.
+        guard let url = URL(string: urls[index].absoluteString + path) else { throw Refused(status: 0, detail: path) }
+        var request = URLRequest(url: url, timeoutInterval: Double(timeout.components.seconds) + 1)
+        request.httpMethod = method
+        request.httpBody = body
+        if body != nil { request.setValue("application/json", forHTTPHeaderField: "Content-Type") }
+        if !token.isEmpty {
+            guard token.hasPrefix("apus_"), token.utf8.allSatisfy({ (0x21...0x7E).contains($0) }) else {
+                throw Refused(
+                    status: 0,
+                    detail: """
+                        the API token (APUS_TOKEN) is malformed; it must start with apus_ and contain only \
+                        printable ASCII characters without spaces
+                        """)
+            }
+            request.setValue("Bearer \(token)", forHTTPHeaderField: "Authorization")
+        }
+        for (name, value) in headers.merging(TracePropagation.headers, uniquingKeysWith: { own, _ in own }) {
+            request.setValue(value, forHTTPHeaderField: name)
+        }
+        let data: Data
+        let response: URLResponse
+        do {
+            (data, response) = try await CancellableRequest(request, in: session).send()
+        } catch {
+            try Task.checkCancellation()
+            rotateNode(after: index, in: urls)
+            throw Unavailable(reason: "\(urls[index]): \(error.localizedDescription)")
+        }
+        guard let status = (response as? HTTPURLResponse)?.statusCode else {
+            throw Unavailable(reason: "\(urls[index]) did not return an HTTP response")
+        }
+        guard status >= 300 else { return data }
+        let error = ProblemDetails.makeError(status, data)
+        if error is Unavailable { rotateNode(after: index, in: urls) }
+        throw error
+    }
+
+    package func sendWithRetry(
+        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
+        wait: Duration
+    ) async throws -> Data {
+        let deadline = ContinuousClock.now + timeout
+        var backoff = Duration.milliseconds(50)
+        while true {
+            do {
+                return try await sendOnce(method, path, body, headers: headers, within: .seconds(10) + wait)
+            } catch let error as Unavailable {
+                guard ContinuousClock.now + backoff < deadline else { throw error }
+            }
+            try await Task.sleep(for: backoff * Double.random(in: 0.5...1))
+            backoff = min(.seconds(1), backoff * 2)
+        }
+    }
+
+    private func rotateNode(after index: Int, in urls: [URL]) {
+        currentIndex.withLock { if $0 == index { $0 = (index + 1) % urls.count } }
+    }
+}

@@ -1,0 +1,155 @@
+public import Logging
+
+/// The context of a handler that processes several tasks in one call.
+public struct ChunkContext: Sendable {
+    /// The context of each task, in the same order as the tasks.
+    public let tasks: [TaskContext]
+    /// The earliest deadline of the tasks in the chunk.
+    public let deadline: ContinuousClock.Instant
+    /// A logger with the task type in its metadata.
+    public let logger: Logger
+    /// A client for submitting more tasks to the same cluster.
+    public let client: Client
+}
+
+extension Handlers {
+    /// Registers a handler that processes tasks in chunks, for example to insert 200 rows with one statement.
+    ///
+    ///     handlers.add(chunksOf: 200, within: .seconds(2), Insert.self) { tasks, context in
+    ///         try await database.insert(tasks.map(\.row))
+    ///     }
+    ///
+    /// Each task keeps its own attempt count and result. If `run` throws, every task in the chunk fails.
+    ///
+    /// - Parameters:
+    ///   - count: The maximum number of tasks in a chunk, from 1 to 1,000.
+    ///   - maxWait: How long the first task waits for the chunk to fill. The wait counts toward the task's timeout.
+    ///   - type: The task type to handle.
+    ///   - run: The handler. It returns one result per task, in the same order as the tasks.
+    @_disfavoredOverload  // A closure that only throws could be of any kind.
+    public mutating func add<Parameters: TaskParameters>(
+        chunksOf count: Int, within maxWait: Duration, _ type: Parameters.Type,
+        _ run: @escaping @Sendable ([Parameters], ChunkContext) async throws -> [Parameters.Output]
+    ) {
+        add(chunksOf: count, within: maxWait, type) { tasks, context in
+            try await run(tasks, context).map { .success($0) }
+        }
+    }
+
+    /// Registers a chunk handler for tasks that return no result.
+    public mutating func add<Parameters: TaskParameters>(
+        chunksOf count: Int, within maxWait: Duration, _ type: Parameters.Type,
+        _ run: @escaping @Sendable ([Parameters], ChunkContext) async throws -> Void
+    ) where Parameters.Output == NoOutput {
+        add(chunksOf: count, within: maxWait, type) { tasks, context in
+            try await run(tasks, context)
+            return tasks.map { _ in .success(NoOutput()) }
+        }
+    }
+
+    /// Registers a chunk handler that returns a `Result` per task, so that tasks can fail individually.
+    @_disfavoredOverload
+    public mutating func add<Parameters: TaskParameters>(
+        chunksOf count: Int, within maxWait: Duration, _ type: Parameters.Type,
+        _ run: @escaping @Sendable ([Parameters], ChunkContext) async throws -> [Result<Parameters.Output, any Error>]
+    ) {
+        precondition((1...1000).contains(count), "the chunk size must be between 1 and 1000, got \(count)")
+        let chunks = ChunkCollector(count: count, maxWait: maxWait, run: run)
+        register(type, chunkSize: count) { task, context in try await chunks.handle(task, context) }
+    }
+}
+
+/// Gathers tasks of one kind until there are enough, or the first one has waited for long enough, and has them handled together. To each of
+/// them that is a call like any other, with the same ends.
+private actor ChunkCollector<Parameters: TaskParameters> {
+    typealias Run =
+        @Sendable ([Parameters], ChunkContext) async throws -> [Result<Parameters.Output, any Error>]
+
+    private struct Member {
+        let id: Int
+        let task: Parameters
+        let context: TaskContext
+    }
+
+    private let count: Int
+    private let maxWait: Duration
+    private let run: Run
+    private var lastID = 0
+    private var waiting: [Member] = []
+    private var flushTimer: Task<Void, Never>?
+    /// Who waits for a result, by the member.
+    private var continuations: [Int: CheckedContinuation<Parameters.Output, any Error>] = [:]
+    /// Calls that go on, by their first member.
+    private var running: [Int: (members: [Int], work: Task<Void, Never>)] = [:]
+
+    init(count: Int, maxWait: Duration, run: @escaping Run) {
+        self.count = count
+        self.maxWait = maxWait
+        self.run = run
+    }
+
+    func handle(_ task: Parameters, _ context: TaskContext) async throws -> Parameters.Output {
+        lastID += 1
+        let id = lastID
+        return try await withTaskCancellationHandler {
+            try await withCheckedThrowingContinuation { continuation in
+                continuations[id] = continuation
+                waiting.append(Member(id: id, task: task, context: context))
+                if waiting.count >= min(count, context.batchPosition?.count ?? count) {
+                    runChunk()
+                } else if waiting.count == 1 {
+                    flushTimer = Task { [maxWait] in
+                        await Task.sleepUnlessCancelled(for: maxWait)
+                        if !Task.isCancelled { runChunk() }
+                    }
+                }
+            }
+        } onCancel: {
+            Task { await cancelMember(id) }
+        }
+    }
+
+    /// Nobody needs its result any more.
+    private func cancelMember(_ id: Int) {
+        waiting.removeAll { $0.id == id }
+        if waiting.isEmpty { flushTimer?.cancel() }
+        continuations.removeValue(forKey: id)?.resume(throwing: CancellationError())
+        for (members, work) in running.values
+        where members.contains(id) && !members.contains(where: continuations.keys.contains) {
+            work.cancel()
+        }
+    }
+
+    private func runChunk() {
+        flushTimer?.cancel()
+        let members = waiting.sorted {
+            ($0.context.batchPosition?.place ?? $0.id) < ($1.context.batchPosition?.place ?? $1.id)
+        }
+        waiting = []
+        guard let first = members.first else { return }
+        var logger = first.context.logger
+        (logger[metadataKey: "task"], logger[metadataKey: "attempt"]) = (nil, nil)
+        let context = ChunkContext(
+            tasks: members.map(\.context), deadline: members.map(\.context.deadline).min() ?? first.context.deadline,
+            logger: logger, client: first.context.client)
+        let work = Task { [run] in
+            do {
+                let results = try await run(members.map(\.task), context)
+                guard results.count == members.count else {
+                    throw PermanentError("the handler returned \(results.count) results for \(members.count) tasks")
+                }
+                completeChunk(members, results)
+            } catch {
+                completeChunk(members, members.map { _ in .failure(error) })
+            }
+        }
+        running[first.id] = (members.map(\.id), work)
+    }
+
+    private func completeChunk(_ members: [Member], _ results: [Result<Parameters.Output, any Error>]) {
+        if let first = members.first { running[first.id] = nil }
+        for (member, result) in zip(members, results) {
+            continuations.removeValue(forKey: member.id)?.resume(with: result)
+        }
+    }
+}

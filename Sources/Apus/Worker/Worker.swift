@@ -1,0 +1,123 @@
+import Dispatch
+import Foundation
+public import Logging
+import Synchronization
+
+/// Leases tasks from a cluster and runs their handlers. A worker receives tasks from all nodes, whichever node it
+/// connects to.
+///
+///     var handlers = Handlers()
+///     handlers.add(Resize.self) { task, context in try await resize(task.path) }
+///     try await Worker("http://127.0.0.1:8000", handlers: handlers).runUntilSignal()
+///
+/// The `run()` method satisfies the `Service` protocol of Swift Service Lifecycle.
+public struct Worker: Sendable {
+    let nodes: HTTPTransport
+    private(set) var handlers: Handlers
+    private(set) var slots: Int
+    let queues: [String]
+    let logger: Logger
+    /// The worker's name, matching `[a-z0-9][a-z0-9._-]*`. A random suffix makes it unique to the process. The default
+    /// is the host name and process ID.
+    public var name: String?
+    /// The application name and version shown in worker lists, such as `shop 41`.
+    public var app: String?
+    /// How long the worker may be unreachable before its tasks are reassigned. Leases are renewed automatically, so
+    /// handlers can run for longer.
+    public var leaseDuration = Duration.seconds(30)
+    /// How long running handlers have to finish during a graceful shutdown.
+    public var shutdownTimeout = Duration.seconds(25)
+
+    /// Creates a worker. Call `run()` or `runUntilSignal()` to start it.
+    ///
+    /// - Parameters:
+    ///   - nodes: Node URLs such as `http://127.0.0.1:8000`. The default is the `APUS_URL` environment variable.
+    ///   - token: The API token, if the cluster requires one. The default is the `APUS_TOKEN` environment variable.
+    ///   - handlers: The handlers of the task types to run.
+    ///   - slots: The maximum number of tasks to run concurrently.
+    ///   - queues: The queues to take tasks from. The default is all queues.
+    ///   - logger: The logger for the worker and its handlers.
+    public init(
+        _ nodes: String..., token: String? = nil, handlers: Handlers, slots: Int = 4, queues: [String] = [],
+        logger: Logger = Logger(label: "apus.worker")
+    ) {
+        precondition(slots > 0, "a worker needs at least one slot")
+        precondition(!handlers.taskTypes.isEmpty, "a worker needs at least one handler")
+        self.nodes = HTTPTransport(nodes, token: token)
+        self.handlers = handlers
+        self.slots = slots
+        self.queues = queues
+        self.logger = logger
+    }
+
+    /// Runs the worker until the calling Swift task is cancelled, and then shuts down gracefully.
+    ///
+    /// During the shutdown, the worker leases no new tasks and waits up to `shutdownTimeout` for running handlers.
+    ///
+    /// - Throws: `Refused` if the cluster rejects the worker, for example because of an invalid task type name.
+    public func run() async throws {
+        let sessions = workersByChunkSize.map { WorkerSession(of: $0) }
+        // What it has is finished by a task that is not cancelled.
+        let work = Task { try await Self.runSessions(sessions) }
+        try await withTaskCancellationHandler {
+            try await work.value
+        } onCancel: {
+            Task { for session in sessions { await session.stop() } }
+        }
+    }
+
+    /// Tasks that are handled together come to a worker of their own, with a slot for each: they take none from the others.
+    private var workersByChunkSize: [Worker] {
+        var single = self
+        single.handlers = handlers.filtered { $0.chunkSize == 1 }
+        let chunked = Set(handlers.registrations.values.map(\.chunkSize)).filter { $0 > 1 }.sorted().map { chunk in
+            var worker = self
+            worker.handlers = handlers.filtered { $0.chunkSize == chunk }
+            worker.slots = chunk
+            return worker
+        }
+        return (single.handlers.taskTypes.isEmpty ? [] : [single]) + chunked
+    }
+
+    /// Until all have ended. If one fails the others end in good order.
+    private static func runSessions(_ sessions: [WorkerSession]) async throws {
+        let failure = await withTaskGroup(of: (any Error)?.self) { group in
+            for session in sessions {
+                group.addTask {
+                    do { try await session.run() } catch { return error }
+                    return nil
+                }
+            }
+            var failure: (any Error)?
+            for await error in group {
+                guard let error else { continue }
+                failure = failure ?? error
+                for session in sessions { await session.stop() }
+            }
+            return failure
+        }
+        if let failure { throw failure }
+    }
+
+    /// Runs the worker until SIGTERM or SIGINT, and then shuts down gracefully. A second signal exits the process
+    /// immediately.
+    public func runUntilSignal() async throws {
+        let running = Task { try await run() }
+        let hasReceivedSignal = Atomic(false)
+        let sources = [SIGTERM, SIGINT].map { number in
+            signal(number, SIG_IGN)
+            let source = DispatchSource.makeSignalSource(signal: number)
+            source.setEventHandler {
+                if hasReceivedSignal.exchange(true, ordering: .relaxed) {
+                    fflush(nil)
+                    _exit(128 + number)
+                }
+                running.cancel()
+            }
+            source.resume()
+            return source
+        }
+        try await running.value
+        for source in sources { source.cancel() }
+    }
+}

@@ -1,0 +1,51 @@
+import Foundation
+
+/// The version of the library, which is that of the nodes that come with it.
+package enum Library { package static let version = "1.3.0" }
+
+/// What a worker says of itself whenever it asks for tasks: lists of workers show it.
+struct WorkerDescriptor: Sendable {
+    /// Differs in each process: two of one name would take each other's tasks away.
+    let name: String
+    private let slots: Int
+    private let app: String?
+
+    private static let maxNameBytes = 63
+
+    /// As the system knows it. `ProcessInfo` would ask a name server.
+    private static let host: String = {
+        var characters = [CChar](repeating: 0, count: 256)
+        guard gethostname(&characters, characters.count - 1) == 0 else { return "" }
+        return String(decoding: characters.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
+    }()
+
+    private static var processID: Int32 { ProcessInfo.processInfo.processIdentifier }
+
+    init(of worker: Worker) {
+        let id = String(UInt32.random(in: 0...UInt32.max), radix: 16)
+        let baseName = worker.name ?? "\(Self.sanitizedHostName( Self.host))-\(Self.processID)"
+        name = "\(baseName.prefix(Self.maxNameBytes - 1 - id.count))-\(id)"
+        slots = worker.slots
+        app = worker.app
+    }
+
+    /// A name of a host as nodes take it in the name of a worker.
+    private static func sanitizedHostName(_ host: String) -> String {
+        let characters = host.lowercased().map { character in
+            character.isASCII && (character.isLetter || character.isNumber || "._-".contains(character))
+                ? character : "-"
+        }
+        let sanitized = String(characters.drop { "._-".contains($0) }.prefix(40))
+        return sanitized.isEmpty ? "worker" : sanitized
+    }
+
+    /// A dictionary of structured fields.
+    func headerValue(stuck: Int) -> String {
+        let texts = [("host", Self.host), ("app", app ?? ""), ("library", "swift \(Library.version)")]
+        let numbers = [("pid", Int(Self.processID)), ("slots", slots), ("stuck", stuck)]
+        let members =
+            texts.filter { !$0.1.isEmpty }.map { "\($0)=\(StructuredField.encodeString($1))" }
+            + numbers.map { "\($0)=\($1)" }
+        return members.joined(separator: ", ")
+    }
+}

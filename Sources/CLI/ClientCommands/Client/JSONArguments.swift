@@ -1,0 +1,55 @@
+import ApusAPIModel
+import ApusPrimitives
+import Foundation
+
+/// Reads a JSON argument: inline JSON, `@FILE`, or `-` for standard input. The value is not reformatted.
+///
+/// - Parameter what: names the argument in errors, such as `the payload`.
+func readJSONArgument(_ text: String, as subject: String) throws -> RawJSON {
+    if text == "-" { return RawJSON(try TextFile.readJSON(at: "-")) }
+    if text.hasPrefix("@") { return RawJSON(try TextFile.readJSON(at: String(text.dropFirst()))) }
+    do throws(JSONError) {
+        return RawJSON(try TextFile.validatedJSON(in: Array(text.utf8)))
+    } catch {
+        let hint =
+            if text.hasPrefix("{") || text.hasPrefix("[") {
+                "\(error.reason) at byte \(error.offset). Keys and strings need double quotes, and the whole argument "
+                    + #"needs single quotes in a shell: '{"key": "value"}'"#
+            } else if FileManager.default.fileExists(atPath: text) {
+                "to read that file, write @\(text)"
+            } else {
+                #"a string needs double quotes inside the shell's quotes: '"hello"'"#
+            }
+        throw CommandFailure("\(subject) `\(truncateText(text, to: 100))` is not valid JSON; \(hint)")
+    }
+}
+
+/// Repairs inline JSON with a trailing comma, which the pub/sub commands have always accepted. Returns other text unchanged.
+func removingTrailingCommas(_ text: String) -> String {
+    let bytes = Array(text.utf8)
+    // Dropped: `givenJSON` reports the syntax error of text that cannot be repaired.
+    guard (try? TextFile.validatedJSON(in: bytes)) == nil else { return text }
+    // Dropped: as above.
+    guard let value = try? JSONDecoder().decode(JSONValue.self, from: Data(bytes)) else { return text }
+    return String(decoding: JSONWriter.bytes(of: value), as: UTF8.self)
+}
+
+/// A JSON object that keeps its fields in order and leaves out those that are nil, so that the node's defaults apply.
+struct JSONFields: JSONWritable {
+    private var fields: [(key: String, value: RawJSON)] = []
+
+    init() {}
+
+    init<Value: JSONWritable>(_ name: String, _ value: Value?) { add(name, value) }
+
+    /// The object, or nil if it has no fields.
+    var nilIfEmpty: JSONFields? { fields.isEmpty ? nil : self }
+
+    var bytes: [UInt8] { JSONWriter.bytes(of: self) }
+
+    mutating func add<Value: JSONWritable>(_ name: String, _ value: Value?) {
+        if let value { fields.append((name, RawJSON(JSONWriter.bytes(of: value)))) }
+    }
+
+    func write(to json: inout JSONWriter) { json.writeObject(fields) }
+}

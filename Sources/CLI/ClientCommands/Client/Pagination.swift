@@ -1,0 +1,86 @@
+import ApusAPIModel
+import ApusPrimitives
+import Foundation
+
+/// One page of a list of tasks or workflows.
+protocol ListPage: Decodable, JSONWritable {
+    associatedtype Item
+
+    var items: [Item] { get set }
+    var nextCursor: TaskID? { get }
+    /// Nodes that did not respond.
+    var missing: [String] { get set }
+}
+
+extension TaskListDocument: ListPage {
+    var items: [TaskDocument] {
+        get { tasks }
+        set { tasks = newValue }
+    }
+}
+
+extension WorkflowListDocument: ListPage {
+    var items: [Item] {
+        get { workflows }
+        set { workflows = newValue }
+    }
+
+    var nextCursor: TaskID? { next }
+}
+
+extension ListPage {
+    /// The lines below a table that say why it is incomplete.
+    func footerLines(_ plural: String) -> [String] {
+        (nextCursor == nil ? [] : ["More \(plural) may match. Raise --limit or narrow the filter."])
+            + incompleteOutputNote(missing)
+    }
+}
+
+/// A line that names the nodes whose data is missing from the output, if there are any.
+func incompleteOutputNote(_ missing: [String]) -> [String] {
+    missing.isEmpty
+        ? []
+        : [
+            "This output is incomplete: \(missing.joined(separator: ", ")) did not respond, or is too old for this request."
+        ]
+}
+
+extension ClusterClient {
+    /// Lists up to `limit` items. A node limits how many it examines per request, so a filtered list can take several pages.
+    ///
+    /// - Returns: the pages merged into one, and its JSON. The JSON of a single page is the response, unchanged.
+    func fetchList<Page: ListPage>(
+        _ path: String, _ filter: [URLQueryItem], limit: Int, as type: Page.Type
+    ) async throws -> (page: Page, json: [UInt8]) {
+        let first = try await fetchPage(path, filter, limit: limit, after: nil, as: type)
+        var merged = first.document
+        var isSinglePage = true
+        while let cursor = merged.nextCursor, merged.items.count < limit {
+            var next = try await fetchPage(path, filter, limit: limit - merged.items.count, after: cursor, as: type)
+                .document
+            next.items = merged.items + next.items
+            next.missing = Set(merged.missing + next.missing).sorted()
+            (merged, isSinglePage) = (next, false)
+        }
+        return (merged, isSinglePage ? first.response.body : JSONWriter.bytes(of: merged))
+    }
+
+    func fetchPage<Page: ListPage>(
+        _ path: String, _ filter: [URLQueryItem], limit: Int, after cursor: TaskID?, as type: Page.Type
+    ) async throws -> (document: Page, response: Response) {
+        let paging = queryItems([("limit", String(limit)), ("cursor", cursor?.description)])
+        return try await request(.get, requestTarget(path, filter + paging), as: type)
+    }
+}
+
+/// The parameters that have a value.
+func queryItems(_ parameters: [(name: String, value: String?)]) -> [URLQueryItem] {
+    parameters.compactMap { name, value in value.map { URLQueryItem(name: name, value: $0) } }
+}
+
+func requestTarget(_ path: String, _ query: [URLQueryItem]) -> String {
+    var parts = URLComponents()
+    parts.path = path
+    parts.queryItems = query.isEmpty ? nil : query
+    return parts.requestTarget
+}

@@ -1,0 +1,124 @@
+import ApusPrimitives
+import ApusService
+import ArgumentParser
+import Foundation
+import HTTPTypes
+
+struct BackupCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "backup", abstract: "Back up a running cluster to a file.",
+        discussion: """
+            The backup contains settings, idempotency keys, workflows, and tasks with their payloads and results. It does not \
+            contain API tokens. Use `apus restore` to import it into any cluster.
+            """)
+
+    @Argument(
+        help:
+            "The file to write. It appears only once the backup is complete, and only its owner can read it. (default: standard output)"
+    )
+    var file: String?
+
+    @Flag(help: "Back up only the settings, for use with `apus apply`.")
+    var onlySettings = false
+
+    @Option(help: "The maximum number of lines per second, to limit the load on the cluster. (default: no limit)")
+    var rate: Int?
+
+    @OptionGroup var options: CommonOptions
+
+    func validate() throws {
+        guard rate.map({ $0 > 0 }) ?? true else { throw ValidationError("--rate must be at least 1") }
+    }
+
+    func run() async throws {
+        var nodes = RetryingClient(try options.cluster.makeClient())
+        var usesStandardOutput = false
+        let end = try await BackupDestination.write(to: file ?? "-") { output in
+            usesStandardOutput = output.fileDescriptor == STDOUT_FILENO
+            return try await downloadBackup(from: &nodes, to: output)
+        }
+        let (tasks, workflows, keys, settings) = (end.tasks ?? 0, end.workflows ?? 0, end.keys ?? 0, end.settings ?? 0)
+        let missing = end.missingResults ?? 0
+        guard options.json else {
+            printToStandardError(
+                "Backed up \(formatBackupCounts(tasks: tasks, workflows: workflows, keys: keys, settings: settings)).")
+            if missing > 0 {
+                printWarning("the backup omits \(pluralize(missing, "large result")) (lost, or too large to export)")
+            }
+            return
+        }
+        let counts = [
+            "tasks": tasks, "workflows": workflows, "keys": keys, "settings": settings, "missing_results": missing,
+        ]
+        let summary = JSONWriter.bytes(of: counts)
+        // The summary must not end up inside the backup.
+        if usesStandardOutput {
+            printToStandardError(String(decoding: summary, as: UTF8.self))
+        } else {
+            printJSON(summary)
+        }
+    }
+
+    private func downloadBackup(from nodes: inout RetryingClient, to output: FileHandle) async throws
+        -> BackupFile.ControlLine
+    {
+        var path = "/api/export" + (onlySettings ? "?only_settings=true" : "")
+        while true {
+            let pageStart = ContinuousClock.now
+            let page = try await nodes.sendWithRetry(.get, path).body
+            guard let last = BackupFile.ControlLine(lastLineOf: page[...]), last.after != nil || last.kind == "end"
+            else {
+                throw CommandFailure(
+                    "the response from /api/export is not part of a backup; check that the URL points to an Apus node")
+            }
+            do {
+                try output.write(contentsOf: page)
+            } catch {
+                throw CommandFailure("cannot write the backup: \(error.localizedDescription)")
+            }
+            guard let after = last.after else { return last }
+            path = "/api/export?after=\(after)"
+            if let rate { try await Task.sleep(until: pageStart + .seconds(BackupText.lineCount(of: page)) / rate) }
+        }
+    }
+}
+
+/// `3 tasks, 1 workflow, 0 keys and 2 settings`
+func formatBackupCounts(tasks: Int, workflows: Int, keys: Int, settings: Int) -> String {
+    "\(pluralize(tasks, "task")), \(pluralize(workflows, "workflow")), \(pluralize(keys, "key")) and \(pluralize(settings, "setting"))"
+}
+
+/// Sends requests that may be repeated, to one node after the other, until the cluster has got over a takeover.
+struct RetryingClient {
+    private let cluster: ClusterClient
+    private var node: String?
+
+    init(_ cluster: ClusterClient) { self.cluster = cluster }
+
+    /// - Returns: a good answer.
+    mutating func sendWithRetry(
+        _ method: HTTPRequest.Method, _ path: String, body: [UInt8]? = nil
+    ) async throws -> ClusterClient.Response {
+        // A cluster that is not there at all is told at once.
+        if node == nil { node = try await cluster.reachableNode() }
+        let deadline = ContinuousClock.now + Limits.backupRetryTimeout
+        var isRetry = false
+        while true {
+            var failure: CommandFailure
+            var isTransient = true
+            do {
+                if isRetry { node = try await cluster.reachableNode() }
+                let response = try await ClusterClient.send(
+                    method, path, to: node ?? "", body: body, timeout: .seconds(30))
+                if response.status == 200 { return response }
+                failure = response.problem
+                isTransient = response.status == 429 || response.status > 500
+            } catch let transportFailure as CommandFailure {
+                failure = transportFailure
+            }
+            guard isTransient, ContinuousClock.now < deadline else { throw failure }
+            isRetry = true
+            try await Task.sleep(for: .milliseconds(250))
+        }
+    }
+}

@@ -1,0 +1,89 @@
+import ApusEventLoop
+import Foundation
+
+/// Where `apus backup` writes.
+///
+/// A regular file is written under a temporary name and renamed when it is complete, so a failed backup never replaces a good one.
+/// A symbolic link is followed. A pipe or a character device is written directly, because a rename would replace it.
+enum BackupDestination {
+    private static let fatalSignals = [SIGINT, SIGTERM, SIGHUP, SIGQUIT]
+    /// As on Linux.
+    private static let maxLinks = 40
+    // Set before the signal handlers are installed, which may take no lock.
+    nonisolated(unsafe) private static var temporaryPath: UnsafeMutablePointer<CChar>?
+
+    /// - Parameter path: - is the standard output.
+    static func write<Value>(to path: String, _ body: (FileHandle) async throws -> Value) async throws -> Value {
+        var (file, output) = (stat(), stat())
+        guard path != "-" else { return try await body(rawOutput) }
+        guard stat(path, &file) == 0 else {
+            guard errno == ENOENT else { throw writeError(path) }
+            return try await replaceAtomically(path, body)
+        }
+        // `/dev/stdout`, perhaps redirected to a file.
+        if fstat(rawOutput.fileDescriptor, &output) == 0, (file.st_dev, file.st_ino) == (output.st_dev, output.st_ino) {
+            return try await body(rawOutput)
+        }
+        switch file.st_mode & S_IFMT {
+        case S_IFREG: return try await replaceAtomically(path, body)
+        case S_IFIFO, S_IFCHR:
+            let descriptor = open(path, O_WRONLY | O_CLOEXEC | O_NOCTTY)
+            guard descriptor >= 0 else { throw writeError(path) }
+            defer { close(descriptor) }
+            return try await body(FileHandle(fileDescriptor: descriptor, closeOnDealloc: false))
+        default:
+            throw CommandFailure("\(path) is a directory, a socket or a block device; specify a file for the backup")
+        }
+    }
+
+    private static func replaceAtomically<Value>(_ path: String, _ body: (FileHandle) async throws -> Value)
+        async throws -> Value
+    {
+        let target = resolveSymbolicLinks(path)
+        let temporary = "\(target).\(getpid()).tmp"
+        removeOnSignal(temporary)
+        let descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+        guard descriptor >= 0 else { throw writeError(target) }
+        defer { unlink(temporary) }
+        let value = try await body(FileHandle(fileDescriptor: descriptor, closeOnDealloc: false))
+        guard fsync(descriptor) == 0, close(descriptor) == 0, rename(temporary, target) == 0 else {
+            throw writeError(target)
+        }
+        do throws(SystemError) {
+            try DurableFile.syncDirectory(of: target)
+        } catch {
+            printWarning(
+                "\(path) was written, but could be lost in a power failure because its directory was not synced: \(error)"
+            )
+        }
+        return value
+    }
+
+    /// Unlike `realpath`, this follows a link whose target does not exist yet.
+    private static func resolveSymbolicLinks(_ path: String) -> String {
+        var path = path
+        for _ in 0..<maxLinks {
+            // Dropped: the error means that the path is not a link.
+            guard let target = try? FileManager.default.destinationOfSymbolicLink(atPath: path) else { break }
+            path = target.hasPrefix("/") ? target : (path.lastIndex(of: "/").map { String(path[...$0]) } ?? "") + target
+        }
+        return path
+    }
+
+    private static func removeOnSignal(_ path: String) {
+        temporaryPath = strdup(path)
+        for number in fatalSignals {
+            let previous = signal(number) { number in
+                if let path = BackupDestination.temporaryPath { unlink(path) }
+                signal(number, SIG_DFL)
+                raise(number)
+            }
+            // A signal that was ignored, as by `nohup`, stays ignored.
+            if let previous { signal(number, previous) }
+        }
+    }
+
+    private static func writeError(_ path: String) -> CommandFailure {
+        CommandFailure("cannot write \(path): \(String(cString: strerror(errno)))")
+    }
+}

@@ -1,0 +1,122 @@
+import ApusService
+import Foundation
+
+/// A backup on a disk, which may be larger than the memory. It is read twice: to see that it is whole, and to send it.
+struct BackupFile {
+    /// Of a page, or of the file.
+    struct ControlLine: Decodable {
+        var kind: String
+        var after: String?
+        var settings: Int?
+        var keys: Int?
+        var tasks: Int?
+        var workflows: Int?
+        var missingResults: Int?
+        var crc32: UInt32?
+        /// Only the first line has these.
+        var cluster: String?
+        var startedAt: String?
+    }
+
+    let path: String
+    private let bytes: Data
+
+    /// What is sent in one request, unless a single line is longer.
+    private static let maxPartBytes = 1 << 20
+
+    /// Undoes what editors and transfers do to text files: a byte order mark, UTF-16, CRLF, and blank lines at the end.
+    init(_ path: String) throws(CommandFailure) {
+        self.path = TextFile.displayName(of: path)
+        let descriptor = path == "-" ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC)
+        var status = stat()
+        guard descriptor >= 0, fstat(descriptor, &status) == 0 else {
+            throw CommandFailure("cannot read \(path): \(String(cString: strerror(errno)))")
+        }
+        let input = FileHandle(fileDescriptor: descriptor, closeOnDealloc: path != "-")
+        let contents: Data
+        do {
+            // A pipe cannot be mapped.
+            contents =
+                path == "-" || status.st_mode & S_IFMT == S_IFIFO
+                ? try input.readToEnd() ?? Data()
+                : try Data(contentsOf: URL(fileURLWithPath: path), options: .alwaysMapped)
+        } catch {
+            throw CommandFailure("cannot read \(path): \(error.localizedDescription)")
+        }
+        guard !contents.starts(with: [0x1F, 0x8B]) else {
+            throw CommandFailure(
+                "\(self.path) is compressed with gzip; decompress it first, or pipe it through `zcat` and pass - as the file"
+            )
+        }
+        let text = TextFile.convertToUTF8(contents)
+        bytes = text[..<(text.lastIndex { $0 > 0x20 }.map { $0 + 1 } ?? text.startIndex)]
+    }
+
+    var hasCRLF: Bool { bytes.prefix { $0 != 0x0A }.last == 0x0D }
+
+    /// Whole lines, each with its LF.
+    var parts: some Sequence<[UInt8]> {
+        sequence(state: bytes.startIndex) { [bytes] start -> [UInt8]? in
+            guard start < bytes.endIndex else { return nil }
+            let limit = start + Self.maxPartBytes
+            let end =
+                limit < bytes.endIndex
+                ? bytes[start..<limit].lastIndex(of: 0x0A) ?? bytes[limit...].firstIndex(of: 0x0A) : nil
+            defer { start = (end ?? bytes.endIndex) + 1 }
+            return BackupText.withoutCarriageReturns([UInt8](bytes[start..<(end ?? bytes.endIndex)]) + [0x0A])
+        }
+    }
+
+    var firstLine: ControlLine? { ControlLine(lastLineOf: [UInt8](bytes.prefix { $0 != 0x0A })[...]) }
+
+    /// Describes the first line that is not JSON, with its position.
+    var syntaxError: String? {
+        var line = 1
+        for part in parts {
+            if let (offset, reason) = BackupText.syntaxError(in: part) {
+                return TextFile.syntaxErrorMessage(reason, at: offset, in: part, of: path, firstLine: line)
+            }
+            line += BackupText.lineCount(of: part)
+        }
+        return nil
+    }
+
+    /// Half a backup looks like a whole one of a smaller cluster.
+    ///
+    /// - Returns: the last line.
+    @discardableResult func verifyIntegrity() throws(CommandFailure) -> ControlLine {
+        func failure(_ reason: String) -> CommandFailure {
+            CommandFailure("\(path) \(reason); nothing was changed" + (syntaxError.map { "\n\($0)" } ?? ""))
+        }
+        var checksum = BackupChecksum()
+        var last: [UInt8] = []
+        for part in parts {
+            checksum.update(last[...])
+            last = part
+        }
+        guard let end = ControlLine(lastLineOf: last[...]), end.kind == "end" else {
+            throw failure("is truncated or is not an Apus backup")
+        }
+        checksum.update(last[..<ControlLine.startOfLastLine(in: last[...])])
+        guard checksum.value == end.crc32 else {
+            throw failure("is damaged or was edited (checksum mismatch)")
+        }
+        return end
+    }
+}
+
+extension BackupFile.ControlLine {
+    fileprivate static func startOfLastLine(in lines: ArraySlice<UInt8>) -> Int {
+        lines.dropLast().lastIndex(of: 0x0A).map { $0 + 1 } ?? lines.startIndex
+    }
+
+    init?(lastLineOf lines: ArraySlice<UInt8>) {
+        let decoder = JSONDecoder()
+        decoder.keyDecodingStrategy = .convertFromSnakeCase
+        // Dropped: the caller says that it is none.
+        guard let line = try? decoder.decode(Self.self, from: Data(lines[Self.startOfLastLine(in: lines)...])) else {
+            return nil
+        }
+        self = line
+    }
+}

@@ -1,0 +1,99 @@
+import ApusAPIModel
+import ApusAPIReports
+import ApusSecurity
+import ArgumentParser
+import Foundation
+
+struct KeyCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "key", abstract: "Manage the cluster key that authenticates nodes.",
+        discussion: """
+            New cluster: run `apus key new > cluster-key` and start every node with --cluster-key cluster-key.
+
+            Running cluster: restart the nodes one at a time with --cluster-key, then run `apus key require`.
+
+            Key rotation: add the new key as another line of the key file on every node. Remove the old line when \
+            `apus key status` says that it is safe.
+            """,
+        subcommands: [KeyStatusCommand.self, NewKeyCommand.self, RequireKeyCommand.self, RelaxKeyCommand.self],
+        defaultSubcommand: KeyStatusCommand.self)
+
+    struct NewKeyCommand: ParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "new", abstract: "Generate and print a key, without contacting a node.", aliases: ["create"])
+
+        @Flag(help: "Print the key as JSON.")
+        var json = false
+
+        func run() throws {
+            // A file that the shell has just made is readable for everybody.
+            var output = stat()
+            if fstat(STDOUT_FILENO, &output) == 0, output.st_mode & S_IFMT == S_IFREG, output.st_size == 0 {
+                fchmod(STDOUT_FILENO, 0o600)
+            }
+            let key = ClusterKey.random().line
+            if json { try printJSON(encoding: ["key": key]) } else { printOutput(key) }
+        }
+    }
+
+    struct KeyStatusCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "status", abstract: "Show which keys each node has, and the next step.")
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws {
+            let (document, response) = try await options.cluster.makeClient().request(
+                .get, "/api/cluster/key", as: ClusterKeyDocument.self)
+            var table = Table(columns: [.init(title: "node"), .init(title: "keys")])
+            table.rows = document.members.map { member in
+                let keys = member.keys.map { $0.isEmpty ? "none" : $0.joined(separator: " ") } ?? "unknown"
+                return [Table.Cell(member.name), Table.Cell(keys)]
+            }
+            let lines =
+                [KeyCommand.keyPolicyLine(document), ""] + table.lines(width: nil, terminal: .output) + [
+                    "", KeyCommand.adviceLine(document),
+                ]
+            options.printResponse(response, orLines: lines)
+        }
+    }
+
+    struct RequireKeyCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "require", abstract: "Reject nodes without the cluster key.",
+            discussion: "Fails if any node lacks the key.")
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws { try await KeyCommand.changeKeyPolicy("require", options) }
+    }
+
+    struct RelaxKeyCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "relax", abstract: "Accept nodes without the cluster key again.")
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws { try await KeyCommand.changeKeyPolicy("relax", options) }
+    }
+
+    private static func changeKeyPolicy(_ action: String, _ options: CommonOptions) async throws {
+        let (document, response) = try await options.cluster.makeClient().request(
+            .post, "/api/cluster/key/" + action, timeout: .seconds(30), as: ClusterKeyDocument.self)
+        // The advice says so if the HTTP API is still open.
+        options.printResponse(
+            response, orLines: [keyPolicyLine(document)] + (document.required ? [KeyCommand.adviceLine(document)] : []))
+    }
+
+    /// The server's advice as a sentence.
+    private static func adviceLine(_ document: ClusterKeyDocument) -> String {
+        let text = substituteProgramName(in: document.advice)
+        return text.prefix(1).uppercased() + String(text.dropFirst()) + "."
+    }
+
+    private static func keyPolicyLine(_ document: ClusterKeyDocument) -> String {
+        document.required
+            ? "The cluster key is required: nodes without it are rejected."
+            : "The cluster key is not required: nodes without it can join."
+    }
+}

@@ -1,0 +1,130 @@
+import ApusAPIModel
+import ApusAPIReports
+import ArgumentParser
+import Foundation
+
+struct RecoverCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "recover", abstract: "Recover a cluster that has lost its quorum.",
+        discussion: """
+            Without --yes, this command only reports which nodes and tasks are missing. With --yes, the remaining nodes \
+            continue without them. Use --yes only if the missing nodes will not come back.
+
+            A cluster that has a quorum needs no recovery, but tasks can still be unavailable if every node with a \
+            replica of them is down. Use --give-up to abandon those replicas and continue from any older data that other \
+            nodes still hold.
+
+            Exits with 0 if recovery succeeded or was not needed, and with 1 otherwise.
+            """)
+
+    @Flag(help: "Continue without the missing nodes.")
+    var yes = false
+
+    @Flag(help: "Abandon tasks that have no reachable replica, even if the cluster has a quorum.")
+    var giveUp = false
+
+    @Flag(help: "Print the API response as JSON.")
+    var json = false
+
+    @OptionGroup var client: ClientOptions
+
+    func run() async throws {
+        let nodes = try client.makeClient()
+        let (report, body, url) = try await fetchBestReport(nodes)
+        guard report.isNeeded || giveUp && !report.lostLedgers.isEmpty else {
+            if json { printJSON(body) } else { printOutput(RecoveryText(report: report).notNeededLines) }
+            return
+        }
+        guard yes else {
+            if json { printJSON(body) } else { printOutput(RecoveryText(report: report).previewLines) }
+            throw ExitCode(1)
+        }
+        let path = "/api/cluster/recover" + (giveUp ? "?give_up=true" : "")
+        let response = try await ClusterClient.send(.post, path, to: url, timeout: .seconds(30))
+        let forced = try response.document(as: RecoveryDocument.self)
+        if json { printJSON(response.body) } else { printOutput(RecoveryText(report: forced).recoveredLines) }
+    }
+
+    /// The report of the node that would lose least: each knows only the copies of those that it reaches.
+    private func fetchBestReport(_ nodes: ClusterClient) async throws -> (
+        report: RecoveryDocument, body: [UInt8], url: String
+    ) {
+        var found: [(report: RecoveryDocument, body: [UInt8], url: String)] = []
+        var failure = CommandFailure("no node responded; tried \(nodes.nodes.joined(separator: ", "))", code: 2)
+        for node in nodes.nodes {
+            do {
+                let response = try await ClusterClient.send(
+                    .get, "/api/cluster/recovery", to: node, timeout: .seconds(5))
+                found.append((try response.document(as: RecoveryDocument.self), response.body, node))
+            } catch let error as CommandFailure {
+                // Told if nobody has anything better to say.
+                if error.code != 2 || failure.code == 2 { failure = error }
+            }
+        }
+        let best = found.max { first, second in
+            // One that sees a majority is right: there is one.
+            (first.report.isNeeded ? 0 : 1, first.report.view, first.report.keptLedgers.count)
+                < (second.report.isNeeded ? 0 : 1, second.report.view, second.report.keptLedgers.count)
+        }
+        guard let best else { throw failure }
+        return best
+    }
+}
+
+/// What `recover` says.
+struct RecoveryText {
+    var report: RecoveryDocument
+
+    var notNeededLines: [String] {
+        let summary = "No recovery is needed: \(quorumSummary)."
+        guard !report.lostLedgers.isEmpty else { return [summary] }
+        return [summary] + report.lostLedgers.map { "  Unavailable: " + describeUnreachable($0) } + [
+            "If those nodes will not come back, run `\(programName) recover --give-up --yes` to continue without them."
+        ]
+    }
+
+    var previewLines: [String] {
+        missingNodeLines + [""] + impactLines("Would keep", "Would abandon") + [
+            "",
+            "Wait for the missing nodes if you can. If they return with their data, the cluster recovers by itself and",
+            "loses nothing. If they return after a forced recovery, the cluster imports their abandoned tasks.",
+            "To continue without them, run `\(programName) recover\(report.isNeeded ? "" : " --give-up") --yes`.",
+        ]
+    }
+
+    var recoveredLines: [String] {
+        let view = report.forcedView.map { " (cluster configuration version \($0))" } ?? ""
+        return ["Recovered: \(report.respondingNode) continues without the missing nodes\(view)."]
+            + impactLines("Kept", "Abandoned")
+    }
+
+    private var quorumSummary: String {
+        let reachable = report.voters - report.missingVoters.count
+        return
+            "\(reachable) of \(pluralize(report.voters, "voting node")) reachable, \(report.majority) needed for a quorum"
+    }
+
+    private var missingNodeLines: [String] {
+        let names = report.missingVoters.map { voter in
+            "  Missing: \(voter.name)"
+                + (voter.hasOtherDisk ? " (running, but without its original data directory)" : "")
+        }
+        return ["\(report.respondingNode) reports \(quorumSummary)."] + names
+    }
+
+    private func impactLines(_ keeps: String, _ abandons: String) -> [String] {
+        let kept = report.keptLedgers.map { ledger in
+            "  \(keeps): \(describeTasks(of: ledger)), \(ledger.living.count) of \(pluralize(ledger.replicas.count, "replica")) "
+                + "reachable (\(ledger.living.joined(separator: ", ")))"
+        }
+        return kept + report.lostLedgers.map { "  \(abandons): " + describeUnreachable($0) }
+    }
+
+    private func describeUnreachable(_ ledger: RecoveryDocument.Ledger) -> String {
+        "\(describeTasks(of: ledger)), no replica reachable (stored on \(ledger.replicas.joined(separator: ", ")))"
+    }
+
+    private func describeTasks(of ledger: RecoveryDocument.Ledger) -> String {
+        "tasks submitted to \(ledger.founder) (ledger \(ledger.id))"
+    }
+}

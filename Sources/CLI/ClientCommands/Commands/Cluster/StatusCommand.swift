@@ -1,0 +1,93 @@
+import ApusAPIModel
+import ApusAPIReports
+import ArgumentParser
+import Foundation
+
+struct StatusCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "status", abstract: "Show cluster health, tasks, nodes and alerts.",
+        discussion: """
+            Exits with 0 if the cluster is healthy, 1 if it is degraded, and 2 if no node responds. Alerts report \
+            application problems, such as a task type without a worker, and do not affect the exit code.
+
+            In the table of nodes, BUSY is the number of slots in use, READY and UNFINISHED count the tasks that the node \
+            owns, STOLEN counts the tasks that it took from other nodes, and JOURNAL is the size of its journal on disk.
+            """)
+
+    @Flag(help: "Refresh continuously and list recent cluster events.")
+    var watch = false
+
+    @Flag(help: "Print the response of GET /api/cluster as JSON.")
+    var json = false
+
+    @Flag(help: "Show all columns.")
+    var wide = false
+
+    @OptionGroup var client: ClientOptions
+
+    func run() async throws {
+        guard watch else {
+            let code = try await printStatus()
+            if code != 0 { throw ExitCode(code) }
+            return
+        }
+        if Terminal.output.isInteractive && !json { return try await StatusWatch(options: client, isWide: wide).run() }
+        while !isOutputClosed() {
+            try await printStatus()
+            if !json { printOutput("") }
+            try await Task.sleep(for: .seconds(1))
+        }
+    }
+
+    @discardableResult
+    private func printStatus() async throws -> Int32 {
+        let local = client.isLocal ? try LocalClusterDirectory().requireState() : nil
+        let nodes = try client.makeClient()
+        if json {
+            guard let response = try await Self.fetchClusterResponse(nodes) else { throw Self.unreachableError(nodes) }
+            printJSON(response.body)
+            let document = try response.document(as: ClusterDocument.self)
+            return StatusReport(cluster: document, local: local).exitCode
+        }
+        let report = try await Self.fetchReport(nodes, local: local)
+        printOutput(report.lines(isWide: wide, terminal: .output))
+        return report.exitCode
+    }
+
+    /// After `up`.
+    static func printOnce(_ client: ClusterClient, local: LocalClusterState) async throws {
+        let report = try await fetchReport(client, local: local)
+        printOutput(report.lines(isWide: false, terminal: .output))
+    }
+
+    private static func fetchReport(_ client: ClusterClient, local: LocalClusterState?) async throws -> StatusReport {
+        // Dropped: the report lacks only the name of a queue.
+        async let queues = try? client.firstResponse("/api/queues") { $0.status == 200 }.document(
+            as: QueuesDocument.self)
+        // Dropped: an earlier version has no such route, and a token may not allow it.
+        async let alerts = try? Alert.fetch(from: client)
+        let cluster = try await fetchCluster(client)
+        return StatusReport(
+            cluster: cluster, queues: await queues, alerts: await alerts ?? [], local: local)
+    }
+
+    static func fetchCluster(_ client: ClusterClient) async throws -> ClusterDocument? {
+        try await fetchClusterResponse(client)?.document(as: ClusterDocument.self)
+    }
+
+    /// Nil if nobody answers.
+    private static func fetchClusterResponse(_ client: ClusterClient) async throws -> ClusterClient.Response? {
+        do {
+            return try await client.firstResponse("/api/cluster") { $0.status == 200 }
+        } catch let failure as CommandFailure where failure.code == 2 && !failure.isTLSFailure {
+            return nil
+        }
+    }
+
+    private static func unreachableError(_ client: ClusterClient) -> CommandFailure {
+        guard !client.nodes.isEmpty else {
+            return CommandFailure("no local nodes are running; run `apus up` to start them", code: 2)
+        }
+        return CommandFailure("no node responded; tried \(client.nodes.joined(separator: ", "))", code: 2)
+    }
+}

@@ -1,0 +1,44 @@
+import ArgumentParser
+import Foundation
+
+struct TopCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "top", abstract: "Show live activity by task type, queue or node.",
+        discussion:
+            "Press ? for keyboard shortcuts and column descriptions. The view is read-only unless you pass --write.")
+
+    @Option(help: "How to group the rows. (default: type)")
+    var by: TopGrouping?
+
+    @Flag(help: "Print the table once and exit.")
+    var once = false
+
+    @Flag(help: "Print the table once as JSON and exit.")
+    var json = false
+
+    @Flag(help: "Allow pausing queues and retrying or cancelling tasks.")
+    var write = false
+
+    @OptionGroup var client: ClientOptions
+
+    func run() async throws {
+        let client = try self.client.makeWatchClient()
+        if once || json || !Terminal.output.isInteractive { return try await printOnce(client) }
+        var run = TopSession(client: client, state: TopState(by ?? .type, allowsWrites: write))
+        try await run.run()
+    }
+
+    private func printOnce(_ client: WatchClient) async throws {
+        var history = TopHistory()
+        history.add(try await TopSample.fetch(client, at: 0))
+        if by == .node {
+            // What nodes do in a second is the difference of two counts.
+            try await Task.sleep(for: .seconds(1))
+            history.add(try await TopSample.fetch(client, at: 1))
+        }
+        if json { return try printJSON(encoding: TopDocument(history, by: by ?? .type)) }
+        printOutput(TopTable(history, by: by ?? .type).plainTable.lines(width: nil, terminal: .output))
+    }
+}
+
+extension TopGrouping: ExpressibleByArgument {}

@@ -1,0 +1,279 @@
+import ApusAPIModel
+import ApusAPIReports
+import ApusPrimitives
+import ArgumentParser
+import Foundation
+
+struct DeadLettersCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "dlq", abstract: "Inspect, retry and purge dead letters.",
+        discussion: "A dead letter is a task that has failed permanently.",
+        subcommands: [
+            DeadLetterGroupsCommand.self, ListDeadLettersCommand.self, GetDeadLetterCommand.self,
+            RetryDeadLettersCommand.self, PurgeDeadLettersCommand.self,
+        ],
+        defaultSubcommand: DeadLetterGroupsCommand.self)
+}
+
+/// Selects dead letters. A dead letter must match every option that is given.
+struct DeadLetterFilter: ParsableArguments {
+    @Option(help: "Filter by queue.")
+    var queue: String?
+
+    @Option(help: "Filter by task type.")
+    var type: String?
+
+    @Option(help: "Filter by error type, or by text in the error message.")
+    var error: String?
+
+    @Option(help: "Filter by error group, as shown by `apus dlq`.")
+    var group: String?
+
+    @Option(help: .duration("Match tasks that failed at least this long ago."), transform: OptionValue.parseSeconds)
+    var age: Double?
+
+    @Option(
+        help: .time("Match tasks that failed since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
+        transform: OptionValue.parsePastTime)
+    var since: Timestamp?
+
+    @Option(help: .time("Match tasks that failed before this time."), transform: OptionValue.parsePastTime)
+    var until: Timestamp?
+
+    func validate() throws { try validateTimeRange(since: since, until: until) }
+
+    var isEmpty: Bool { query.isEmpty }
+
+    /// Whether `/api/errors` supports every option that is given.
+    var appliesToGroups: Bool { query.allSatisfy { $0.name == "queue" || $0.name == "task_type" } }
+
+    var query: [URLQueryItem] { queryItems(stringParameters + [("age", age.map { String($0) })]) }
+
+    var body: [UInt8] {
+        var fields = JSONFields("age", age)
+        for (name, value) in stringParameters { fields.add(name, value) }
+        return fields.bytes
+    }
+
+    private var stringParameters: [(name: String, value: String?)] {
+        [
+            ("queue", queue), ("task_type", type), ("error", error), ("group", group), ("since", since?.rfc3339),
+            ("until", until?.rfc3339),
+        ]
+    }
+}
+
+extension DeadLettersCommand {
+    /// The options that `list` and `groups` share.
+    struct ListOptions: ParsableArguments {
+        @OptionGroup(title: "Filters") var filter: DeadLetterFilter
+
+        @Option(help: "The maximum number of rows, up to \(Limits.pageTasks).")
+        var limit = 50
+
+        @OptionGroup var options: CommonOptions
+
+        func printTasks() async throws {
+            let (page, json) = try await options.cluster.makeClient().fetchList(
+                "/api/dead-letters", filter.query, limit: limit, as: TaskListDocument.self)
+            if options.json { return printJSON(json) }
+            printOutput(ListDeadLettersCommand.lines(of: page, terminal: .output))
+        }
+    }
+
+    struct ListDeadLettersCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "list", abstract: "List dead letters, newest first.")
+
+        @OptionGroup var listing: ListOptions
+
+        func run() async throws { try await listing.printTasks() }
+
+        static func lines(of page: TaskListDocument, terminal: Terminal, now: Date = .now) -> [String] {
+            guard !page.tasks.isEmpty else { return ["No dead letters found."] + page.footerLines("dead letters") }
+            var table = Table(columns: [
+                .init(title: "id"), .init(title: "type"), .init(title: "queue", dropPriority: 2),
+                .init(title: "attempts", isRightAligned: true, dropPriority: 1),
+                .init(title: "failed", isRightAligned: true),
+                .init(title: "error"),
+            ])
+            table.rows = page.tasks.map { task in
+                let seconds = task.finishedAt.map { now.timeIntervalSince1970 - Double($0.milliseconds) / 1000 }
+                let error = task.error?.summaryLine ?? ""
+                return [
+                    Table.Cell(task.id.description), Table.Cell(truncateText(task.taskType, to: 20)),
+                    Table.Cell(truncateText(task.queue, to: 16)), Table.Cell(String(task.attempt)),
+                    Table.Cell(seconds.map { formatAge($0) + " ago" } ?? "-"),
+                    Table.Cell(terminal.columns == nil ? truncateText(error, to: 60) : error),
+                ]
+            }
+            return table.lines(width: terminal.columns, terminal: terminal) + page.footerLines("dead letters")
+        }
+    }
+
+    struct GetDeadLetterCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "get", abstract: "Show a dead letter and its error.")
+
+        @Argument(help: .taskID)
+        var id: String
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws {
+            let client = try options.cluster.makeClient()
+            let id = try await client.resolveTaskID(id)
+            let (task, response) = try await client.request(.get, "/api/dead-letters/\(id)", as: TaskDocument.self)
+            options.printTask(task, body: response.body)
+        }
+    }
+
+    struct RetryDeadLettersCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "retry", abstract: "Retry dead letters by ID, error group or filter.")
+
+        @OptionGroup var bulk: BulkOptions
+
+        @Flag(help: "Wait until the tasks finish, and print how they ended. Exits with 1 unless all of them complete.")
+        var wait = false
+
+        func run() async throws {
+            let client = try bulk.options.cluster.makeClient()
+            // With --json the output is one document: the final one.
+            let isSilent = wait && bulk.options.json
+            switch try await bulk.resolveSelection(client) {
+            case .task(let id):
+                let response = try await BulkOptions.applyToTask(id, "retry", client)
+                if !isSilent { bulk.options.printResponse(response, orMessage: "Task \(id) is pending again.") }
+                guard wait else { return }
+                let (task, body) = try await client.waitForOutcome(of: id)
+                bulk.options.printTask(task, body: body)
+                if task.status != "completed" { throw ExitCode(1) }
+            case .matching(let filter):
+                let id = try await bulk.applyToMatching(filter, "retry", client, isSilent: isSilent)
+                guard wait else { return }
+                guard let id else {
+                    throw CommandFailure("the tasks were retried, but this node's version does not support --wait")
+                }
+                try await waitForBulkRetry(id)
+            }
+        }
+
+        private func waitForBulkRetry(_ id: String) async throws {
+            var incompletePolls = 0
+            while true {
+                let (outcome, response) = try await bulk.options.cluster.makeClient().request(
+                    .get, "/api/dead-letters/retries/\(id)", as: RetryProgressDocument.self)
+                // A node that is only slow may answer the next time. One of an earlier version never does.
+                incompletePolls = outcome.unknown > 0 && !outcome.missing.isEmpty ? incompletePolls + 1 : 0
+                guard outcome.open == 0, incompletePolls == 0 || incompletePolls > 25 else {
+                    try await Task.sleep(for: .milliseconds(200))
+                    continue
+                }
+                bulk.options.printResponse(response, orMessage: outcome.text)
+                if outcome.completed < outcome.count { throw ExitCode(1) }
+                return
+            }
+        }
+    }
+
+    struct PurgeDeadLettersCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "purge", abstract: "Delete dead letters by ID, error group or filter.", aliases: ["delete"])
+
+        @OptionGroup var bulk: BulkOptions
+
+        func run() async throws {
+            let client = try bulk.options.cluster.makeClient()
+            switch try await bulk.resolveSelection(client) {
+            case .task(let id):
+                let response = try await BulkOptions.applyToTask(id, "purge", client)
+                bulk.options.printResponse(response, orMessage: "Dead letter \(id) purged.")
+            case .matching(let filter): _ = try await bulk.applyToMatching(filter, "purge", client, isSilent: false)
+            }
+        }
+    }
+
+    /// The options that `retry` and `purge` share.
+    struct BulkOptions: ParsableArguments {
+        enum Selection {
+            case task(TaskID)
+            case matching(DeadLetterFilter)
+        }
+
+        @Argument(help: "A task ID, its last 8 characters, or an error group as shown by `apus dlq`.")
+        var id: String?
+
+        @OptionGroup(title: "Filters") var filter: DeadLetterFilter
+
+        @Flag(help: "Select all dead letters.")
+        var all = false
+
+        @OptionGroup var options: CommonOptions
+
+        func validate() throws {
+            guard [id != nil, !filter.isEmpty, all].count(where: \.self) == 1 else {
+                throw ValidationError(
+                    "specify exactly one of a task ID, an error group, a filter (such as --queue or --since), or --all")
+            }
+        }
+
+        /// Error groups and short task IDs both have 8 hexadecimal digits, so only a search can tell them apart.
+        func resolveSelection(_ client: ClusterClient) async throws -> Selection {
+            guard let id else { return .matching(filter) }
+            guard id.count == 8, id.allSatisfy(\.isHexDigit), let short = ShortID(id) else {
+                return .task(try await client.resolveTaskID(id))
+            }
+            var group = filter
+            group.group = id
+            var matches = try await client.findTasks(endingIn: short, at: "/api/dead-letters")
+            guard let task = matches.candidates.first else { return .matching(group) }
+            let members = try await client.fetchList(
+                "/api/dead-letters", group.query, limit: 1, as: TaskListDocument.self
+            )
+            .page
+            guard members.tasks.isEmpty else {
+                throw CommandFailure(
+                    "\(id) is both an error group and a short task ID; use `--group \(id)` or the full ID \(task.id)")
+            }
+            matches.missing.formUnion(members.missing)
+            return .task(try short.uniqueMatch(from: matches, noun: "dead letter"))
+        }
+
+        /// - Parameter action: `retry` or `purge`.
+        static func applyToTask(_ id: TaskID, _ action: String, _ client: ClusterClient) async throws
+            -> ClusterClient.Response
+        {
+            let response = try await ClusterClient.send(
+                .post, "/api/dead-letters/\(id)/\(action)", to: try await client.reachableNode(), timeout: .seconds(10))
+            guard response.status == 200 else { throw response.problem }
+            return response
+        }
+
+        /// - Returns: the ID under which the cluster tracks a retry.
+        func applyToMatching(
+            _ filter: DeadLetterFilter, _ action: String, _ client: ClusterClient, isSilent: Bool
+        ) async throws -> String? {
+            let (change, response) = try await client.request(
+                .post, "/api/dead-letters/\(action)", body: filter.body, timeout: .seconds(20),
+                as: DeadLetterChangeDocument.self)
+            var lines = ["\(action == "retry" ? "Retried" : "Purged") \(pluralize(change.count, "dead letter"))."]
+            if let id, change.count + change.left + (change.rejected ?? 0) == 0, change.missing.isEmpty {
+                lines.append("No dead letter matches \(id), either as an error group or as a short task ID.")
+            }
+            if change.left > 0 {
+                lines.append(
+                    "Skipped \(change.left) of the dead letters because the cluster is full or busy. Run the command again later."
+                )
+            }
+            if let rejected = change.rejected, rejected > 0 {
+                lines.append(
+                    "Skipped \(pluralize(rejected, "obsolete task or workflow step", plural: "obsolete tasks or workflow steps")). "
+                        + "Run `\(programName) dlq \(action) ID` to see why a task was skipped.")
+            }
+            if !isSilent || !change.missing.isEmpty { options.printResponse(response, orLines: lines) }
+            guard change.missing.isEmpty else { throw CommandFailure(partialOn: change.missing) }
+            return change.id
+        }
+    }
+}

@@ -1,0 +1,68 @@
+import ArgumentParser
+import Foundation
+
+struct RestartCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "restart", abstract: "Restart a local node, or start a stopped one.",
+        discussion: "A running node gets SIGTERM and is killed if it is still running after 30s.")
+
+    @Argument(help: "Node number or name: 2 or node-2.")
+    var index: LocalNodeIndex
+
+    @OptionGroup var output: LocalOutput
+
+    private static let shutdownTimeout = Duration.seconds(30)
+    private static let readyTimeout = Duration.seconds(60)
+    /// A node that needs others to go on says so by then.
+    private static let minorityReadyTimeout = Duration.seconds(3)
+
+    func run() async throws {
+        let home = LocalClusterDirectory()
+        try await home.withLock {
+            var state = try home.requireState()
+            var node = try home.requireNode(index.number, in: state)
+            let nodes = try LocalNodeLauncher(home: home)
+            try await stopNode(&node)
+            state.update(node)
+            try home.save(state)
+
+            try nodes.reassignPortsIfNeeded(of: &node, in: state, ports: .defaultPorts)
+            output.printMessage(try await LocalRedis(home: home).ensureRunning(in: &state))
+            try nodes.start(&node, in: state)
+            state.update(node)
+            try home.save(state)
+            let started = "Started \(node.name) (PID \(node.process?.pid ?? 0))"
+            let startTime = ContinuousClock.now
+            let isMinority = 2 * state.nodes.count { $0.processStatus == .running } <= state.nodes.count
+            do {
+                // Dropped: no error comes here.
+                try await nodes.waitUntilReady(
+                    [node], within: isMinority ? Self.minorityReadyTimeout : Self.readyTimeout
+                ) { _ in }
+            } catch  where isMinority && node.processStatus == .running {
+                guard let reason = await ClusterClient.notReadyReason(of: node.url) else { throw error }
+                return try output.printNodeState(node, "\(started), but it is not ready: \(reason)")
+            }
+            try output.printNodeState(
+                node, "\(started), ready after \(formatDuration(ContinuousClock.now - startTime)): \(node.url)")
+        }
+    }
+
+    private func stopNode(_ node: inout LocalClusterState.Node) async throws {
+        guard let process = node.process, process.isAlive else {
+            output.printMessage("\(node.name) was not running (\(node.processStatus.text(at: .now))).")
+            return
+        }
+        let startTime = ContinuousClock.now
+        process.signal(SIGTERM)
+        process.signal(SIGCONT)
+        if try await process.waitForExit(within: Self.shutdownTimeout) {
+            output.printMessage("Stopped \(node.name) in \(formatDuration(ContinuousClock.now - startTime)).")
+        } else {
+            process.signal(SIGKILL)
+            _ = try await process.waitForExit(within: .seconds(5))
+            printWarning("\(node.name) did not shut down within \(Self.shutdownTimeout.argumentText) and was killed")
+        }
+        node.lastAction = LocalClusterState.Action(kind: .stopped, at: .now)
+    }
+}

@@ -1,0 +1,248 @@
+import ArgumentParser
+import Foundation
+
+struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
+    static var configuration: CommandConfiguration {
+        CommandConfiguration(
+            commandName: "up",
+            abstract: "Start a local cluster, or add nodes to it.",
+            discussion: """
+                Starts the nodes and a Redis server on this machine. Nodes that are already running are left alone, and \
+                stopped nodes are restarted. If redis-server is not installed, the nodes run without Redis.
+
+                Data, logs and settings are stored in .cluster (or APUS_HOME), so unfinished tasks survive a restart. \
+                The nodes also read the APUS_* environment variables; see `apus node --help` for all settings.
+                """)
+    }
+
+    @Argument(help: "Number of nodes, from 1 to 64. (default: the current number, or 3)")
+    var count: Int?
+
+    @Option(
+        help: ArgumentHelp(
+            "HTTP port of the first node, or `auto` to use free ports from 8000 up. (default: the current ports, or 8000)",
+            valueName: "port"))
+    var ports: String?
+
+    @Option(
+        help: ArgumentHelp(
+            "Number of tasks that each node runs concurrently. (default: 2 per CPU core)", valueName: "n"))
+    var slots: String?
+
+    @Option(
+        help: ArgumentHelp(
+            "When to sync the journal to disk: always, interval, interval:250ms or never. (default: always)",
+            valueName: "policy"))
+    var sync: String?
+
+    @Option(
+        help: ArgumentHelp(
+            "Number of nodes that store each task, from 1 to 5. New clusters only. (default: 2)", valueName: "n"))
+    var replicas: String?
+
+    @Option(
+        help: ArgumentHelp(
+            "Unfinished tasks per node before submissions are rejected with 503. (default: 1000000)", valueName: "n"))
+    var maxQueued: String?
+
+    @Option(
+        help: ArgumentHelp(
+            "Approximate size of unfinished tasks per node before submissions are rejected with 503. (default: 1G)",
+            valueName: "size"))
+    var maxQueuedBytes: String?
+
+    @Option(
+        help: ArgumentHelp(
+            "What to do when the quorum is lost: survive (continue without nodes that have exited) or stop. (default: survive)",
+            valueName: "policy"))
+    var onPartition: String?
+
+    @Option(
+        help: ArgumentHelp(
+            "Addresses that `http` tasks and webhooks may connect to: public, private or any. (default: private)",
+            valueName: "scope"))
+    var outbound: String?
+
+    @Option(help: ArgumentHelp("Cluster name. New clusters only. (default: local-XXXX)", valueName: "name"))
+    var cluster: String?
+
+    @Flag(
+        name: .customLong("private"),
+        help: "Require authentication, to keep other users of this machine out. New clusters only.")
+    var isPrivate = false
+
+    @OptionGroup var output: LocalOutput
+
+    @OptionGroup var aliases: UpAliasOptions
+
+    /// How many nodes one machine is asked to run.
+    private static var countRange: ClosedRange<Int> { 1...64 }
+    private static var readyTimeout: Duration { .seconds(60) }
+    private static var healthTimeout: Duration { .seconds(5) }
+
+    /// Nil: nothing is said.
+    private var portChoice: PortChoice? {
+        get throws {
+            guard let ports else { return nil }
+            guard let choice = PortChoice(argument: ports) else {
+                throw CommandFailure("--ports: invalid value `\(ports)`; expected `auto` or a port from 1024 to 64999")
+            }
+            return choice
+        }
+    }
+
+    /// The settings to save and pass to the nodes. They are validated here, so that a mistake is reported once instead of
+    /// in every node's log.
+    ///
+    /// Names and values are in the form that released versions accept, since one of those may start the nodes.
+    var nodeSettings: [String: String] {
+        get throws {
+            let options: [NodeSetting: String?] = [
+                .slots: slots, .sync: sync, .replicas: replicas, .maxQueued: maxQueued,
+                .maxQueuedBytes: maxQueuedBytes, .onPartition: onPartition, .outbound: outbound,
+            ]
+            let flags = options.compactMapValues { $0 }
+            do {
+                try Validator.validate(flags, aliases: aliases.flags)
+            } catch {
+                throw CommandFailure("\(error)")
+            }
+            var settings = flags.merging(aliases.flags) { $1 }
+            if let bytes = maxQueuedBytes.flatMap(ByteSize.parse) { settings[.maxQueuedBytes] = String(bytes) }
+            return Dictionary(uniqueKeysWithValues: settings.map { ($0.key.releasedKey, $0.value) })
+        }
+    }
+
+    func run() async throws {
+        let home = LocalClusterDirectory()
+        let state = try await home.withLock { try await startCluster(home) }
+        try await waitUntilHealthy(state)
+        if output.json { return try printJSON(encoding: LocalClusterDocument(state, in: home)) }
+        printOutput("")
+        try await StatusCommand.printOnce(ClusterClient(nodes: state.nodes.map(\.url)), local: state)
+    }
+
+    /// Gives new members a moment to get their backups. What is not well after it is shown as it is.
+    private func waitUntilHealthy(_ state: LocalClusterState) async throws {
+        let running = state.nodes.filter { $0.processStatus == .running }
+        let client = ClusterClient(nodes: running.map(\.url))
+        _ = try await pollUntil(within: Self.healthTimeout, every: .milliseconds(50)) {
+            guard let document = try await StatusCommand.fetchCluster(client) else { return false }
+            return document.isHealthy && document.members.count { $0.state == "alive" } >= running.count
+        }
+    }
+
+    private func startCluster(_ home: LocalClusterDirectory) async throws -> LocalClusterState {
+        var state = try home.loadState() ?? LocalClusterState(cluster: Self.randomClusterName())
+        let nodeCount = count ?? (state.nodes.isEmpty ? 3 : state.nodes.count)
+        guard Self.countRange.contains(nodeCount) else {
+            throw CommandFailure(
+                "invalid number of nodes `\(nodeCount)`; expected \(Self.countRange.lowerBound) to \(Self.countRange.upperBound)"
+            )
+        }
+        let settings = try nodeSettings
+        let requestedPorts = try portChoice
+        let ports = requestedPorts ?? .inferred(from: state.nodes)
+        func existingClusterError(_ problem: String) -> CommandFailure {
+            CommandFailure("\(problem); delete the cluster in \(home.path) with `apus down --wipe` first")
+        }
+        if let cluster {
+            guard state.nodes.isEmpty || state.cluster == cluster else {
+                throw existingClusterError("cannot rename the existing cluster \(state.cluster)")
+            }
+            state.cluster = cluster
+        }
+        guard settings[NodeSetting.replicas.releasedKey] == nil || state.nodes.isEmpty else {
+            throw existingClusterError("cannot change the number of replicas of an existing cluster")
+        }
+        if isPrivate, state.isPrivate != true {
+            guard state.nodes.isEmpty, state.redis == nil else {
+                throw existingClusterError("cannot add --private to an existing cluster")
+            }
+            try home.makePrivate()
+            state.isPrivate = true
+            output.printMessage(
+                "Access is limited to users who can read \(home.keyFile). Create API tokens for programs with "
+                    + "`\(programName) tokens create`.")
+        }
+
+        let nodes = try LocalNodeLauncher(home: home)
+        var planned = state
+        var nodesToStart: [LocalClusterState.Node] = []
+        var running: [String] = []
+        for index in 1...max(nodeCount, state.nodes.last?.index ?? 0) {
+            if var node = planned.node(index) {
+                switch node.processStatus {
+                case .running: running.append(node.name)
+                case .paused:
+                    output.printMessage("\(node.name) is paused. Run `\(programName) resume \(index)` to resume it.")
+                case .killed, .stopped, .exited:
+                    try nodes.reassignPortsIfNeeded(
+                        of: &node, in: planned, ports: ports, isExplicit: requestedPorts != nil)
+                    output.printMessage("Restarting \(node.name) (\(node.processStatus.text(at: .now))).")
+                    planned.update(node)
+                    nodesToStart.append(node)
+                }
+            } else {
+                let node = try nodes.makeNode(index, in: planned, ports: ports)
+                planned.update(node)
+                nodesToStart.append(node)
+            }
+        }
+        if !running.isEmpty { output.printMessage("Already running: \(running.joined(separator: ", ")).") }
+        if let count, count < running.count {
+            output.printMessage(
+                "`up` does not stop nodes. Use `\(programName) dismiss` to remove one, or `\(programName) down` to stop all."
+            )
+        }
+
+        // The ports of all are known before the first starts, so that a port that is taken starts nothing at all.
+        output.printMessage(try await LocalRedis(home: home).ensureRunning(in: &planned))
+        if try home.createWebhookSecretIfMissing() {
+            output.printMessage("Created a webhook signing secret in \(home.secretsFile).")
+        }
+        for index in nodesToStart.indices {
+            if !settings.isEmpty {
+                nodesToStart[index].settings = (nodesToStart[index].settings ?? [:]).merging(settings) { $1 }
+            }
+            try nodes.start(&nodesToStart[index], in: planned)
+            planned.update(nodesToStart[index])
+            try home.save(planned)
+        }
+        if !nodesToStart.isEmpty { try await waitUntilReady(nodesToStart, nodes) }
+        return planned
+    }
+
+    /// Two clusters of one machine are told apart before either has an id: one may get the ports of the other's dead nodes.
+    private static func randomClusterName() -> String {
+        let digits = String(UInt16.random(in: .min ... .max), radix: 16)
+        return "local-" + String(repeating: "0", count: 4 - digits.count) + digits
+    }
+
+    private func waitUntilReady(_ nodesToStart: [LocalClusterState.Node], _ nodes: LocalNodeLauncher) async throws {
+        let progress = ProgressLine()
+        let startTime = ContinuousClock.now
+        try await nodes.waitUntilReady(nodesToStart, within: Self.readyTimeout) { [json = output.json] ready in
+            if !json { await progress.show("Starting nodes: \(ready) of \(nodesToStart.count) ready") }
+        }
+        await progress.clear()
+        let names = nodesToStart.map { "\($0.name) \($0.url)" }.joined(separator: ", ")
+        output.printMessage(
+            "\(pluralize(nodesToStart.count, "node")) ready after \(formatDuration(ContinuousClock.now - startTime)): \(names)"
+        )
+    }
+}
+
+/// The former names of `up`'s settings.
+struct UpAliasOptions: ParsableArguments {
+    @Option(help: NodeSetting.replicas.aliasHelp)
+    var copies: String?
+
+    @Option(help: NodeSetting.onPartition.aliasHelp)
+    var onSplit: String?
+
+    var flags: [NodeSetting: String] {
+        let options: [NodeSetting: String?] = [.replicas: copies, .onPartition: onSplit]
+        return options.compactMapValues { $0 }
+    }
+}

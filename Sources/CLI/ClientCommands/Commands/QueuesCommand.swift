@@ -1,0 +1,285 @@
+import ApusAPIModel
+import ApusPrimitives
+import ArgumentParser
+import Foundation
+
+struct QueuesCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "queues", abstract: "List, pause and configure queues.",
+        discussion: "A queue does not need to be created. It exists as soon as it has a task or a setting.",
+        subcommands: [
+            ListQueuesCommand.self, GetQueueCommand.self, SetQueueCommand.self, PauseQueueCommand.self,
+            ResumeQueueCommand.self,
+        ],
+        defaultSubcommand: ListQueuesCommand.self, aliases: ["queue"])
+
+    /// Changes settings, and says what holds now. A queue may be set before its first task comes; one that is misspelt looks the same.
+    ///
+    /// - Parameter refusesTypos: a queue that nobody knows, and whose name is near that of another one, is not changed.
+    static func updateSettings(
+        _ queue: String, _ fields: [String: JSONValue], _ options: CommonOptions, action: String,
+        rejectsTypos: Bool = false
+    ) async throws {
+        let path = try escapedPathSegment(queue, "queue")
+        let client = try options.cluster.makeClient()
+        // Dropped: a cluster in trouble has to take the change all the same.
+        let known = try? await client.request(.get, "/api/queues", as: QueuesDocument.self).0.queues.map(\.name)
+        if rejectsTypos, let known, !known.contains(queue), let nearest = nearestName(to: queue, among: known) {
+            throw CommandFailure(
+                "queue `\(queue)` does not exist; did you mean `\(nearest)`? To pause a queue before its first task, add --new",
+                code: 64)
+        }
+        let (settings, response) = try await client.request(
+            .patch, "/api/queues/\(path)", body: JSONWriter.bytes(of: JSONValue.object(fields)), timeout: .seconds(12),
+            as: QueueSettingsDocument.self)
+        let summary = describe(settings)
+        let hasOtherSettings = summary != "-" && (summary != "paused" || action != "paused")
+        options.printResponse(
+            response, orMessage: "Queue \(queue) \(action)." + (hasOtherSettings ? " Settings: \(summary)" : ""))
+        if let known, !known.contains(queue) {
+            let hint = nearestName(to: queue, among: known).map { "; did you mean `\($0)`?" } ?? ""
+            printWarning("queue `\(queue)` has not received any task yet\(hint)")
+        }
+    }
+
+    /// What is set, in the words of `queues set`.
+    static func describe(_ settings: QueueSettingsDocument) -> String {
+        var parts: [String] = []
+        if settings.isPaused { parts.append("paused") }
+        if let length = settings.maxLength { parts.append("max_length=\(length)") }
+        if let bytes = settings.maxBytes { parts.append("max_bytes=\(ByteSize.format(bytes))") }
+        if let retries = settings.maxRetries { parts.append("max_retries=\(retries)") }
+        if let retry = settings.retry { parts.append("backoff=\(retry.backoff)") }
+        if let timeout = settings.timeout { parts.append("timeout=\(durationText(seconds: timeout))") }
+        if let rate = settings.rateLimit { parts.append("rate_limit=\(formatNumber(rate))") }
+        if let concurrency = settings.concurrency { parts.append("concurrency=\(concurrency)") }
+        if settings.weight != 1 { parts.append("weight=\(settings.weight)") }
+        return parts.isEmpty ? "-" : parts.joined(separator: " ")
+    }
+
+    private static func formatNumber(_ value: Double) -> String {
+        Int(exactly: value).map(String.init) ?? String(value)
+    }
+}
+
+extension QueuesCommand {
+    struct ListQueuesCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "list", abstract: "List queues with their task counts and rates.")
+
+        @OptionGroup var options: CommonOptions
+
+        fileprivate static let statusColumns = [
+            "pending", "processing", "scheduled", "blocked", "completed", "failed", "cancelled", "expired",
+        ]
+
+        func run() async throws {
+            let (queues, response) = try await options.cluster.makeClient().request(
+                .get, "/api/queues", as: QueuesDocument.self)
+            if options.json { return printJSON(response.body) }
+            printOutput(Self.lines(of: queues, terminal: .output))
+        }
+
+        fileprivate static func formatRounded(_ value: Double) -> String {
+            value >= 100 || value == value.rounded()
+                ? String(Int(value.rounded())) : String((value * 1000).rounded() / 1000)
+        }
+
+        static func lines(of queues: QueuesDocument, terminal: Terminal) -> [String] {
+            guard !queues.queues.isEmpty else { return ["No queues found. A queue appears with its first task."] }
+            var table = Table(columns: [.init(title: "queue")])
+            table.columns += Self.statusColumns.enumerated().map {
+                .init(title: statusText($1), isRightAligned: true, dropPriority: $0 < 2 ? 0 : $0)
+            }
+            table.columns.append(.init(title: "oldest", isRightAligned: true))
+            table.columns += [
+                .init(title: "in/s", isRightAligned: true, dropPriority: 1),
+                .init(title: "out/s", isRightAligned: true, dropPriority: 1),
+                .init(title: "wait p95", isRightAligned: true, dropPriority: 2),
+                .init(title: "run p95", isRightAligned: true, dropPriority: 2),
+            ]
+            table.columns.append(.init(title: "settings"))
+            for queue in queues.queues {
+                var cells = [Table.Cell(truncateText(queue.name, to: 24))]
+                for status in Self.statusColumns { cells.append(Table.Cell(queue.depth[status] ?? 0)) }
+                cells.append(Table.Cell(queue.oldestAgeSeconds.map(formatAge) ?? "-"))
+                cells.append(Table.Cell(Self.formatRounded(queue.recent.arrivalRate)))
+                cells.append(Table.Cell(Self.formatRounded(queue.recent.completionRate)))
+                cells.append(Table.Cell(queue.recent.wait.p95.map { Self.formatRounded($0) + "s" } ?? "-"))
+                cells.append(Table.Cell(queue.recent.run.p95.map { Self.formatRounded($0) + "s" } ?? "-"))
+                cells.append(Table.Cell(truncateText(QueuesCommand.describe(queue.settings), to: 40)))
+                table.rows.append(cells)
+            }
+            var lines = table.lines(width: terminal.columns ?? 120, terminal: terminal)
+            for queue in queues.queues {
+                guard let text = TaskCountText.waitReasonSummary(queue.waiting ?? [:]) else { continue }
+                lines += wordWrap("\(truncateText(queue.name, to: 24)): \(text)", width: terminal.columns)
+            }
+            let missing = Set(queues.queues.flatMap(\.missing)).sorted()
+            for queue in queues.queues {
+                guard let types = queue.heldTypes, !types.isEmpty else { continue }
+                lines += wordWrap(
+                    "\(queue.name): circuit breaker open for \(types.joined(separator: ", ")) after repeated failures",
+                    width: terminal.columns)
+            }
+            lines += wordWrap(
+                "Waiting tasks gain one priority level every \(durationText(seconds: queues.agingSeconds)). After "
+                    + "\(durationText(seconds: queues.overtakenSeconds)), they run before any newly submitted task.",
+                width: terminal.columns)
+            return lines + incompleteOutputNote(missing)
+        }
+    }
+
+    struct GetQueueCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(commandName: "get", abstract: "Show a queue and its settings.")
+
+        @Argument(help: "The queue name.")
+        var queue: String
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws {
+            let (document, response) = try await options.cluster.makeClient().request(
+                .get, "/api/queues/\(try escapedPathSegment(queue, "queue"))", as: QueueDocument.self)
+            options.printResponse(response, orLines: Self.lines(of: document))
+        }
+
+        static func lines(of queue: QueueDocument) -> [String] {
+            func percentiles(_ times: QueueDocument.Recent.DurationStats) -> String? {
+                guard let p50 = times.p50, let p95 = times.p95 else { return nil }
+                return "p50 \(ListQueuesCommand.formatRounded(p50))s, p95 \(ListQueuesCommand.formatRounded(p95))s"
+            }
+            let counts = ListQueuesCommand.statusColumns.filter { queue.depth[$0, default: 0] > 0 }
+                .map { "\(queue.depth[$0, default: 0]) \(statusText($0))" }
+            let recent = queue.recent
+            let rates =
+                "\(ListQueuesCommand.formatRounded(recent.arrivalRate))/s in, \(ListQueuesCommand.formatRounded(recent.completionRate))/s out"
+            let settings = QueuesCommand.describe(queue.settings)
+            let breakers = (queue.heldTypes ?? []).joined(separator: ", ")
+            return fieldLines([
+                ("name", queue.name), ("status", queue.settings.isPaused ? "paused" : "active"),
+                ("tasks", counts.isEmpty ? "none" : counts.joined(separator: ", ")),
+                ("waiting", TaskCountText.waitReasonSummary(queue.waiting ?? [:])),
+                ("oldest", queue.oldestAgeSeconds.map { formatAge($0) }),
+                ("rate", rates), ("wait time", percentiles(recent.wait)), ("run time", percentiles(recent.run)),
+                ("breaker", breakers.isEmpty ? nil : "open for \(breakers)"),
+                ("settings", settings == "-" ? "defaults" : settings),
+            ]) + incompleteOutputNote(queue.missing)
+        }
+    }
+
+    struct PauseQueueCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "pause", abstract: "Pause a queue on all nodes.",
+            discussion:
+                "Running tasks continue. New tasks are still accepted, but do not start until the queue is resumed.")
+
+        @Argument(help: "The queue name.")
+        var queue: String
+
+        @Flag(help: "Pause a queue that has no tasks yet, even if its name looks like a typo.")
+        var new = false
+
+        @OptionGroup var options: CommonOptions
+
+        /// Scripts pause queues ahead of their tasks, and nobody is there to say `--new`: they only get a note.
+        func run() async throws {
+            try await QueuesCommand.updateSettings(
+                queue, ["paused": .bool(true)], options, action: "paused",
+                rejectsTypos: !new && Terminal.output.isInteractive)
+        }
+    }
+
+    struct ResumeQueueCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "resume", abstract: "Resume a paused queue.")
+
+        @Argument(help: "The queue name.")
+        var queue: String
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws {
+            try await QueuesCommand.updateSettings(queue, ["paused": .bool(false)], options, action: "resumed")
+        }
+    }
+
+    struct SetQueueCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "set",
+            abstract: "Change a queue's cluster-wide settings.",
+            discussion: """
+                Example:
+                  apus queues set mail rate_limit=10 timeout=2m
+
+                Settings:
+                  concurrency  Maximum number of tasks running at once
+                  rate_limit   Maximum number of task starts per second
+                  weight       Share relative to other queues, from 1 to 1000
+                  max_length   Maximum number of unfinished tasks
+                  max_bytes    Maximum size of unfinished tasks, such as 2G
+                  timeout      Default time limit for each attempt, such as 5m
+                  max_retries  Default number of retries
+                  backoff      Default backoff: exponential, linear, fixed or none
+                  paused       true or false
+                """, aliases: ["create"])
+
+        @Argument(help: "The queue name.")
+        var queue: String
+
+        @Argument(help: "The settings, each as KEY=VALUE. An empty value restores the default.")
+        var settings: [String] = []
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws {
+            try await QueuesCommand.updateSettings(queue, try Self.parseSettings(settings), options, action: "updated")
+        }
+
+        /// The server judges the values, and names the keys that it knows.
+        static func parseSettings(_ settings: [String]) throws -> [String: JSONValue] {
+            guard !settings.isEmpty else {
+                throw ValidationError(
+                    "specify at least one setting, such as concurrency=4; see `\(programName) queues set --help`")
+            }
+            var fields: [String: JSONValue] = [:]
+            for setting in settings {
+                let parts = setting.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
+                guard parts.count == 2, let key = parts.first.map({ String($0).replacing("-", with: "_") }),
+                    !key.isEmpty
+                else {
+                    throw ValidationError("`\(setting)` is not a setting; expected KEY=VALUE, such as concurrency=4")
+                }
+                let json = try parseValue(of: key, String(parts[1]))
+                if key == "backoff" {
+                    fields["retry"] = json == .null ? .null : .object(["backoff": json])
+                } else {
+                    fields[key] = json
+                }
+            }
+            return fields
+        }
+
+        private static func parseValue(of key: String, _ text: String) throws -> JSONValue {
+            if text.isEmpty { return .null }
+            if let number = Int64(text) { return .integer(number) }
+            switch key {
+            case "timeout":
+                guard let duration = Duration(argument: text) else {
+                    throw ValidationError("invalid timeout `\(text)`; expected a duration such as 30s or 5m")
+                }
+                return .number(duration.secondsValue)
+            case "max_bytes":
+                guard let bytes = ByteSize.parse(text) else {
+                    throw ValidationError("invalid max_bytes `\(text)`; expected a size such as 512M or 2G")
+                }
+                return .integer(Int64(bytes))
+            default:
+                if let flag = Bool(text) { return .bool(flag) }
+                // JSON has no infinity or NaN: they would be sent as null, which resets the setting.
+                if let number = Double(text), number.isFinite { return .number(number) }
+                return .string(text)
+            }
+        }
+    }
+}

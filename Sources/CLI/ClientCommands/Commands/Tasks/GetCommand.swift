@@ -1,0 +1,67 @@
+import ApusAPIModel
+import ApusPrimitives
+import ArgumentParser
+import Foundation
+
+struct GetCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(commandName: "get", abstract: "Show a task and its result.")
+
+    @Argument(help: .taskID)
+    var id: String
+
+    @Flag(help: "Wait until the task finishes.")
+    var wait = false
+
+    @Flag(help: "Wait, and print only the result. Exits with 1 if the task does not complete.")
+    var result = false
+
+    @Option(
+        help: .time("Show the task as it was at this time: 5m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
+        transform: OptionValue.parsePastTimeOrSeconds)
+    var at: Timestamp?
+
+    @OptionGroup var options: CommonOptions
+
+    func validate() throws {
+        if wait || result, at != nil { throw ValidationError("--at cannot be combined with --wait or --result") }
+    }
+
+    func run() async throws {
+        let client = try options.cluster.makeClient()
+        let id = try await client.resolveTaskID(id)
+        if result { return try await client.printResult(of: id, asTask: options.json) }
+        if wait {
+            let (task, body) = try await client.waitForOutcome(of: id)
+            return options.printTask(task, body: body)
+        }
+        let target = requestTarget("/api/tasks/\(id)", queryItems([("at", at?.rfc3339)]))
+        let (task, response) = try await client.request(.get, target, as: TaskDocument.self)
+        options.printTask(task, body: response.body)
+    }
+}
+
+extension CommonOptions {
+    func printTask(_ task: TaskDocument, body: [UInt8]) {
+        guard !json else { return ApusClientCommands.printJSON(body) }
+        ApusClientCommands.printOutput(TaskReport(task: task).lines(terminal: .output))
+    }
+}
+
+extension ClusterClient {
+    /// Waits for a task and prints its result. Throws unless the task completes.
+    ///
+    /// - Parameter asTask: prints the whole task document instead, even if the task did not complete.
+    func printResult(of id: TaskID, asTask: Bool) async throws {
+        let (task, body) = try await waitForOutcome(of: id)
+        if asTask { printJSON(body) }
+        guard task.status == "completed" else {
+            let outcome = task.status == "cancelled" ? "was cancelled" : task.status
+            throw CommandFailure("task \(id) \(outcome)" + (task.error.map { ": \($0.summaryLine)" } ?? ""))
+        }
+        // The API reports both a null result and an unavailable one as null, but only the former is 4 bytes long.
+        if task.result == nil, let bytes = task.resultBytes, bytes != 4 {
+            throw CommandFailure("task \(id) completed, but its result is unavailable; see `\(programName) get \(id)`")
+        }
+        if !asTask { printJSON(task.result?.bytes ?? Array("null".utf8)) }
+    }
+}

@@ -1,0 +1,26 @@
+import ApusAPIModel
+import ApusPrimitives
+import ArgumentParser
+import Foundation
+
+struct RetryCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "retry", abstract: "Retry a failed, cancelled or expired task.")
+
+    @Argument(help: .taskID)
+    var id: String
+
+    @Option(help: .json("A new payload", default: "unchanged"))
+    var payload: String?
+
+    @OptionGroup var options: CommonOptions
+
+    func run() async throws {
+        let body = try payload.map { JSONFields("payload", try readJSONArgument($0, as: "the payload")).bytes }
+        let client = try options.cluster.makeClient()
+        let id = try await client.resolveTaskID(id)
+        let (task, response) = try await client.request(
+            .post, "/api/tasks/\(id)/retry", body: body, as: TaskDocument.self)
+        options.printResponse(response, orMessage: "Task \(id) is \(statusText(task.status)) again (run \(task.run)).")
+    }
+}

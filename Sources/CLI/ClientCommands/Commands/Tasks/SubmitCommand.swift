@@ -1,0 +1,158 @@
+import ApusAPIModel
+import ApusPrimitives
+import ArgumentParser
+import Foundation
+
+struct SubmitCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "submit", abstract: "Submit a task.", usage: "apus submit <type> [<json>] [<options>]",
+        discussion: """
+            Examples:
+              apus submit echo '{"hello": "world"}' --result
+              apus submit email @mail.json --delay 5m --priority high
+              apus submit sleep '{"milliseconds": 50}' --count 400 --wait
+
+            With --wait or --result, the exit code is 1 unless every task completes.
+            """)
+
+    @Argument(help: "The task type, such as echo, sleep or email.")
+    var type: String
+
+    @Argument(help: .json("The payload"))
+    var payload: String?
+
+    @OptionGroup(title: "Task options") var options: TaskOptions
+
+    @OptionGroup(title: "Timing and dependencies") var timing: TimingOptions
+
+    @OptionGroup(title: "Idempotency and deduplication") var deduplication: DeduplicationOptions
+
+    @Option(help: "The number of identical tasks to submit.")
+    var count = 1
+
+    @Flag(help: "Wait until the tasks finish. With --json, print the submission response and then the finished task.")
+    var wait = false
+
+    @Flag(help: "Wait, and print only the task's result. With --json, print only the finished task.")
+    var result = false
+
+    @OptionGroup var output: CommonOptions
+
+    private var json: Bool { output.json }
+
+    /// Tasks of one request, when there are many.
+    private static let maxBatchSize = 1000
+    private static let countRange = 1...1_000_000
+
+    func validate() throws {
+        if result, count != 1 { throw ValidationError("--result is for a single task; use --wait with --count") }
+    }
+
+    func run() async throws {
+        guard Self.countRange.contains(count) else {
+            throw CommandFailure(
+                "--count must be between \(Self.countRange.lowerBound) and \(Self.countRange.upperBound), got \(count)")
+        }
+        var task = try options.taskFields(type, payload: payload)
+        let client = try output.cluster.makeClient()
+        var parents: [TaskID] = []
+        for id in timing.dependsOn { parents.append(try await client.resolveTaskID(id)) }
+        timing.addFields(to: &task, parents: parents)
+        deduplication.addFields(to: &task)
+        if count == 1 {
+            try await submitOne(task.bytes, client)
+        } else {
+            try await submitMany(RawJSON(task.bytes), client)
+        }
+    }
+
+    private func submitOne(_ task: [UInt8], _ client: ClusterClient) async throws {
+        let (accepted, response) = try await client.request(
+            .post, "/api/tasks", body: task, timeout: .seconds(30), as: AcceptedDocument.self)
+        if result { return try await client.printResult(of: accepted.id, asTask: json) }
+        output.printResponse(response, orLines: Self.lines(of: accepted))
+        guard wait else { return }
+        let (document, body) = try await client.waitForOutcome(of: accepted.id)
+        output.printTask(document, body: body)
+        if document.status != "completed" { throw ExitCode(1) }
+    }
+
+    /// The ID comes first, because scripts read it from there.
+    private static func lines(of task: AcceptedDocument) -> [String] {
+        let replicas = task.durability.holders.filter { $0 != task.node }
+        let replication = replicas.isEmpty ? "not replicated" : "replicated to " + replicas.joined(separator: ", ")
+        let note = task.durability.level == "degraded" ? " (degraded: fewer replicas than configured)" : ""
+        return ["\(task.id)  \(statusText(task.status)) on \(task.node), \(replication)\(note)"]
+            + (task.isCoalesced == true ? ["Merged into an existing task with the same deduplication key."] : [])
+    }
+
+    private var showsProgress: Bool { !json && Terminal.output.isInteractive }
+
+    private func submitMany(_ task: RawJSON, _ client: ClusterClient) async throws {
+        let startTime = ContinuousClock.now
+        let progress = ProgressLine()
+        var ids: [TaskID] = []
+        var rejected: [String: Int] = [:]
+        var durabilityLevels: Set<String> = []
+        // Each node gets its part, in many turns: so the tasks of all nodes are equally old, and none has to wait for those of
+        // another. A node that is not ready leaves its turn to the others.
+        let size = min(Self.maxBatchSize, max(25, count / 48))
+        for (batchIndex, start) in stride(from: 0, to: count, by: size).enumerated() {
+            let tasks = Array(repeating: task, count: min(size, count - start))
+            var target = client
+            if let node = client.nodes.dropFirst(batchIndex % max(1, client.nodes.count)).first,
+                await ClusterClient.isReady(node)
+            {
+                target = ClusterClient(nodes: [node])
+            }
+            let (batch, response) = try await target.request(
+                .post, "/api/tasks/batch", body: JSONWriter.bytes(of: tasks), timeout: .seconds(60),
+                as: BatchDocument.self)
+            if json { printJSON(response.body) }
+            for case .accepted(let id) in batch.results { ids.append(id) }
+            for case .rejected(let problem) in batch.results {
+                rejected[problem.message(arguments: CommandLine.arguments), default: 0] += 1
+            }
+            if let durability = batch.durability { durabilityLevels.insert(durability) }
+            if showsProgress { await progress.show("Submitted \(start + tasks.count) of \(count)") }
+        }
+        await progress.finish()
+        if !json {
+            let levels = durabilityLevels.isEmpty ? "" : " (\(durabilityLevels.sorted().joined(separator: ", ")))"
+            let elapsed = formatDuration(ContinuousClock.now - startTime, digits: 2)
+            printOutput("Submitted \(pluralize(ids.count, "task")) in \(elapsed)\(levels).")
+        }
+        for (reason, times) in rejected.sorted(by: { $0.key < $1.key }) {
+            CommandFailure("\(pluralize(times, "task")) rejected: \(reason)").report(arguments: CommandLine.arguments)
+        }
+        if wait { try await waitForAll(ids, client) }
+        if ids.count < count { throw ExitCode(1) }
+    }
+
+    /// Tells how long the tasks took by their own times: to ask for all of them takes longer.
+    private func waitForAll(_ ids: [TaskID], _ client: ClusterClient) async throws {
+        let progress = ProgressLine()
+        var outcomes: [String: Int] = [:]
+        var first: Timestamp?
+        var last: Timestamp?
+        for id in ids {
+            // One after the other: the first ones wait for long, the last ones have ended by then.
+            let task = try await client.waitForOutcome(of: id).document
+            outcomes[task.status, default: 0] += 1
+            first = min(first ?? task.createdAt, task.createdAt)
+            last = [last, task.finishedAt].compactMap(\.self).max()
+            let finished = outcomes.values.reduce(0, +)
+            if showsProgress, finished % max(1, ids.count / 20) == 0 {
+                await progress.show("\(finished) of \(ids.count) finished")
+            }
+        }
+        await progress.finish()
+        let summary = outcomes.sorted { $0.key < $1.key }.map { "\($0.value) \($0.key)" }.joined(separator: ", ")
+        if !json, !ids.isEmpty {
+            let elapsedMilliseconds =
+                first.flatMap { first in last.map { max(0, $0.milliseconds - first.milliseconds) } } ?? 0
+            printOutput("Finished in \(formatDuration(.milliseconds(elapsedMilliseconds), digits: 2)): \(summary).")
+        }
+        if outcomes.keys.contains(where: { $0 != "completed" }) { throw ExitCode(1) }
+    }
+}

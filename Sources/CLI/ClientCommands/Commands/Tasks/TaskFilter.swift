@@ -1,0 +1,77 @@
+import ApusPrimitives
+import ArgumentParser
+import Foundation
+
+/// Selects tasks. A task must match every option that is given.
+struct TaskFilter: ParsableArguments {
+    @Option(
+        help:
+            "Filter by status: scheduled, blocked, pending, running, completed, failed, cancelled or expired. Separate several with commas."
+    )
+    var status: String?
+
+    @Option(help: "Filter by queue.")
+    var queue: String?
+
+    @Option(help: "Filter by task type.")
+    var type: String?
+
+    @Option(help: "Filter by the schedule that submitted the task.")
+    var schedule: String?
+
+    @Option(help: ArgumentHelp("Filter by the workflow that the task belongs to.", valueName: "id"))
+    var workflow: String?
+
+    @Option(
+        help: ArgumentHelp("Filter by a metadata entry. Can be repeated.", valueName: "key=value"),
+        transform: OptionValue.parseKeyValue)
+    var metadata: [(key: String, value: String)] = []
+
+    @Option(help: "Search for text in the type, queue, ID, error, metadata, workflow and keys.")
+    var text: String?
+
+    @Option(
+        help: ArgumentHelp(
+            "Filter by the reason that the task is waiting: \(WaitReason.allCases.map(\.name).joined(separator: ", ")).",
+            valueName: "reason"))
+    var waiting: String?
+
+    @Option(
+        help: .time("Match tasks submitted since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
+        transform: OptionValue.parsePastTime)
+    var since: Timestamp?
+
+    @Option(help: .time("Match tasks submitted before this time."), transform: OptionValue.parsePastTime)
+    var until: Timestamp?
+
+    func validate() throws { try validateTimeRange(since: since, until: until) }
+
+    var isEmpty: Bool { query.isEmpty && workflow == nil }
+
+    /// The parameters of `/api/tasks`, except for the workflow. They use the names and values that 1.2 nodes also accept.
+    var query: [URLQueryItem] {
+        queryItems([
+            ("status", status?.replacing("running", with: "processing")), ("queue", queue), ("task_type", type),
+            ("schedule", schedule), ("text", text), ("waiting", waiting), ("created_after", since?.rfc3339),
+            ("created_before", until?.rfc3339),
+        ]) + metadata.map { URLQueryItem(name: "metadata.\($0.key)", value: $0.value) }
+    }
+
+    /// All parameters. The workflow may be given by a short ID, which takes a request to resolve.
+    func resolvedQuery(_ client: ClusterClient) async throws -> [URLQueryItem] {
+        guard let workflow else { return query }
+        let id = try await client.resolveWorkflowID(workflow)
+        return query + [URLQueryItem(name: "workflow", value: id.description)]
+    }
+}
+
+/// Rejects an empty time range. With durations it is easy to swap the two ends.
+func validateTimeRange(since: Timestamp?, until: Timestamp?) throws {
+    guard let since, let until, until <= since else { return }
+    throw ValidationError("--since must be earlier than --until, as in `--since 2h --until 1h`")
+}
+
+extension URLComponents {
+    /// As a request has it. Foundation leaves the plus sign, which servers take for a space.
+    var requestTarget: String { (string ?? path).replacing("+", with: "%2B") }
+}

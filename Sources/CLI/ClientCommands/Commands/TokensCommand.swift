@@ -1,0 +1,264 @@
+import ApusAPIModel
+import ApusAPIReports
+import ApusPrimitives
+import ArgumentParser
+import Foundation
+
+struct TokensCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "tokens", abstract: "Manage API tokens and authentication.",
+        discussion:
+            "These commands authenticate with APUS_TOKEN or, if it is not set, with the root token derived from APUS_CLUSTER_KEY.",
+        subcommands: [
+            ListTokensCommand.self, GetTokenCommand.self, CreateTokenCommand.self, RevokeTokenCommand.self,
+            RequireTokensCommand.self, RelaxTokensCommand.self, LinkCommand.self,
+        ],
+        defaultSubcommand: ListTokensCommand.self, aliases: ["token"])
+
+    /// A change waits for nodes that do not answer.
+    private static let requestTimeout = Duration.seconds(20)
+
+    private static func path(ofToken name: String) throws -> String {
+        // It would stand in the logs of proxies.
+        guard !name.hasPrefix("apus_") else {
+            throw ValidationError(
+                "expected the token's name, not the token itself; the name of apus_mailer_... is mailer")
+        }
+        return "/api/tokens/\(try escapedPathSegment(name, "token"))"
+    }
+
+    private static func parseList(_ text: String) -> JSONValue {
+        .array(text.split(separator: ",").map { .string($0.trimmingCharacters(in: .whitespaces)) })
+    }
+
+    private static func createToken(
+        _ name: String, _ given: [String: JSONValue], expires: Double?, at client: ClientOptions
+    ) async throws -> (document: NewTokenDocument, response: ClusterClient.Response) {
+        var fields = given
+        if let expires { fields["expires_in"] = .number(expires) }
+        return try await client.makeClient().request(
+            .post, try path(ofToken: name), body: JSONWriter.bytes(of: JSONValue.object(fields)),
+            timeout: requestTimeout,
+            as: NewTokenDocument.self)
+    }
+}
+
+extension TokensCommand {
+    struct CreateTokenCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "create", abstract: "Create an API token and print it.",
+            discussion: """
+                The token is shown only once.
+
+                Example:
+                  apus tokens create mailer --scopes submit,work --queues 'mail.*'
+                """, aliases: ["add"])
+
+        @Argument(help: "A name that identifies the client in logs.")
+        var name: String
+
+        @Option(help: "The permissions, separated by commas: submit, work, watch, read, admin.")
+        var scopes: String
+
+        @Option(
+            help:
+                "Restrict the token to these queues, separated by commas. A trailing * matches a prefix. (default: all)"
+        )
+        var queues: String?
+
+        @Option(help: "Restrict the token to these task types, in the same form as --queues. (default: all)")
+        var types: String?
+
+        @Option(help: "The maximum number of requests per second on each node. (default: no limit)")
+        var rate: Int?
+
+        @Option(
+            help: ArgumentHelp(
+                "How long the token is valid, such as 12h or 90d. (default: no expiry)", valueName: "duration"),
+            transform: OptionValue.parseSeconds)
+        var expires: Double?
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws {
+            var fields = ["scopes": TokensCommand.parseList(scopes)]
+            for (key, text) in [("queues", queues), ("types", types)] {
+                guard let text else { continue }
+                // An empty variable of a script must not make a token for everything.
+                guard TokensCommand.parseList(text) != .array([]) else {
+                    throw ValidationError("--\(key) is empty; omit it to allow all \(key)")
+                }
+                fields[key] = TokensCommand.parseList(text)
+            }
+            if let rate { fields["rate"] = .integer(Int64(rate)) }
+            let (document, response) = try await TokensCommand.createToken(
+                name, fields, expires: expires, at: options.cluster)
+            options.printResponse(response, orMessage: document.token)
+        }
+    }
+
+    struct ListTokensCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "list", abstract: "List API tokens, without their secrets.")
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws {
+            let (document, response) = try await options.cluster.makeClient().request(
+                .get, "/api/tokens", as: TokensDocument.self)
+            if options.json { return printJSON(response.body) }
+            let titles = ["name", "scopes", "queues", "types", "rate", LocalTime.columnTitle("expires", nil)]
+            var table = Table(columns: titles.map { .init(title: $0) })
+            for token in document.tokens {
+                let lists = [token.scopes, token.queues, token.types].map {
+                    $0.isEmpty ? "*" : $0.joined(separator: ",")
+                }
+                let end = token.expiresAt.map {
+                    $0 <= Timestamp.now ? "expired" : String(LocalTime.formatWithoutZone($0).dropLast(7))
+                }
+                let cells = [token.name] + lists + [token.rate.map { "\($0)/s" } ?? "-", end ?? "never"]
+                table.rows.append(cells.map { Table.Cell(truncateText($0, to: 63)) })
+            }
+            let lines = table.lines(width: Terminal.output.columns ?? 120, terminal: .output)
+            printOutput(document.tokens.isEmpty ? ["No API tokens found."] : lines)
+            printOutput(TokensCommand.authenticationStatus(isRequired: document.required))
+        }
+    }
+
+    struct GetTokenCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "get", abstract: "Show an API token, without its secret.")
+
+        @Argument(help: "The token name.")
+        var name: String
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws {
+            // Rejects a secret that was given in place of a name, before an error message can repeat it.
+            _ = try TokensCommand.path(ofToken: name)
+            let tokens = try await options.cluster.makeClient().request(.get, "/api/tokens", as: TokensDocument.self)
+                .document
+                .tokens
+            guard let token = tokens.first(where: { $0.name == name }) else {
+                let hint = nearestName(to: name, among: tokens.map(\.name)).map { "; did you mean `\($0)`?" } ?? ""
+                throw CommandFailure("token `\(name)` not found\(hint)")
+            }
+            if options.json { return printJSON(JSONWriter.bytes(of: token)) }
+            func list(_ names: [String]) -> String { names.isEmpty ? "all" : names.joined(separator: ", ") }
+            let rate = token.rate.map { "\($0)/s on each node" } ?? "no limit"
+            let expiry = token.expiresAt.map { LocalTime.format($0) } ?? "never"
+            printOutput(
+                fieldLines([
+                    ("name", token.name), ("scopes", list(token.scopes)), ("queues", list(token.queues)),
+                    ("types", list(token.types)), ("rate", rate), ("created", LocalTime.format(token.createdAt)),
+                    ("expires", expiry),
+                ]))
+        }
+    }
+
+    struct RevokeTokenCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "delete", abstract: "Revoke an API token.",
+            discussion: "Once the command returns, no node accepts the token.", aliases: ["revoke", "remove"])
+
+        @Argument(help: "The token name.")
+        var name: String
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws {
+            let path = try TokensCommand.path(ofToken: name)
+            let response = try await options.cluster.makeClient().delete(path, timeout: TokensCommand.requestTimeout)
+            options.printResponse(response, orMessage: "Token \(name) revoked on all nodes.")
+        }
+    }
+
+    struct RequireTokensCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "require", abstract: "Require a token on all nodes that accept remote connections.")
+
+        @Flag(help: "Continue even if unauthenticated requests arrived in the last hour.")
+        var yes = false
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws {
+            let client = try options.cluster.makeClient()
+            if !yes {
+                let access = try await client.request(.get, "/api/access", as: AccessDocument.self).document
+                if let warning = Self.lockoutWarning(for: access) {
+                    throw CommandFailure("\(warning); nothing was changed. Pass --yes to require tokens anyway")
+                }
+            }
+            let response = try await client.request(
+                .post, "/api/access/require", timeout: TokensCommand.requestTimeout, as: TokensDocument.self
+            ).response
+            options.printResponse(response, orMessage: TokensCommand.authenticationStatus(isRequired: true))
+        }
+
+        /// Whom it may keep out; nil: nobody.
+        static func lockoutWarning(for access: AccessDocument) -> String? {
+            guard !access.required else { return nil }
+            var parts: [String] = []
+            if !access.withoutToken.isEmpty {
+                let more = access.withoutToken.count > 20 ? " and \(access.withoutToken.count - 20) more" : ""
+                parts.append(
+                    "unauthenticated requests arrived in the last hour from "
+                        + access.withoutToken.prefix(20).joined(separator: ", ") + more)
+            }
+            if !access.missing.isEmpty {
+                parts.append("could not check \(access.missing.joined(separator: ", ")) for unauthenticated requests")
+            }
+            return parts.isEmpty ? nil : parts.joined(separator: "; ")
+        }
+    }
+
+    struct RelaxTokensCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "relax", abstract: "Stop requiring tokens.", discussion: "Existing tokens are kept.")
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws {
+            let response = try await options.cluster.makeClient().request(
+                .post, "/api/access/relax", timeout: TokensCommand.requestTimeout, as: TokensDocument.self
+            ).response
+            options.printResponse(response, orMessage: TokensCommand.authenticationStatus(isRequired: false))
+        }
+    }
+
+    struct LinkCommand: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "link", abstract: "Print a dashboard link with a temporary token.")
+
+        @Option(help: "The permissions, separated by commas: watch, read, submit, admin.")
+        var scopes = "read"
+
+        @Option(help: .duration("How long the link is valid. (default: 12h)"), transform: OptionValue.parseSeconds)
+        var expires: Double?
+
+        @OptionGroup var options: CommonOptions
+
+        func run() async throws {
+            let name = "link-\(String(UInt32.random(in: 1 << 28 ... .max), radix: 16))"
+            // The page shows nothing without its numbers.
+            let (document, response) = try await TokensCommand.createToken(
+                name, ["scopes": TokensCommand.parseList(scopes + ",watch")], expires: expires ?? 43_200,
+                at: options.cluster)
+            // Browsers send no server what stands behind the #.
+            let url = "\(response.url)/#token=\(document.token)"
+            guard options.json else { return printOutput(url) }
+            var link = JSONFields("url", url)
+            link.add("name", name)
+            link.add("expires_at", document.settings.expiresAt)
+            printJSON(link.bytes)
+        }
+    }
+
+    fileprivate static func authenticationStatus(isRequired: Bool) -> String {
+        isRequired
+            ? "Authentication is on: every node that listens on a non-loopback address requires a token."
+            : "Authentication is off, except on nodes started with --tokens required."
+    }
+}

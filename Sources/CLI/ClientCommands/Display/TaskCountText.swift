@@ -1,0 +1,40 @@
+import ApusAPIModel
+import ApusAPIReports
+import ApusPrimitives
+
+/// Task counts for `status` and `queues`.
+enum TaskCountText {
+    /// `300 paused (images), 56 retrying`, largest count first. Nil if no task is waiting.
+    ///
+    /// - Parameter queues: if all tasks with one reason are in the same queue, that queue is named.
+    static func waitReasonSummary(_ counts: [String: UInt64], in queues: [QueueDocument] = []) -> String? {
+        let reasons = WaitReason.allCases.map { ($0, counts[$0.name] ?? 0) }.filter { $0.1 > 0 }
+        let parts = reasons.sorted { ($1.1, $0.0) < ($0.1, $1.0) }.map { reason, count in
+            let affectedQueues = queues.filter { $0.waiting?[reason.name] ?? 0 > 0 }
+            let queueSuffix =
+                affectedQueues.count == 1 && queues.count > 1
+                ? " (\(truncateText(affectedQueues[0].name, to: 24)))" : ""
+            return "\(count) \(phrase(for: reason))\(queueSuffix)"
+        }
+        return parts.isEmpty ? nil : parts.joined(separator: ", ")
+    }
+
+    /// The reason as it reads after a number.
+    private static func phrase(for reason: WaitReason) -> String {
+        switch reason {
+        case .unserved: "without a worker"
+        case .breaker: "held by a circuit breaker"
+        default: reason.displayName
+        }
+    }
+
+    /// `368 waiting, 12 running, 4620 completed (5000 total)`
+    static func totalsSummary(_ totals: TaskTotalsDocument) -> String {
+        let unsuccessful = [("failed", totals.failed), ("cancelled", totals.cancelled), ("expired", totals.expired)]
+        let parts =
+            [("waiting", totals.waiting), ("running", totals.running), ("completed", totals.completed)]
+            + unsuccessful.filter { $0.1 > 0 }
+        let caveat = totals.isComplete ? "" : ", excluding tasks on unreachable nodes"
+        return parts.map { "\($0.1) \($0.0)" }.joined(separator: ", ") + " (\(totals.accepted) total\(caveat))"
+    }
+}

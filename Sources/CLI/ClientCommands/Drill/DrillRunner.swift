@@ -1,0 +1,319 @@
+import ApusAPIModel
+import ApusAPIReports
+import ApusPrimitives
+import Foundation
+
+/// Carries a drill out: submits to all nodes of a local cluster, breaks and mends them as the plan says, and writes down
+/// what it is told. Only processes of the cluster's state file are touched.
+actor DrillRunner {
+    struct Settings: Sendable {
+        var seed: UInt64
+        var interval: Duration
+        /// How long one task sleeps.
+        var taskDuration = Duration.milliseconds(50)
+        /// Of the cluster's slots, how much the ordinary load keeps busy.
+        var targetUtilization = 0.3
+        /// Seconds of work for the whole cluster that a node is given before it is killed.
+        var burstSeconds = 1.5
+    }
+
+    private let settings: Settings
+    private let faults: LocalFaultInjector
+    private let nodes: [LocalClusterState.Node]
+    private let slots: Int
+    private let workDirectory: String
+    private let executionLogName: String
+    private let logEvent: @Sendable (String) async -> Void
+    private var plan: DrillPlan
+    private var record = DrillRecord()
+    private var isStopRequested = false
+    private var unchecked: [TaskID] = []
+
+    /// - Parameters:
+    ///   - slots: of all nodes together.
+    ///   - tell: is given a line for every fault.
+    init(
+        _ settings: Settings, home: LocalClusterDirectory, nodes: [LocalClusterState.Node], slots: Int,
+        logEvent: @escaping @Sendable (String) async -> Void
+    ) {
+        self.settings = settings
+        faults = LocalFaultInjector(home: home)
+        self.nodes = nodes
+        self.slots = slots
+        workDirectory = home.workDirectory
+        executionLogName = "drill-\(getpid())-\(Timestamp.now.milliseconds).txt"
+        plan = DrillPlan(seed: settings.seed, interval: settings.interval)
+        self.logEvent = logEvent
+    }
+
+    /// What was accepted and what has ended so far.
+    var progress: (accepted: Int, ended: Int) {
+        (record.tasks.count, record.tasks.values.count { !$0.outcomes.isEmpty })
+    }
+
+    /// No more load, no more faults.
+    func stop() { isStopRequested = true }
+    var isStopping: Bool { isStopRequested }
+
+    /// Load and faults until `stop`, or for as long as it is told.
+    func run(for duration: Duration) async throws {
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            for _ in 0..<Self.concurrency {
+                group.addTask { try await self.generateLoad() }
+                group.addTask { try await self.pollOutcomes() }
+            }
+            group.addTask { try await self.injectFaults() }
+            group.addTask {
+                try await self.sleepUnlessStopped(for: duration); await self.stop()
+            }
+            try await group.waitForAll()
+        }
+    }
+
+    /// Looks at every task at every node, once all nodes are back.
+    /// - Parameter patience: gives up when nothing has ended for so long.
+    func finish(stallTimeout: Duration) async throws -> DrillReport {
+        var last = (count: record.unfinished.count, at: ContinuousClock.now)
+        while last.count > 0, ContinuousClock.now - last.at < stallTimeout {
+            try await pollTasks(record.unfinished, on: nodes.randomElement().map { [$0] } ?? [])
+            let count = record.unfinished.count
+            if count < last.count { last = (count, .now) }
+            if count > 0 { try await Task.sleep(for: .milliseconds(200)) }
+        }
+        try await pollTasks(record.tasks.keys.sorted(), on: nodes)
+        let path = workDirectory + "/" + executionLogName
+        if FileManager.default.fileExists(atPath: path) {
+            try record.parseExecutionLog(try String(contentsOfFile: path, encoding: .utf8))
+            try FileManager.default.removeItem(atPath: path)
+        }
+        return DrillReport(record)
+    }
+
+    private static let concurrency = 4
+    private static let batchSize = 10
+
+    /// In slices, so that `stop` is not waited for.
+    private func sleepUnlessStopped(for duration: Duration) async throws {
+        let end = ContinuousClock.now + duration
+        while !isStopRequested, ContinuousClock.now < end {
+            try await Task.sleep(for: min(.milliseconds(50), end - ContinuousClock.now))
+        }
+    }
+
+    // MARK: Mending
+
+    /// Lets go on what is paused, and starts what does not run. A node that has ended by itself is remembered: nobody has
+    /// asked it to.
+    /// - Parameter only: nodes in another condition are left as they are.
+    func restoreNodes(only: LocalClusterState.Node.ProcessStatus? = nil) async throws {
+        for node in try faults.home.requireState().nodes where only == nil || node.processStatus == only {
+            switch node.processStatus {
+            case .running: break
+            case .paused: _ = try await faults.resume(node.index)
+            case .killed, .stopped: _ = try await faults.start(node.index)
+            case .exited:
+                record.unexpectedExits.append(node.name)
+                await logEvent(
+                    "          \(node.name) exited unexpectedly; last log lines:\n" + logExcerpt(of: logPath(node), 5))
+                _ = try await faults.start(node.index)
+            }
+        }
+    }
+
+    private func logPath(_ node: LocalClusterState.Node) -> String { faults.home.logFile(of: node) }
+
+    // MARK: Load
+
+    private func generateLoad() async throws {
+        let perSecond = settings.targetUtilization * Double(slots) / (settings.taskDuration / .seconds(1))
+        let pause = Duration.seconds(Double(Self.concurrency * Self.batchSize) / max(1, perSecond))
+        while !isStopRequested {
+            let startTime = ContinuousClock.now
+            _ = try await submit(Self.batchSize, to: nodes[plan.randomNodeIndex(count: nodes.count)])
+            try await sleepUnlessStopped(for: pause - (ContinuousClock.now - startTime))
+        }
+    }
+
+    private var ordinaryTask: SubmissionDocument {
+        let payload = #"{"milliseconds":\#(settings.taskDuration.milliseconds),"count_file":"\#(executionLogName)"}"#
+        return SubmissionDocument(taskType: "sleep", payload: RawJSON(Array(payload.utf8)))
+    }
+
+    /// One that is due before the kill would be done by then. How long a kill takes is not known, so they are due in turn.
+    private var probeTasks: [SubmissionDocument] {
+        [0.025, 0.05, 0.1, 0.2, 0.4, 0.8].map { delay in
+            var task = ordinaryTask
+            task.priority = 10
+            task.delay = delay
+            return task
+        }
+    }
+
+    private func submit(_ count: Int, to node: LocalClusterState.Node) async throws -> [TaskID] {
+        try await submit(Array(repeating: ordinaryTask, count: count), to: node)
+    }
+
+    private func submit(_ tasks: [SubmissionDocument], to node: LocalClusterState.Node) async throws -> [TaskID] {
+        let count = tasks.count
+        let body = JSONWriter.bytes(of: tasks)
+        let now = Timestamp.now
+        let response: ClusterClient.Response
+        do {
+            response = try await ClusterClient.sendRaw(
+                .post, "/api/tasks/batch", to: node.url, body: body, timeout: .seconds(5))
+        } catch let transportError as ClusterClient.TransportError {
+            if transportError.mayHaveArrived {
+                record.indeterminate += count
+            } else {
+                record.connectionFailures += count
+            }
+            return []
+        }
+        guard (200..<300).contains(response.status) else {
+            if response.status == 503 || response.status == 507 {
+                record.rejected += count
+            } else {
+                throw response.problem
+            }
+            return []
+        }
+        var ids: [TaskID] = []
+        for result in try response.document(as: BatchDocument.self).results {
+            switch result {
+            case .accepted(let id): ids.append(id)
+            case .rejected(let problem) where problem.status == 504: record.indeterminate += 1
+            case .rejected: record.rejected += 1
+            }
+        }
+        record.recordAccepted(ids, at: now)
+        unchecked += ids
+        return ids
+    }
+
+    // MARK: Looking
+
+    /// Asks now and then, so that an outcome that changes later is seen.
+    private func pollOutcomes() async throws {
+        while !isStopRequested {
+            let ids = unchecked.prefix(Self.batchSize)
+            unchecked.removeFirst(ids.count)
+            for id in ids {
+                let isFinished = try await pollTask(id, at: nodes[plan.randomNodeIndex(count: nodes.count)])
+                if !isFinished { unchecked.append(id) }
+            }
+            try await sleepUnlessStopped(for: .milliseconds(50))
+        }
+    }
+
+    /// Whether it has ended. A node that cannot say counts as one that does not know.
+    private func pollTask(_ id: TaskID, at node: LocalClusterState.Node) async throws -> Bool {
+        let response: ClusterClient.Response
+        do {
+            response = try await ClusterClient.sendRaw(.get, "/api/tasks/\(id)", to: node.url, timeout: .seconds(2))
+        } catch is ClusterClient.TransportError {
+            return false
+        }
+        guard response.status == 200 else { return false }
+        let document = try response.document(as: TaskDocument.self)
+        record.tasks[id]?.record(document)
+        return isFinalStatus(document.status)
+    }
+
+    private func pollTasks(_ ids: [TaskID], on nodes: [LocalClusterState.Node]) async throws {
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            for offset in 0..<2 * Self.concurrency {
+                group.addTask {
+                    for index in stride(from: offset, to: ids.count, by: 2 * Self.concurrency) {
+                        for node in nodes { _ = try await self.pollTask(ids[index], at: node) }
+                    }
+                }
+            }
+            try await group.waitForAll()
+        }
+    }
+
+    // MARK: Faults
+
+    private func injectFaults() async throws {
+        let startTime = ContinuousClock.now
+        var count = 0
+        try await sleepUnlessStopped(for: settings.interval / 2)
+        while !isStopRequested {
+            count += 1
+            try await restoreNodes(only: .exited)
+            let running = try faults.home.requireState().nodes.filter { $0.processStatus == .running }.map(\.index)
+            if let fault = plan.nextFault(running: running), let node = nodes.first(where: { $0.index == fault.node }) {
+                switch fault {
+                case .kill(_, let downtime): try await killAndRestart(node, restartAfter: downtime, since: startTime)
+                case .pause(_, let time): try await pauseAndResume(node, for: time, since: startTime)
+                }
+            }
+            try await sleepUnlessStopped(
+                for: settings.interval * (Double(count) + 0.5) - (ContinuousClock.now - startTime))
+        }
+    }
+
+    private func killAndRestart(
+        _ node: LocalClusterState.Node, restartAfter time: Duration, since startTime: ContinuousClock.Instant
+    ) async throws {
+        let size = Double(slots) * settings.burstSeconds / (settings.taskDuration / .seconds(1))
+        let burst = try await submit(max(1, Int(size)), to: node)
+        try await sleepUnlessStopped(for: .milliseconds(100))
+        let urgent = try await submit(probeTasks, to: node)
+        let at = Timestamp(try await faults.kill(node.index).at)
+        let faultIndex = record.faults.count
+        record.faults.append(DrillRecord.Fault(node: node.name, at: at, isKill: true, burst: burst, probes: urgent))
+        let killed = ContinuousClock.now
+        await logEvent("\(formatDuration(killed - startTime).leftPadded(8))  killed \(node.name)")
+        let others = ClusterClient(nodes: nodes.filter { $0.index != node.index }.map(\.url))
+        while ContinuousClock.now - killed < time {
+            if record.faults[faultIndex].failoverAt == nil {
+                record.faults[faultIndex].failoverAt = try await fetchFailoverTime(from: node.name, since: at, others)
+            }
+            // Also when the drill is over: a node that is started too early was never missed.
+            try await Task.sleep(for: .milliseconds(50))
+        }
+        _ = try await faults.start(node.index)
+        record.faults[faultIndex].recoveredAt = .now
+        await logEvent("\(formatDuration(ContinuousClock.now - startTime).leftPadded(8))  restarted \(node.name)")
+    }
+
+    private func fetchFailoverTime(
+        from node: String, since time: Timestamp, _ others: ClusterClient
+    ) async throws -> Timestamp? {
+        guard !others.nodes.isEmpty else { return nil }
+        let response: ClusterClient.Response
+        do {
+            response = try await others.firstResponse("/api/cluster") { $0.status == 200 }
+        } catch let failure as CommandFailure where failure.code == 2 {
+            return nil
+        }
+        guard response.status == 200 else { return nil }
+        return try response.document(as: ClusterDocument.self).failovers.filter { $0.from == node && $0.at >= time }
+            .map(\.at).min()
+    }
+
+    private func pauseAndResume(
+        _ node: LocalClusterState.Node, for time: Duration, since startTime: ContinuousClock.Instant
+    ) async throws {
+        _ = try await faults.pause(node.index)
+        let faultIndex = record.faults.count
+        record.faults.append(DrillRecord.Fault(node: node.name, at: .now, isKill: false))
+        await logEvent(
+            "\(formatDuration(ContinuousClock.now - startTime).leftPadded(8))  paused \(node.name) for \(formatDuration(time))"
+        )
+        try await Task.sleep(for: time)
+        _ = try await faults.resume(node.index)
+        record.faults[faultIndex].recoveredAt = .now
+    }
+}
+
+extension Timestamp {
+    static var now: Timestamp { Timestamp(.now) }
+
+    init(_ date: Date) { self.init(milliseconds: Int64(date.timeIntervalSince1970 * 1000)) }
+}
+
+extension String {
+    func leftPadded(_ width: Int) -> String { String(repeating: " ", count: max(0, width - count)) + self }
+}

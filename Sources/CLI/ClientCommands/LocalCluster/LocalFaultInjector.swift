@@ -1,0 +1,73 @@
+import Foundation
+
+/// What is done to the processes of a local cluster: each by its number, only if it is in the state's file, and written
+/// down there.
+struct LocalFaultInjector {
+    let home: LocalClusterDirectory
+
+    /// SIGKILL. Returns the node, and when it was sent.
+    func kill(_ index: Int) async throws -> (node: LocalClusterState.Node, at: Date) {
+        try await updateNode(index) { node in
+            guard let process = node.process, process.signal(SIGKILL) else { throw Self.notRunningError(node) }
+            let at = Date.now
+            guard try await process.waitForExit(within: .seconds(5)) else {
+                throw CommandFailure("\(node.name) (PID \(process.pid)) is still running 5s after SIGKILL")
+            }
+            node.lastAction = LocalClusterState.Action(kind: .killed, at: at)
+            return (node, at)
+        }
+    }
+
+    /// SIGSTOP.
+    func pause(_ index: Int) async throws -> LocalClusterState.Node {
+        try await updateNode(index) { node in
+            if case .paused = node.processStatus { throw CommandFailure("\(node.name) is already paused") }
+            guard let process = node.process, process.signal(SIGSTOP) else { throw Self.notRunningError(node) }
+            node.lastAction = LocalClusterState.Action(kind: .paused, at: .now)
+            return node
+        }
+    }
+
+    /// SIGCONT. Returns the node, and since when it was paused.
+    func resume(_ index: Int) async throws -> (node: LocalClusterState.Node, since: Date?) {
+        try await updateNode(index) { node in
+            guard case .paused(let since) = node.processStatus, node.process?.signal(SIGCONT) == true else {
+                throw CommandFailure("\(node.name) is not paused (\(node.processStatus.text(at: .now)))")
+            }
+            node.lastAction = nil
+            return (node, since)
+        }
+    }
+
+    /// Starts one that does not run, on the folder and the ports that it had.
+    func start(_ index: Int) async throws -> LocalClusterState.Node {
+        try await home.withLock {
+            var state = try home.requireState()
+            var node = try home.requireNode(index, in: state)
+            guard node.process?.isAlive != true else { throw CommandFailure("\(node.name) is already running") }
+            let nodes = try LocalNodeLauncher(home: home)
+            try nodes.reassignPortsIfNeeded(of: &node, in: state, ports: .defaultPorts)
+            try nodes.start(&node, in: state)
+            state.update(node)
+            try home.save(state)
+            return node
+        }
+    }
+
+    private func updateNode<Result>(
+        _ index: Int, _ body: (inout LocalClusterState.Node) async throws -> Result
+    ) async throws -> Result {
+        try await home.withLock {
+            var state = try home.requireState()
+            var node = try home.requireNode(index, in: state)
+            let result = try await body(&node)
+            state.update(node)
+            try home.save(state)
+            return result
+        }
+    }
+
+    private static func notRunningError(_ node: LocalClusterState.Node) -> CommandFailure {
+        CommandFailure("\(node.name) is not running (\(node.processStatus.text(at: .now)))")
+    }
+}

@@ -1,0 +1,123 @@
+import Foundation
+
+/// Starts and stops the processes of a local cluster's nodes. Only processes that its state names are ever signalled.
+struct LocalNodeLauncher {
+    let home: LocalClusterDirectory
+    /// The program to run: this one.
+    var executable = "/proc/self/exe"
+
+    init(home: LocalClusterDirectory) throws {
+        self.home = home
+        executable = try FileManager.default.destinationOfSymbolicLink(atPath: executable)
+    }
+
+    /// Gives ports to a node that is new.
+    func makeNode(_ index: Int, in state: LocalClusterState, ports: PortChoice) throws -> LocalClusterState.Node {
+        let taken = state.ports
+        let http = try ports.httpPort(index: index, taken: taken)
+        let preferredPeerPort = 9000 + UInt16(clamping: index - 1)
+        guard let peer = Ports.firstFree(from: preferredPeerPort, udp: true, except: taken.union([http])) else {
+            throw CommandFailure("no free peer port for node-\(index) at or above \(preferredPeerPort)")
+        }
+        return LocalClusterState.Node(index: index, httpPort: http, peerPort: peer)
+    }
+
+    /// Gives other ports to a node that is stopped, where its own were taken meanwhile and the user wants that.
+    ///
+    /// - Parameter isMoved: the user has said which ports the nodes are to have.
+    func reassignPortsIfNeeded(
+        of node: inout LocalClusterState.Node, in state: LocalClusterState, ports: PortChoice, isExplicit: Bool = false
+    ) throws {
+        if isExplicit, case .fixed(let start) = ports, Int(node.httpPort) != Int(start) + node.index - 1 {
+            node.httpPort = try ports.httpPort(index: node.index, taken: state.ports)
+        }
+        let isHTTPFree = Ports.isFree(node.httpPort)
+        let isPeerFree = Ports.isFree(node.peerPort, udp: true)
+        if isHTTPFree && isPeerFree { return }
+        guard ports == .automatic else {
+            try requireFreePort(node.httpPort, for: node.name)
+            return try requireFreePort(node.peerPort, for: node.name)
+        }
+        let fresh = try makeNode(node.index, in: state, ports: ports)
+        node.httpPort = fresh.httpPort
+        node.peerPort = fresh.peerPort
+    }
+
+    /// Starts the process of a node: with the name, the ports, the folder and the settings that it had before.
+    func start(_ node: inout LocalClusterState.Node, in state: LocalClusterState) throws {
+        try home.createDirectory(home.dataDirectory(of: node))
+        try home.createDirectory(home.workDirectory)
+        var environment = ProcessInfo.processInfo.environment
+        if let redis = state.redis, let password = try home.redisPassword(of: state) {
+            // An inherited value under the other name would conflict with this one.
+            environment[NodeSetting.redis.environmentName] = nil
+            environment[NodeSetting.redis.releasedEnvironmentName] = "redis://:\(password)@127.0.0.1:\(redis.port)/0"
+        }
+        node.process = try launchDetached(
+            executable, arguments(of: node, in: state), environment: environment, log: home.logFile(of: node))
+        node.startedAt = .now
+        node.lastAction = nil
+    }
+
+    /// The arguments that start the node. They use the released names of settings, which every version accepts.
+    func arguments(of node: LocalClusterState.Node, in state: LocalClusterState) -> [String] {
+        let peer = "127.0.0.1:\(node.peerPort)"
+        var arguments = [
+            "node", "--name", node.name, "--http", "127.0.0.1:\(node.httpPort)", "--peer", peer, "--gossip", peer,
+            "--advertise", "127.0.0.1", "--data", home.dataDirectory(of: node), "--work", home.workDirectory,
+            "--cluster",
+            state.cluster,
+        ]
+        if state.isPrivate == true {
+            arguments += [NodeSetting.clusterKey.flag, home.keyFile, NodeSetting.tokens.flag, "required"]
+        } else if let redis = state.redis {
+            arguments += [NodeSetting.redis.releasedFlag, "redis://127.0.0.1:\(redis.port)/0"]
+        }
+        // Without Redis the first seed bootstraps the cluster, so every node gets the same list, which includes itself.
+        let seeds = state.nodes.filter { state.redis == nil || $0.index != node.index }.map {
+            "127.0.0.1:\($0.peerPort)"
+        }
+        if !seeds.isEmpty { arguments += ["--seeds", seeds.joined(separator: ",")] }
+        // What was said for all of them in the environment goes to them by itself.
+        if !isSetInEnvironment(.webhookSecrets), FileManager.default.fileExists(atPath: home.secretsFile) {
+            arguments += [NodeSetting.webhookSecrets.releasedFlag, home.secretsFile]
+        }
+        if !isSetInEnvironment(.backups) { arguments += [NodeSetting.backups.flag, home.backupDirectory] }
+        for (key, value) in (node.settings ?? [:]).sorted(by: { $0.key < $1.key }) { arguments += ["--" + key, value] }
+        return arguments
+    }
+
+    private func isSetInEnvironment(_ setting: NodeSetting) -> Bool {
+        [setting.environmentName, setting.releasedEnvironmentName].contains {
+            ProcessInfo.processInfo.environment[$0]?.isEmpty == false
+        }
+    }
+
+    /// Waits until each of `nodes` answers `/readyz` with 200; `progress` is told how many do. Throws when one has ended, or
+    /// when the time is up.
+    func waitUntilReady(
+        _ nodes: [LocalClusterState.Node], within timeout: Duration, progress: @Sendable (Int) async -> Void
+    ) async throws {
+        var waiting = nodes
+        let ready = try await pollUntil(within: timeout, every: .milliseconds(50)) {
+            for node in waiting where node.process?.isAlive != true {
+                throw CommandFailure(
+                    "\(node.name) exited during startup:\n" + logExcerpt(of: home.logFile(of: node), 10))
+            }
+            var notReady: [LocalClusterState.Node] = []
+            for node in waiting where await !ClusterClient.isReady(node.url) { notReady.append(node) }
+            waiting = notReady
+            await progress(nodes.count - waiting.count)
+            return waiting.isEmpty
+        }
+        if ready { return }
+        let names = waiting.map(\.name).joined(separator: ", ")
+        var reasons: [String] = []
+        for node in waiting {
+            let reason = await ClusterClient.notReadyReason(of: node.url)
+            reasons.append(reason ?? "\(node.name):\n" + logExcerpt(of: home.logFile(of: node), 5))
+        }
+        throw CommandFailure(
+            "\(names) did not become ready within \(timeout.argumentText):\n" + reasons.joined(separator: "\n"))
+    }
+}

@@ -1,0 +1,61 @@
+/// What somebody presses.
+enum KeyPress: Equatable, Sendable {
+    case character(Character)
+    case up, down, left, right, pageUp, pageDown, home, end
+    case enter, escape, backspace, tab
+}
+
+/// Reads keys out of the bytes that a terminal sends for them.
+struct KeyPressParser {
+    /// The beginning of a character or a sequence whose end has not come yet.
+    private var pendingBytes: [UInt8] = []
+
+    /// - Parameter bytes: as they were read at once: a terminal sends a whole key.
+    mutating func parse(_ bytes: some Sequence<UInt8>) -> [KeyPress] {
+        pendingBytes += bytes
+        var keys: [KeyPress] = []
+        while let (key, count) = Self.parseNextKey(pendingBytes) {
+            if let key { keys.append(key) }
+            pendingBytes.removeFirst(count)
+        }
+        return keys
+    }
+
+    /// Nil: more has to come. A key of nil: a sequence that means nothing here.
+    private static func parseNextKey(_ bytes: [UInt8]) -> (key: KeyPress?, count: Int)? {
+        guard let first = bytes.first else { return nil }
+        switch first {
+        case 0x1B: return parseEscapeSequence(bytes)
+        case 0x0D, 0x0A: return (.enter, 1)
+        case 0x09: return (.tab, 1)
+        case 0x7F, 0x08: return (.backspace, 1)
+        case 0..<0x20: return (nil, 1)
+        default: break
+        }
+        let length = first < 0x80 ? 1 : first < 0xE0 ? 2 : first < 0xF0 ? 3 : 4
+        guard bytes.count >= length else { return nil }
+        return (String(decoding: bytes.prefix(length), as: UTF8.self).first.map { .character($0) }, length)
+    }
+
+    private static func parseEscapeSequence(_ bytes: [UInt8]) -> (key: KeyPress?, count: Int)? {
+        // Alone it is the key itself.
+        guard bytes.count > 1 else { return (.escape, 1) }
+        guard bytes[1] == UInt8(ascii: "[") || bytes[1] == UInt8(ascii: "O") else { return (.escape, 1) }
+        // `ESC [ 5 ~`, `ESC [ 1 ; 5 A`: the first byte from `@` on ends it.
+        guard let end = bytes.dropFirst(2).firstIndex(where: { $0 >= 0x40 }) else { return nil }
+        let number = bytes[2..<end].prefix { $0 != UInt8(ascii: ";") }
+        let key: KeyPress? =
+            switch (UnicodeScalar(bytes[end]), String(decoding: number, as: UTF8.self)) {
+            case ("A", _): .up
+            case ("B", _): .down
+            case ("C", _): .right
+            case ("D", _): .left
+            case ("H", _), ("~", "1"), ("~", "7"): .home
+            case ("F", _), ("~", "4"), ("~", "8"): .end
+            case ("~", "5"): .pageUp
+            case ("~", "6"): .pageDown
+            default: nil
+            }
+        return (key, end + 1)
+    }
+}

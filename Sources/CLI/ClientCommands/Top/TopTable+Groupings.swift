@@ -1,0 +1,114 @@
+import ApusAPIModel
+import ApusAPIReports
+import Foundation
+
+/// What the rows of `top` are.
+enum TopGrouping: String, CaseIterable {
+    case type
+    case queue
+    case node
+}
+
+/// The tables of `top`, made of what the cluster said last.
+extension TopTable {
+    init(_ history: TopHistory, by grouping: TopGrouping) {
+        switch grouping {
+        case .type: self.init(types: history)
+        case .queue: self.init(queues: history.last)
+        case .node: self.init(nodes: history)
+        }
+    }
+
+    private init(types history: TopHistory) {
+        columns = [
+            .name("TYPE"), .number("RUNS/S", 7, key: "runs_per_second"), .number("BUSY", 5, key: "running"),
+            .bar("SLOT TIME", dropPriority: 1, key: "slot_time_share"), .number("P95 WAIT", 9, key: "p95_wait_seconds"),
+            .number("P95 RUN", 8, key: "p95_run_seconds"), .number("FAILED", 7, key: "failure_share"),
+        ]
+        defaultSortColumn = 3
+        guard let sample = history.last else {
+            rows = []
+            return
+        }
+        let loads = history.busySlotsByType
+        let totalLoad = loads.values.reduce(0, +)
+        rows = sample.types.compactMap { type in
+            let running = sample.runningAttempts(of: type)
+            let share = totalLoad > 0 ? loads[type.name].map { $0 / totalLoad } : nil
+            let recent = type.recent
+            let rate = recent.map { $0.completionRate + $0.failureRate }
+            // Every node serves a dozen types that nobody may ever use.
+            guard running > 0 || rate ?? 0 > 0 || recent?.wait.p95 != nil || share ?? 0 > 0 else { return nil }
+            let failed = recent.flatMap { recent in rate.flatMap { $0 > 0 ? recent.failureRate / $0 : nil } }
+            return Row(
+                name: type.name,
+                cells: [
+                    .text(type.name), .rate(rate), .count(running),
+                    Cell(content: .bar(share ?? 0), sortValue: share ?? 0, color: .cyan), .time(recent?.wait.p95),
+                    .time(recent?.run.p95),
+                    .text(
+                        failed.map { String(format: "%.1f%%", $0 * 100) } ?? "-", order: failed,
+                        failed ?? 0 > 0.1 ? .red : nil),
+                ])
+        }
+    }
+
+    private init(queues sample: TopSample?) {
+        columns = [
+            .name("QUEUE"), .number("MAX WAIT", 9), .number("READY", 6, key: "ready"),
+            .number("BUSY", 5, key: "running"),
+            .number("IN/S", 6, dropPriority: 2, key: "arrivals_per_second"),
+            .number("OUT/S", 6, dropPriority: 1, key: "finished_per_second"),
+            .number("P95 WAIT", 9, key: "p95_wait_seconds"),
+            .number("P95 RUN", 8, key: "p95_run_seconds"),
+        ]
+        defaultSortColumn = 1
+        // A queue's own count has those, too, that a node has taken and not begun.
+        let busy = Dictionary(
+            (sample?.workers.nodes ?? []).flatMap(\.slots).compactMap { $0.queue.map { ($0, 1) } }, uniquingKeysWith: +)
+        rows = (sample?.queues ?? []).map { queue in
+            let wait: Cell =
+                queue.settings.isPaused ? .text("paused", order: -1, .yellow) : .time(queue.oldestAgeSeconds)
+            return Row(
+                name: queue.name,
+                cells: [
+                    .text(queue.name), wait, .count(queue.depth["pending"]), .count(busy[queue.name] ?? 0),
+                    .rate(queue.recent.arrivalRate), .rate(queue.recent.completionRate), .time(queue.recent.wait.p95),
+                    .time(queue.recent.run.p95),
+                ])
+        }
+    }
+
+    private init(nodes history: TopHistory) {
+        columns = [
+            .name("NODE"), .text("STATE", 9...9),
+            .bar("SLOTS"), .number("BUSY", 6, key: "running"), .number("OUT/S", 6, key: "finished_per_second"),
+            .number("READY", 6, key: "ready"), .number("UNFINISHED", 11, key: "unfinished"),
+            .number("STOLEN/S", 9, dropPriority: 1, key: "stolen_per_second"),
+            .number("JOURNAL", 8, dropPriority: 2, key: "journal_bytes"),
+        ]
+        defaultSortColumn = 0
+        rows = (history.last?.cluster.members ?? []).filter { $0.state != "left" }.map { member in
+            let isReporting = member.busy != nil
+            let (state, color) = member.displayState
+            let finishRate = history.rate(of: member.name) { member in
+                member.completed.map { $0 &+ (member.failed ?? 0) }
+            }
+            return Row(
+                name: member.name,
+                cells: [
+                    .text(member.name), .text(state, order: nil, color),
+                    Cell(
+                        content: .slots(member.busy ?? 0, of: isReporting ? member.slots : 0),
+                        sortValue: member.busy.map { Double($0) / Double(max(1, member.slots)) }, color: .cyan),
+                    .text(member.busy.map { "\($0)/\(member.slots)" } ?? "-", order: member.busy.map { Double($0) }),
+                    .rate(finishRate), .count(isReporting ? member.load.ready : nil),
+                    .count(isReporting ? member.load.open : nil),
+                    .rate(isReporting ? history.rate(of: member.name, \.stolen) : nil),
+                    .text(
+                        member.disk.map { formatBytes($0.journalBytes) } ?? "-",
+                        order: member.disk.map { Double($0.journalBytes) }, member.disk?.isFull == true ? .red : nil),
+                ])
+        }
+    }
+}

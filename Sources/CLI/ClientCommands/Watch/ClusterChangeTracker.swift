@@ -1,0 +1,127 @@
+import ApusAPIModel
+import ApusAPIReports
+import ApusPrimitives
+
+/// What happens to a cluster, in sentences: found by comparing what it says now with what it said before.
+///
+/// So nothing is told twice, whichever node answers, and what happened between two looks has its true time.
+struct ClusterChangeTracker {
+    struct Event: Equatable {
+        var at: Timestamp
+        var text: String
+        var color: Terminal.Color?
+    }
+
+    private var last: ClusterDocument?
+    private var isUnreachable = false
+    /// What was told of takeovers, by ledger and term.
+    private var reportedPhases: Set<String> = []
+    private struct Warning {
+        var since: Timestamp
+        var isReported = false
+    }
+    /// Those of the last document.
+    private var warnings: [String: Warning] = [:]
+
+    /// What a cluster mends faster is not worth a line, in milliseconds.
+    private static let minWarningMilliseconds: Int64 = 2000
+
+    /// What is new since the last document. Nothing is new in the first.
+    ///
+    /// - Parameter now: for what no node tells the time of.
+    mutating func update(_ cluster: ClusterDocument?, at now: Timestamp) -> [Event] {
+        guard let cluster else {
+            defer { isUnreachable = true }
+            return isUnreachable || last == nil ? [] : [Event(at: now, text: "cluster is unreachable", color: .red)]
+        }
+        var events: [Event] = []
+        if isUnreachable { events.append(Event(at: now, text: "reconnected to \(cluster.respondingNode)")) }
+        isUnreachable = false
+        let before = last
+        last = cluster
+        guard let before else {
+            // Old takeovers and warnings are in the report; only what is still to come of them is an event.
+            for failover in cluster.failovers { _ = failoverEvents(of: failover, at: now) }
+            for warning in cluster.warnings { warnings[warning] = Warning(since: now, isReported: true) }
+            return events
+        }
+        events += membershipEvents(before, cluster, at: now)
+        for failover in cluster.failovers { events += failoverEvents(of: failover, at: now) }
+        if !isFullyReplicated(before), isFullyReplicated(cluster) {
+            let text = "replication restored: every task has \(pluralize(cluster.view.copies, "replica"))"
+            events.append(Event(at: now, text: text, color: .green))
+        }
+        events += persistentWarningEvents(cluster.warnings, at: now)
+        return events.sorted { $0.at.milliseconds < $1.at.milliseconds }
+    }
+
+    /// Warnings that have just become old enough.
+    private mutating func persistentWarningEvents(_ current: [String], at now: Timestamp) -> [Event] {
+        var events: [Event] = []
+        let before = warnings
+        warnings = [:]
+        for warning in current {
+            var known = before[warning] ?? Warning(since: now)
+            if !known.isReported, now.milliseconds - known.since.milliseconds >= Self.minWarningMilliseconds {
+                events.append(Event(at: known.since, text: substituteProgramName(in: warning), color: .yellow))
+                known.isReported = true
+            }
+            warnings[warning] = known
+        }
+        return events
+    }
+
+    private func isFullyReplicated(_ cluster: ClusterDocument) -> Bool {
+        cluster.ledgers.allSatisfy { $0.isAvailable && $0.isFullyReplicated }
+    }
+
+    private func membershipEvents(_ before: ClusterDocument, _ cluster: ClusterDocument, at now: Timestamp) -> [Event] {
+        // That one joins is over in a moment: it has joined then.
+        cluster.members.filter { $0.state != "joining" }.compactMap { member in
+            let previous = before.members.first { $0.name == member.name }
+            guard previous?.state != member.state || previous?.generation != member.generation else {
+                guard previous?.load.isDraining != member.load.isDraining, member.load.isDraining else { return nil }
+                return Event(at: now, text: "\(member.name) is draining", color: .yellow)
+            }
+            let (text, color): (String, Terminal.Color?) =
+                switch member.state {
+                case "alive" where previous == nil || previous?.state == "joining": ("joined", .green)
+                case "alive" where previous?.state == "suspect" && previous?.generation == member.generation:
+                    ("is responding again", .green)
+                case "alive": ("rejoined", .green)
+                case "suspect": ("is not responding", .yellow)
+                case "dead": ("is dead", .red)
+                case "left": ("left the cluster", nil)
+                default: ("is \(member.state)", nil)
+                }
+            return Event(at: member.since, text: "\(member.name) \(text)", color: color)
+        }
+    }
+
+    /// Those that were not told yet.
+    private mutating func failoverEvents(of failover: FailoverDocument, at now: Timestamp) -> [Event] {
+        let name = "\(failover.ledger)/\(failover.term)"
+        func isNew(_ phase: String) -> Bool { reportedPhases.insert(name + phase).inserted }
+        guard failover.recovered > 0 else { return [] }
+        let tasks = pluralize(failover.recovered, "task")
+        var events: [Event] = []
+        if isNew("") {
+            events.append(
+                Event(at: failover.at, text: "failover: \(failover.to) took over \(tasks) from \(failover.from)"))
+        }
+        if let start = failover.firstStart, isNew("start") {
+            var text = "work resumed"
+            if let lastSeen = failover.lastHeard {
+                let downtime = Double(max(0, start.milliseconds - lastSeen.milliseconds)) / 1000
+                text += " \(formatSeconds(downtime)) after \(failover.from) was last seen"
+            }
+            events.append(Event(at: start, text: text, color: .green))
+        }
+        if failover.left == 0, isNew("end") {
+            let rerunNote = failover.wasRunning.map { $0 == 0 ? "" : " (\(formatCount($0)) interrupted and run again)" }
+            events.append(
+                Event(at: now, text: "\(tasks) from \(failover.from) finished\(rerunNote ?? "")", color: .green))
+        }
+        return events
+    }
+}

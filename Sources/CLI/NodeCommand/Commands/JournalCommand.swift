@@ -1,0 +1,251 @@
+import ApusClientCommands
+import ApusEventLoop
+import ApusJournal
+import ApusNodeCore
+import ApusPrimitives
+import ApusTaskLedger
+import ArgumentParser
+import Foundation
+
+struct JournalCommand: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "journal",
+        abstract: "Inspect or repair the journal of a stopped node.",
+        subcommands: [InspectJournalCommand.self, RepairJournalCommand.self])
+
+    struct InspectJournalCommand: ParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "inspect", abstract: "Verify a journal without changing it.",
+            discussion: "Exits with 0 if the node can start and read every record, and with 1 otherwise.")
+
+        @OptionGroup var target: JournalTarget
+
+        @Flag(help: "Print the result as JSON.")
+        var json = false
+
+        func run() throws {
+            let dataDirectory = try target.lockDirectory()
+            defer { dataDirectory.lock.release() }
+            let inspection = try dataDirectory.inspect()
+            let unreadable = dataDirectory.unreadableRecords(inspection)
+            let document = JournalDocument(inspection, unreadable: unreadable, in: dataDirectory)
+            if json {
+                try printJSON(encoding: document)
+            } else {
+                printParagraph(inspection.text(unreadable: unreadable.map(\.text)).trimmed)
+            }
+            if !document.intact { throw ExitCode(1) }
+        }
+    }
+
+    struct RepairJournalCommand: ParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "repair", abstract: "Skip unreadable records, or move a damaged journal aside.",
+            discussion: """
+                No files are deleted. Without --yes, this command only explains what it would do, and exits with 1.
+                """)
+
+        @OptionGroup var target: JournalTarget
+
+        @Flag(help: "Perform the repair.")
+        var yes = false
+
+        @Flag(help: "Print the result as JSON.")
+        var json = false
+
+        func run() throws {
+            let dataDirectory = try target.lockDirectory()
+            defer { dataDirectory.lock.release() }
+            let inspection = try dataDirectory.inspect()
+            let unreadable = dataDirectory.unreadableRecords(inspection)
+            let journal = JournalDocument(inspection, unreadable: unreadable, in: dataDirectory)
+            var result = RepairDocument(journal: journal)
+            printMessage(inspection.text(unreadable: unreadable.map(\.text)))
+            let rolledBackFiles = try StoredNode.outdatedFiles(in: dataDirectory.volume)
+            if unreadable.contains(where: { $0.segment > 0 }), rolledBackFiles.isEmpty {
+                result.action = .skipRecords
+                try skipUnreadableRecords(unreadable, dataDirectory)
+            } else if inspection.segments.isEmpty, rolledBackFiles.isEmpty {
+                printMessage("There is no journal to repair.")
+            } else {
+                result.action = .moveJournal
+                if yes {
+                    result.movedTo = try quarantineJournal(dataDirectory, with: rolledBackFiles)
+                } else {
+                    printMessage(repairExplanation(dataDirectory, isIntact: journal.intact))
+                }
+            }
+            result.performed = yes && result.action != .nothing
+            if json { try printJSON(encoding: result) }
+            if !yes, result.action != .nothing { throw ExitCode(1) }
+        }
+
+        private func printMessage(_ text: String) { if !json { printParagraph(text) } }
+
+        /// - Returns: the directory that now holds the journal.
+        private func quarantineJournal(_ dataDirectory: LockedDataDirectory, with otherFiles: [String]) throws -> String
+        {
+            let now = Timestamp(milliseconds: Int64(Date.now.timeIntervalSince1970 * 1000))
+            // Else the file `node` stays: a node that has been a member and finds no journal draws a new store id by itself.
+            let moved = try dataDirectory.volume.quarantineJournal(others: otherFiles, at: now)
+            let path = "\(dataDirectory.path)/\(moved.directory)"
+            printMessage("Moved \(pluralize(moved.files.count, "file")) to \(path).")
+            printMessage(
+                "Start \(dataDirectory.owner.name) again. It will rejoin without tasks and receive new replicas from its peers."
+            )
+            return path
+        }
+
+        private func skipUnreadableRecords(_ records: [StoredLedgers.Unreadable], _ dataDirectory: LockedDataDirectory)
+            throws
+        {
+            let (name, skipped) = (dataDirectory.owner.name, pluralize(records.count, "unreadable record"))
+            guard yes else {
+                return printMessage(
+                    """
+                    The repair makes \(name) skip \(skipped). Only the skipped changes are lost, and replicas on
+                    other nodes take precedence over the repaired data. If another node has a replica of the same tasks, do not
+                    repair: \(name) will fetch that replica automatically. Otherwise, run this command again with --yes.
+                    """)
+            }
+            // Behind a record there may be the next one of the same ledger.
+            var rest = records
+            while !rest.isEmpty {
+                try StoredNode.leaveOut(rest, of: dataDirectory.volume, seed: .random(in: .min ... .max))
+                rest = try StoredNode.unreadable(in: dataDirectory.volume, owner: dataDirectory.owner)
+            }
+            printMessage(
+                "Start \(name) again. It will skip the unreadable \(records.count == 1 ? "record" : "records").")
+        }
+
+        private func repairExplanation(_ dataDirectory: LockedDataDirectory, isIntact: Bool) -> String {
+            let name = dataDirectory.owner.name
+            let intact =
+                isIntact ? "The journal's checksums are valid. Repair it only if \(name) still fails to start.\n" : ""
+            return intact + """
+                The repair moves the journal to \(dataDirectory.path)/damaged-TIME without deleting anything. Afterward:
+                  - \(name) starts as if it had a new disk. It keeps its name and its quorum vote, but has no tasks.
+                  - Its peers replicate tasks to it again automatically.
+                  - Tasks without a replica on another node are lost, and `apus status` reports the loss. This happens if
+                    they were submitted while there was only one node, or if the other replica's disk is also lost.
+                Start the other nodes, wait until `apus status` shows them alive, then run this command again with --yes.
+                """
+        }
+    }
+}
+
+/// Whose journal: a data folder, or the number of a local node.
+struct JournalTarget: ParsableArguments {
+    @Argument(
+        help: ArgumentHelp("A node's data directory, or the number of a local node: 2 for node-2.", valueName: "node"))
+    var node: String
+
+    /// Takes the folder, so that no node starts on it meanwhile.
+    func lockDirectory() throws -> LockedDataDirectory {
+        let path: String
+        if let index = Int(node) {
+            path = try LocalClusterDirectory().dataDirectory(ofNode: index)
+        } else {
+            path = node
+        }
+        return try LockedDataDirectory(path)
+    }
+}
+
+/// A node's data folder, held so that the node cannot run.
+struct LockedDataDirectory {
+    let path: String
+    let lock: DirectoryLock
+    let volume: DiskVolume
+    let owner: StoreHolder
+
+    init(_ path: String) throws {
+        self.path = path
+        volume = DiskVolume(path)
+        do {
+            // Before the lock, which leaves a file behind: a mistyped folder is left as it is.
+            guard let owner = try StoredNode.owner(of: volume) else {
+                throw CommandFailure("\(path) is not the data directory of a node: it has no file named `node`")
+            }
+            self.owner = owner
+            lock = try DirectoryLock(path)
+        } catch let conflict as DirectoryLock.Conflict {
+            let process = conflict.holderPID.map { "process \($0)" } ?? "another process"
+            throw CommandFailure("\(path) is in use by \(process); stop that node first")
+        } catch let error as SystemError {
+            throw CommandFailure(error.description)
+        } catch let error as StoredNodeError {
+            throw CommandFailure("\(path): \(error)")
+        }
+    }
+
+    /// What a start could not read. One in segment 0, which there is not, if it refuses the whole journal for a record.
+    func unreadableRecords(_ inspection: JournalInspection) -> [StoredLedgers.Unreadable] {
+        guard inspection.rejection == nil, !inspection.segments.isEmpty else { return [] }
+        do {
+            return try StoredNode.unreadable(in: volume, owner: owner)
+        } catch {
+            return [StoredLedgers.Unreadable(ledger: LedgerID(0), segment: 0, offset: 0, description: "\(error)")]
+        }
+    }
+
+    func inspect() throws -> JournalInspection {
+        do throws(SystemError) {
+            return try JournalInspection(volume, expected: owner)
+        } catch {
+            throw CommandFailure("cannot read the journal in \(path): \(error)")
+        }
+    }
+}
+
+extension StoredLedgers.Unreadable {
+    fileprivate var text: String {
+        segment == 0
+            ? "The node cannot start with this journal: \(description)"
+            : "The node will start, but cannot load some of its tasks (ledger \(ledger)): \(description)"
+    }
+}
+
+/// The output of `journal inspect --json`.
+struct JournalDocument: Encodable {
+    struct Segment: Encodable {
+        var file: String
+        var bytes: Int
+        var intactBytes: Int
+        var records: Int
+        var damage: String?
+    }
+
+    var node: String
+    var directory: String
+    /// Whether the node can start and read every record.
+    var intact: Bool
+    var problems: [String]
+    var segments: [Segment]
+
+    init(_ inspection: JournalInspection, unreadable: [StoredLedgers.Unreadable], in dataDirectory: LockedDataDirectory)
+    {
+        node = "\(dataDirectory.owner.name)"
+        directory = dataDirectory.path
+        problems = (inspection.rejection.map { ["\($0)"] } ?? []) + unreadable.map(\.text)
+        intact = problems.isEmpty
+        segments = inspection.segments.map {
+            Segment(file: $0.file, bytes: $0.bytes, intactBytes: $0.intactBytes, records: $0.records, damage: $0.flaw)
+        }
+    }
+}
+
+/// The output of `journal repair --json`.
+struct RepairDocument: Encodable {
+    enum Action: String, Encodable {
+        case nothing = "none"
+        case skipRecords = "skip_records"
+        case moveJournal = "move_journal"
+    }
+
+    /// The state before the repair.
+    var journal: JournalDocument
+    var action = Action.nothing
+    var performed = false
+    var movedTo: String?
+}

@@ -1,0 +1,112 @@
+import ApusClientCommands
+import ApusEventLoop
+import ApusTaskHandlers
+import ArgumentParser
+import Foundation
+
+struct NodeCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "node",
+        abstract: "Run a node in the foreground.",
+        discussion: """
+            Every setting can be a flag (--max-queued), an environment variable (APUS_MAX_QUEUED), or a line in the \
+            --config file (max-queued = 1000000). Flags override the environment, which overrides the file. Aliases work \
+            in all three places. The node does not start with invalid or conflicting settings.
+
+            On SIGTERM or SIGINT, the node hands its tasks to other nodes and exits. A second signal exits immediately.
+            """)
+
+    @OptionGroup(title: "Cluster") var cluster: ClusterFlags
+    @OptionGroup(title: "Network") var network: NetworkFlags
+    @OptionGroup(title: "Security") var security: SecurityFlags
+    @OptionGroup(title: "Storage") var storage: StorageFlags
+    @OptionGroup(title: "Tasks") var tasks: TaskFlags
+    @OptionGroup(title: "Monitoring") var monitoring: MonitoringFlags
+    @OptionGroup(title: "Aliases") var aliases: AliasFlags
+
+    @Option(help: ArgumentHelp("Configuration file of `key = value` lines.", valueName: "file"))
+    var config: String?
+
+    @Flag(help: "Print the effective value and source of each setting, then exit.")
+    var printConfig = false
+
+    @Flag(help: "With --print-config, print the settings as JSON.")
+    var json = false
+
+    /// The node calls itself like this: see `attemptProgram`.
+    @Flag(help: .hidden)
+    var attempt = false
+
+    /// This program with the arguments of its node, which runs one attempt in place of a node.
+    static var attemptProgram: SubprocessCommand {
+        SubprocessCommand(arguments: CommandLine.arguments.dropFirst() + ["--attempt"])
+    }
+
+    var flags: [NodeSetting: String] {
+        let groups = [cluster.flags, network.flags, security.flags, storage.flags, tasks.flags, monitoring.flags]
+        return groups.reduce(into: [:]) { all, group in
+            for case (let setting, let value?) in group { all[setting] = value }
+        }
+    }
+
+    var aliasFlags: [NodeSetting: String] { aliases.flags.compactMapValues { $0 } }
+
+    func validate() throws {
+        guard json, !printConfig else { return }
+        throw ValidationError("--json requires --print-config; for JSON logs, use --log-format json")
+    }
+
+    func run() async throws {
+        // SIGHUP means "reload", also for a node that has nothing to reload or is still starting.
+        if !attempt { _ = WatchedFiles.ignoreHangUp }
+        let file = try config.map { path in
+            do throws(SettingFile.ReadError) {
+                // `ConfigFile` reports invalid UTF-8 with its line, and ignores it in comments.
+                let bytes = TextFile.convertToUTF8(Data(try SettingFile.read(at: path)))
+                return (path: path, text: String(decoding: bytes, as: UTF8.self))
+            } catch {
+                throw CommandFailure("--config: cannot read \(path): \(error)", code: error.isTooLarge ? 78 : 1)
+            }
+        }
+        // An attempt speaks to no other node, and must not fail by a file of keys that is being written.
+        let flags = attempt ? flags.merging([.clusterKey: ""]) { $1 } : flags
+        let sources = SettingSources(
+            flags: flags, aliases: aliasFlags, environment: ProcessInfo.processInfo.environment, file: file)
+        var settings: NodeSettings
+        do {
+            settings = try NodeSettings(sources, processors: Processors.available)
+        } catch {
+            for warning in sources.warnings { printWarning(warning) }
+            throw error
+        }
+        if attempt { throw ExitCode(try await NodeRunner.runAttempt(settings)) }
+        if printConfig {
+            for warning in sources.warnings { printWarning(warning) }
+            return try printSettings(settings, from: sources)
+        }
+        let format = LogFormat(settings.logFormat, journalStream: ProcessInfo.processInfo.environment["JOURNAL_STREAM"])
+        var warnings = sources.warnings
+        let lock = try settings.resolveNameAndDirectory(warnings: &warnings)
+        try await NodeRunner(settings: settings, format: format, lock: lock).run(warnings)
+    }
+
+    private func printSettings(_ settings: NodeSettings, from sources: SettingSources) throws {
+        // Scripts read this table, so in a pipe it keeps the released form: plain numbers, and a row for each former name.
+        let isForScript = !json && !Terminal.output.isInteractive
+        let rows = settings.displayValues.flatMap { setting, value -> [(key: String, value: String, source: String)] in
+            let source = (sources.values[setting]?.origin ?? .defaultValue).description
+            guard isForScript else { return [(setting.key, value, source)] }
+            let released = (setting.releasedKey, settings.plainNumber(of: setting) ?? value, source)
+            return setting.key == setting.releasedKey ? [released] : [(setting.key, value, source), released]
+        }
+        if json {
+            var document: [String: [String: String?]] = [:]
+            for row in rows { document[row.key] = ["value": row.value == "-" ? nil : row.value, "source": row.source] }
+            return try printJSON(encoding: document)
+        }
+        let table = Table(
+            columns: [.init(title: "setting"), .init(title: "value"), .init(title: "source")],
+            rows: rows.map { [Table.Cell($0.key), Table.Cell($0.value), Table.Cell($0.source)] })
+        printOutput(table.lines(width: nil, terminal: .output))
+    }
+}

@@ -1,0 +1,44 @@
+import ApusEventLoop
+import ApusPrimitives
+import ApusTaskLedger
+import ApusTraces
+import ApusWebClient
+import Foundation
+import Logging
+
+/// Sends the traces of a node's tasks, if the environment says where to.
+struct NodeTracing {
+    private let exporter: TraceExporter
+    private let client: HTTPClient
+
+    /// How long a node that has left waits for the receiver.
+    private static let flushTimeout = Duration.seconds(3)
+
+    /// - Returns: nil: nobody wants them; and what is wrong with what was said.
+    static func make(for node: NodeName, _ logger: Logger) -> (NodeTracing?, warnings: [String]) {
+        var warnings: [String] = []
+        guard let settings = TraceSettings(ProcessInfo.processInfo.environment, warnings: &warnings) else {
+            return (nil, warnings)
+        }
+        do throws(SystemError) {
+            return (NodeTracing(settings, node, logger, try HTTPClient(name: "apus-traces")), warnings)
+        } catch {
+            return (nil, warnings + ["tracing is disabled: \(error)"])
+        }
+    }
+
+    private init(_ settings: TraceSettings, _ node: NodeName, _ logger: Logger, _ client: HTTPClient) {
+        self.client = client
+        exporter = TraceExporter(settings, node: node, logger: logger) { request throws(TransferError) in
+            try await client.send(request)
+        }
+        exporter.start()
+    }
+
+    @Sendable func export(_ record: TaskRecord, at now: Timestamp) { exporter.enqueue(record, at: now) }
+
+    func shutdown() async {
+        await exporter.finish(within: Self.flushTimeout)
+        await client.shutdown()
+    }
+}

@@ -1,0 +1,59 @@
+import ApusClientCommands
+import ApusHTTPAPI
+import ApusNodeCore
+import ApusSecurity
+import Glibc
+
+/// The setting `cluster-key`: the keys, and the file that they are read from again.
+struct ClusterKeySetting: Equatable, Sendable {
+    var keys: KeyRing
+    /// Nil: the setting has the keys themselves, and others take a restart.
+    var file: String?
+
+    /// Containers mount secrets as they like, so this stops no node.
+    var warning: String? {
+        var status = stat()
+        guard let file, stat(file, &status) == 0, status.st_mode & S_IROTH != 0 else { return nil }
+        return "the cluster key file is readable by every user of this machine; run `chmod o-r \(file)`"
+    }
+
+    /// Gives the node what the file has from now on, until the task is cancelled. A bad file changes nothing.
+    func watchKeyFile(for node: Node, _ gate: TokenAuthenticator) async {
+        guard let file else { return }
+        await WatchedFiles(paths: [file]).watch(startingWith: []) { readResult in
+            let keys = Result { () throws(KeyRing.Invalid) in
+                switch readResult {
+                case .success(let contents): return try KeyRing(content: contents[0])
+                case .failure(let error): throw .unreadable(error.description)
+                }
+            }
+            if case .success(let ring) = keys { gate.setRootTokens(ring.rootTokens) }
+            node.setKeys(keys)
+            return true
+        }
+    }
+}
+
+extension SettingReader {
+    /// The name of a file, or keys themselves where others do not see them. They are told in no message.
+    mutating func readClusterKey() -> ClusterKeySetting? {
+        guard let input = rawValue(of: .clusterKey), !input.text.isEmpty else { return nil }
+        let file = KeyRing.containsKey(input.text) ? nil : input.text
+        if file == nil, case .flag = input.origin {
+            addProblem(NodeSetting.clusterKey.secretInFlagMessage("a key", at: input.origin))
+            return nil
+        }
+        do throws(KeyRing.Invalid) {
+            return ClusterKeySetting(keys: try KeyRing.read(setting: input.text), file: file)
+        } catch {
+            addProblem("\(input.origin): \(file.map { "`\($0)`" } ?? "the value") \(error)")
+            return nil
+        }
+    }
+
+    mutating func readBool(_ setting: NodeSetting) -> Bool {
+        readValue(setting, defaultValue: false, "yes or no") {
+            ["yes": true, "true": true, "no": false, "false": false][$0]
+        }
+    }
+}

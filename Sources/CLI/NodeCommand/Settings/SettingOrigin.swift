@@ -1,0 +1,38 @@
+/// Where the value of a setting came from. Greater beats lesser.
+enum SettingOrigin: Hashable, Sendable, CustomStringConvertible {
+    case defaultValue
+    case file(path: String, line: Int)
+    case environment(String)
+    case flag(String)
+
+    var description: String {
+        switch self {
+        case .defaultValue: "default"
+        case .file(let path, let line): "\(path):\(line)"
+        case .environment(let name): name
+        case .flag(let flag): flag
+        }
+    }
+
+    /// Whether both are flags, both are environment variables, or both are lines of the file.
+    func isSameSource(as other: SettingOrigin) -> Bool {
+        switch (self, other) {
+        case (.file, .file), (.environment, .environment), (.flag, .flag): true
+        default: false
+        }
+    }
+}
+
+/// Why a node does not start: everything that is wrong with its settings, not only the first.
+struct SettingsError: Error, Equatable, CustomStringConvertible {
+    var problems: [String]
+
+    var description: String {
+        let text =
+            problems.count == 1
+            ? problems[0]
+            : "\(problems.count) problems:\n" + problems.map { "  " + $0 }.joined(separator: "\n")
+        // Problems quote what was said, and a cluster key may stand in the wrong place.
+        return text.replacing(/apuskey_[A-Za-z0-9_-]+/, with: "apuskey_***")
+    }
+}

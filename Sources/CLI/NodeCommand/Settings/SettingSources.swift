@@ -1,0 +1,141 @@
+import ApusClientCommands
+import ApusPrimitives
+import ApusRegistry
+import Foundation
+
+/// What was said about a node's settings, before any of it is understood: one value and its origin for each setting.
+///
+/// A flag beats an environment variable, which beats the file. A name that is no setting is refused with the nearest one
+/// that is: a setting that is silently not in force is worse than a node that does not start. In the environment it is a warning, since
+/// others write there as well.
+struct SettingSources: Sendable {
+    private(set) var values: [NodeSetting: (text: String, origin: SettingOrigin)] = [:]
+    private(set) var problems: [String] = []
+    private(set) var warnings: [String] = []
+    let configPath: String?
+
+    /// - Parameter aliases: flags that were given under their former names.
+    init(
+        flags: [NodeSetting: String] = [:], aliases: [NodeSetting: String] = [:], environment: [String: String] = [:],
+        file: (path: String, text: String)? = nil
+    ) {
+        configPath = file?.path
+        let entries = file.map { readConfigFile($0.text, path: $0.path) } ?? []
+        readEnvironment(environment)
+        for setting in NodeSetting.allCases {
+            if let text = aliases[setting] { set(setting, to: text, from: .flag(setting.releasedFlag)) }
+            if let text = flags[setting] { set(setting, to: text, from: .flag(setting.flag)) }
+        }
+        for setting in NodeSetting.allCases where setting.isPath {
+            guard let (text, origin) = values[setting] else { continue }
+            let path = expandingHome(in: text, from: origin, home: environment["HOME"])
+            values[setting]?.text = path
+            var literal = text
+            if case .file = origin { literal = entries.first { $0.setting == setting }?.literal ?? text }
+            if literal != path { checkLiteralDirectory(literal, insteadOf: path, of: setting, from: origin) }
+        }
+        // Dropped: `SettingReader` tells what is wrong with the address.
+        if let redis = values[.redis], case .flag = redis.origin, (try? RedisURL(redis.text))?.password != nil {
+            warnings.append(NodeSetting.redis.secretInFlagMessage("a password", at: redis.origin))
+        }
+    }
+
+    /// Sources are read in ascending precedence, so a value replaces the one from an earlier source. Within one source,
+    /// a setting and its alias must agree.
+    private mutating func set(_ setting: NodeSetting, to text: String, from origin: SettingOrigin) {
+        if let earlier = values[setting], earlier.origin.isSameSource(as: origin), earlier.text != text {
+            // The values are not quoted, since they may be secrets.
+            problems.append(
+                "\(earlier.origin) and \(origin) set `\(setting.key)` to different values; `\(setting.releasedKey)` is an "
+                    + "alias of `\(setting.key)`, so remove one of them")
+        }
+        values[setting] = (text, origin)
+    }
+
+    private mutating func readConfigFile(_ text: String, path: String) -> [ConfigFile.Entry] {
+        var entries: [ConfigFile.Entry] = []
+        var lineNumbers: [String: Int] = [:]  // Bound: the names of the settings.
+        for (index, line) in text.fileLines.enumerated() {
+            let origin = SettingOrigin.file(path: path, line: index + 1)
+            do {
+                guard let entry = try ConfigFile.parse(line: line) else { continue }
+                if let first = lineNumbers[entry.key] {
+                    problems.append("\(origin): `\(entry.key)` is already set on line \(first)")
+                    continue
+                }
+                lineNumbers[entry.key] = index + 1
+                set(entry.setting, to: entry.value, from: origin)
+                entries.append(entry)
+            } catch {
+                problems.append("\(origin): \(error)")
+            }
+        }
+        return entries
+    }
+
+    /// Flags and variables need this too: no shell expands `--data=~/apus`, or the environment of a service.
+    private mutating func expandingHome(in path: String, from origin: SettingOrigin, home: String?) -> String {
+        guard path.hasPrefix("~") else { return path }
+        if path != "~", !path.hasPrefix("~/") {
+            problems.append("\(origin): only `~/` is expanded, not `~USER`; write the full path")
+        } else if let home, !home.isEmpty {
+            return home + path.dropFirst()
+        } else {
+            problems.append("\(origin): cannot expand `~` because HOME is not set; write the full path")
+        }
+        return path
+    }
+
+    /// Apus 1.2 took comments, quotes and `~` as part of a path. A node must not silently abandon the data that it stored there.
+    private mutating func checkLiteralDirectory(
+        _ literal: String, insteadOf path: String, of setting: NodeSetting, from origin: SettingOrigin
+    ) {
+        let files = FileManager.default
+        guard setting.isCreatedDirectory, files.fileExists(atPath: literal) else { return }
+        let absolute = literal.hasPrefix("/") ? literal : files.currentDirectoryPath + "/" + literal
+        let advice =
+            "\(origin): `\(setting.key)` resolves to `\(path)`, but an earlier version of Apus read the value literally and "
+            + "used `\(absolute)`"
+        guard setting == .data else {
+            return warnings.append(advice + "; move its files to the new path and delete it")
+        }
+        // Dropped: a directory that cannot be listed is checked by itself. Nodes named `auto` use subdirectories.
+        let children = ((try? files.contentsOfDirectory(atPath: literal)) ?? []).map { "\(literal)/\($0)" }
+        guard ([literal] + children).contains(where: AutoNamedDirectory.containsNodeData) else { return }
+        problems.append(
+            advice + ", which contains a journal; move that directory to `\(path)`, or keep using it with the line "
+                + "data = '\(absolute)'")
+    }
+
+    private mutating func readEnvironment(_ environment: [String: String]) {
+        for name in environment.keys.sorted() where name.hasPrefix(NodeSetting.environmentPrefix) {
+            if NodeSetting.otherEnvironmentNames.contains(name) { continue }
+            guard let setting = NodeSetting(environmentName: name) else {
+                if isKubernetesVariable(name, environment[name] ?? "") { continue }
+                let known = NodeSetting.allCases.flatMap { [$0.environmentName, $0.releasedEnvironmentName] }
+                warnings.append(
+                    "ignoring unknown environment variable `\(name)`" + Self.spellingHint(name, among: known))
+                continue
+            }
+            let value = environment[name] ?? ""
+            // `docker run --env-file` keeps quotes.
+            if setting.isCreatedDirectory, value.hasPrefix("\"") || value.hasPrefix("'") {
+                problems.append(
+                    "\(name): the quotes in `\(value)` would become part of the path; remove them, or use an absolute path"
+                )
+            }
+            set(setting, to: value, from: .environment(name))
+        }
+    }
+
+    /// It sets some for each service: for one that is called `apus`, `APUS_SERVICE_HOST` and `APUS_PORT=tcp://10.0.0.1:8000`, say.
+    private func isKubernetesVariable(_ name: String, _ value: String) -> Bool {
+        name.hasSuffix("_SERVICE_HOST") || name.contains("_SERVICE_PORT")
+            || name.contains(/_PORT_[0-9]+_(TCP|UDP|SCTP)/)
+            || name.hasSuffix("_PORT") && value.contains(/^(tcp|udp|sctp):/)
+    }
+
+    static func spellingHint(_ name: String, among known: [String]) -> String {
+        nearestName(to: name, among: known).map { "; did you mean `\($0)`?" } ?? "; see `apus node --help`"
+    }
+}

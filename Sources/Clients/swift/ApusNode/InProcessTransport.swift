@@ -1,0 +1,39 @@
+import Apus
+import ApusHTTPAPI
+import Foundation
+import Synchronization
+
+/// The node of this process, asked as any node is, but without a connection.
+final class InProcessTransport: ClusterTransport {
+    private let api = Mutex<DirectAPI?>(nil)
+
+    /// The node is made after the handlers that ask it.
+    func connect(to api: DirectAPI) { self.api.withLock { $0 = api } }
+
+    func sendOnce(
+        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration
+    ) async throws -> Data {
+        guard let api = api.withLock({ $0 }) else { throw Unavailable(reason: "the node has not started") }
+        let headers = headers.merging(TracePropagation.headers) { own, _ in own }
+        let response = await api.sendRequest(method, path, Array(body ?? Data()), headers: headers)
+        let data = Data(response.body)
+        guard response.status >= 300 else { return data }
+        throw ProblemDetails.makeError(response.status, data)
+    }
+
+    /// There is no other node to ask: it is tried again until the time is up.
+    func sendWithRetry(
+        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
+        wait: Duration
+    ) async throws -> Data {
+        let deadline = ContinuousClock.now + timeout
+        while true {
+            do {
+                return try await sendOnce(method, path, body, headers: headers, within: timeout + wait)
+            } catch let error as Unavailable {
+                guard .now < deadline else { throw error }
+            }
+            try await Task.sleep(for: .milliseconds(100))
+        }
+    }
+}

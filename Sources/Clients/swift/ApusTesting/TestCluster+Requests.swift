@@ -1,0 +1,137 @@
+import Apus
+package import Foundation
+
+/// Answers what `Client` and `TaskContext` ask.
+extension TestCluster: ClusterTransport {
+    package func sendWithRetry(
+        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
+        wait: Duration
+    ) async throws -> Data {
+        try await sendOnce(method, path, body, headers: headers, within: timeout)
+    }
+
+    package func sendOnce(
+        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration
+    ) async throws -> Data {
+        let segments = path.prefix { $0 != "?" }.split(separator: "/").dropFirst().map(String.init)
+        let body = body ?? Data()
+        switch (method, segments.first, segments.count) {
+        case ("POST", "tasks", 1):
+            let submission = try JSON.decoder().decode(TestSubmission.self, from: body)
+            return try JSONEncoder().encode(["id": try submit(submission)])
+        case ("POST", "tasks", 2) where segments[1] == "batch": return try submitBatch(body)
+        case ("POST", "tasks", 3) where segments[2] == "complete" || segments[2] == "fail":
+            return try completeExternally(try index(of: segments[1]), isFailure: segments[2] == "fail", body)
+        case ("POST", "signals", 2):
+            return try sendSignal(segments[1].removingPercentEncoding ?? segments[1], body, path)
+        case ("POST", "files", 1): return try storeFile(body, path)
+        case ("GET", "files", 2): return try readFile(segments[1])
+        case ("POST", "leases", 3): return try saveCheckpoint(body, of: segments[1])
+        case ("GET", "tasks", 2):
+            let index = try index(of: segments[1])
+            if tasks[index].isUnfinished { await run() }
+            // However long somebody waits: time stands still.
+            if tasks[index].isUnfinished { throw WaitTimedOut(id: segments[1]) }
+            return try JSONEncoder().encode(tasks[index].document)
+        case ("DELETE", "tasks", 2):
+            let index = try index(of: segments[1])
+            if tasks[index].isUnfinished { tasks[index].status = .cancelled }
+            return try JSONEncoder().encode(tasks[index].document)
+        case ("GET", "schedules", 1):
+            return try JSONEncoder().encode(["schedules": schedules.map { $0.document(since: start) }])
+        case ("GET", "schedules", 2):
+            return try JSONEncoder().encode(schedules[try index(ofSchedule: segments[1])].document(since: start))
+        case ("PUT", "schedules", 2): return try putSchedule(try TestSchedule(segments[1], body, at: time))
+        case ("DELETE", "schedules", 2):
+            schedules.remove(at: try index(ofSchedule: segments[1]))
+            return Data()
+        default: throw Refused(status: 404, detail: "TestCluster does not support \(method) \(path)")
+        }
+    }
+
+    func index(of id: String) throws -> Int {
+        guard let index = tasks.firstIndex(where: { $0.id == id }) else {
+            throw Refused(status: 404, detail: "task \(id) not found")
+        }
+        return index
+    }
+
+    // MARK: Submissions
+
+    /// - Returns: the id of the task.
+    private func submit(_ submission: TestSubmission) throws -> String {
+        var submission = submission
+        submission.metadata.merge(TracePropagation.headers) { own, _ in own }
+        try validateTaskType(submission)
+        var task = TestTask(submission, at: time, since: start)
+        task.parents = try submission.dependsOn.map { try resolveDependency($0) }
+        if let key = submission.key, let known = keys[key] { return known }
+        let mergedID = try coalesce(&task)
+        if mergedID == nil { tasks.append(task) }
+        if let key = submission.key { keys[key] = mergedID ?? task.id }
+        return mergedID ?? task.id
+    }
+
+    private func validateTaskType(_ submission: TestSubmission) throws {
+        guard submission.awaitsExternalCompletion || handlers.taskTypes.contains(submission.taskType) else {
+            throw Refused(status: 422, detail: "no handler is registered for task type \"\(submission.taskType)\"")
+        }
+    }
+
+    private func submitBatch(_ body: Data) throws -> Data {
+        struct Result: Encodable {
+            struct Problem: Encodable {
+                var status: Int
+                var detail: String
+            }
+            var id: String?
+            var error: Problem?
+        }
+        let results = try JSON.decoder().decode([TestSubmission].self, from: body).map { submission in
+            do { return Result(id: try submit(submission)) } catch let error as Refused {
+                return Result(error: Result.Problem(status: error.status, detail: error.detail))
+            }
+        }
+        return try JSONEncoder().encode(["results": results])
+    }
+
+    private func saveCheckpoint(_ body: Data, of lease: String) throws -> Data {
+        guard let index = Int(lease), tasks.indices.contains(index), tasks[index].status == .processing else {
+            throw Refused(status: 410, detail: "the attempt is no longer running")
+        }
+        let update = try JSONDecoder().decode([String: AnyJSON].self, from: body)
+        if let checkpoint = update["checkpoint"] { tasks[index].checkpoint = checkpoint }
+        return Data("{}".utf8)
+    }
+
+    // MARK: Schedules
+
+    func index(ofSchedule name: String) throws -> Int {
+        guard let index = schedules.firstIndex(where: { $0.name == name }) else {
+            throw Refused(status: 404, detail: "schedule \"\(name)\" not found")
+        }
+        return index
+    }
+
+    private func putSchedule(_ schedule: TestSchedule) throws -> Data {
+        try validateTaskType(schedule.task)
+        guard schedule.definition.interval ?? 1 >= 1 else {
+            throw Refused(status: 422, detail: "/interval: must be at least 1 second")
+        }
+        if let known = schedules.firstIndex(where: { $0.name == schedule.name }) {
+            if !schedules[known].hasSameDefinition(as: schedule) { schedules[known] = schedule }
+        } else {
+            schedules.append(schedule)
+            schedules.sort { $0.name < $1.name }
+        }
+        return try JSONEncoder().encode(schedules[try index(ofSchedule: schedule.name)].document(since: start))
+    }
+
+    /// A firing of a schedule, unless the task of an earlier one is in its way.
+    func submitRun(of schedule: TestSchedule) {
+        let unfinished = tasks.indices.filter { tasks[$0].isUnfinished && tasks[$0].schedule == schedule.name }
+        if schedule.definition.overlap == "skip", !unfinished.isEmpty { return }
+        if schedule.definition.overlap == "replace" { for index in unfinished { tasks[index].status = .cancelled } }
+        tasks.append(TestTask(schedule.task, at: time, since: start, by: schedule.name))
+    }
+}

@@ -1,0 +1,89 @@
+import ApusPrimitives
+
+/// Compares a query with the bytes of a line, since to make a value of each would take many times as long.
+struct ArchiveFilter {
+    private let statuses: UInt64
+    private let taskType: [UInt8]?
+    private let queue: [UInt8]?
+    private let labels: [(key: [UInt8], value: [UInt8])]
+    /// In lower case; empty: every line has it.
+    private let text: [UInt8]
+    private let isASCII: Bool
+    /// The ids that begin with the text; nil: none does.
+    private let ids: ClosedRange<TaskID>?
+    /// Set if the text could be a short ID, which is the last 8 hexadecimal digits of an ID.
+    private let shortID: UInt32?
+
+    init(_ query: ArchiveQuery) {
+        statuses = query.statuses
+        taskType = query.taskType.map { Array($0.utf8) }
+        queue = query.queue.map { Array($0.utf8) }
+        labels = query.labels.map { (Array($0.key.utf8), Array($0.value.utf8)) }
+        let wanted = query.text?.lowercased() ?? ""
+        text = Array(wanted.utf8)
+        isASCII = text.allSatisfy { $0 < 0x80 }
+        let first = TaskID(wanted + "00000000-0000-0000-0000-000000000000".dropFirst(text.count))
+        let last = TaskID(wanted + "ffffffff-ffff-ffff-ffff-ffffffffffff".dropFirst(text.count))
+        ids = first.flatMap { first in last.map { first...$0 } }
+        shortID = text.count == 8 ? UInt32(wanted, radix: 16) : nil
+    }
+
+    private func matchesID(_ id: TaskID) -> Bool {
+        ids?.contains(id) == true || UInt32(truncatingIfNeeded: id.low) == shortID
+    }
+
+    /// - Parameters:
+    ///   - line: stands behind the key of the line.
+    ///   - file: the bytes of `line`.
+    func matchesEntry(_ entry: inout Unpacker, id: TaskID, in file: UnsafeBufferPointer<UInt8>) throws(UnpackError)
+        -> Bool
+    {
+        let status = try entry.readByte()
+        guard statuses == 0 || statuses >> UInt64(status) & 1 == 1 else { return false }
+        _ = try entry.readVarint()
+        if try entry.readBool() { _ = try entry.readVarint() }
+        var hasText = text.isEmpty || matchesID(id)
+        if try entry.readBool() {
+            let workflow = try entry.readTaskID()
+            hasText = hasText || matchesID(workflow)
+        }
+        func readTextField() throws(UnpackError) -> UnsafeBufferPointer<UInt8> {
+            let found = UnsafeBufferPointer(rebasing: file[try entry.readStringRange()])
+            hasText = hasText || containsSearchText(found)
+            return found
+        }
+        let (type, queueName) = (try readTextField(), try readTextField())
+        guard taskType?.elementsEqual(type) ?? true, queue?.elementsEqual(queueName) ?? true else { return false }
+        for _ in 0..<ArchiveEntry.trailingTextFields { _ = try readTextField() }
+        var matchedLabels = 0
+        for _ in 0..<(try entry.readSize(upTo: Limits.metadataEntries)) {
+            let (key, value) = (try readTextField(), try readTextField())
+            for label in labels where label.key.elementsEqual(key) && label.value.elementsEqual(value) {
+                matchedLabels += 1
+            }
+        }
+        return hasText && matchedLabels >= labels.count
+    }
+
+    private func containsSearchText(_ field: UnsafeBufferPointer<UInt8>) -> Bool {
+        if isASCII { return containsIgnoringASCIICase(field) }
+        guard field.contains(where: { $0 >= 0x80 }) else { return false }
+        var lower = String(decoding: field, as: UTF8.self).lowercased()
+        return lower.withUTF8(containsIgnoringASCIICase)
+    }
+
+    private func containsIgnoringASCIICase(_ field: UnsafeBufferPointer<UInt8>) -> Bool {
+        var start = 0
+        while start + text.count <= field.count {
+            var equal = 0
+            while equal < text.count {
+                let byte = field[start + equal]
+                guard (byte &- 0x41 < 26 ? byte | 0x20 : byte) == text[equal] else { break }
+                equal += 1
+            }
+            if equal == text.count { return true }
+            start += 1
+        }
+        return false
+    }
+}

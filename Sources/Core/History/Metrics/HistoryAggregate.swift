@@ -1,0 +1,137 @@
+public import ApusPrimitives
+
+/// The answer to a `PastQuery`. That of a cluster is the sum of those of its nodes.
+public struct HistoryAggregate: Hashable, Sendable {
+    private struct Step: Hashable {
+        var sampled: UInt64 = 0
+        var stats = HistoryStats()
+    }
+
+    public struct Total: Hashable, Sendable {
+        public var stats = HistoryStats()
+        /// The step in which the 95th percentile of the run times was highest at one owner; nil: nothing ran.
+        public fileprivate(set) var worstAt: Timestamp?
+        fileprivate var worstRun = Duration.zero
+
+        fileprivate mutating func updateWorst(run: Duration, at time: Timestamp) {
+            if let worstAt, (run, time) < (worstRun, worstAt) { return }
+            (worstRun, worstAt) = (run, time)
+        }
+    }
+
+    private var steps: [Timestamp: Step] = [:]  // Bound: `Limits.pastSteps`.
+    /// By the names of types, or of queues.
+    public private(set) var totals: [String: Total] = [:]  // Bound: `Limits.pastTotals`, and `other`.
+    public private(set) var errors = HistoryErrorCounts()
+
+    public init() {}
+
+    /// Ascending. `waiting` is the mean of the minutes in which it was counted.
+    public var rows: [(at: Timestamp, stats: HistoryStats, waiting: Double?)] {
+        steps.sorted { $0.key < $1.key }.map { at, step in
+            (at, step.stats, Self.meanWaiting(step.stats, minutes: step.sampled.nonzeroBitCount))
+        }
+    }
+
+    /// The mean of the waiting tasks of a total; nil: they were never counted.
+    public func meanWaiting(of total: Total) -> Double? {
+        Self.meanWaiting(total.stats, minutes: steps.values.reduce(0) { $0 + $1.sampled.nonzeroBitCount })
+    }
+
+    private static func meanWaiting(_ stats: HistoryStats, minutes: Int) -> Double? {
+        minutes == 0 ? nil : Double(stats.waitingMinutes) / Double(minutes)
+    }
+
+    /// - Parameter rows: of one sheet, in which the worst steps are looked for.
+    mutating func add(_ rows: [HistoryRow], for query: HistoryQuery) {
+        var runs: [String: [Timestamp: DurationSketch]] = [:]
+        for row in rows where row.at >= query.from && row.at < query.until {
+            let at = query.step.start(of: row.at)
+            var step = steps.removeValue(forKey: at) ?? Step()
+            step.sampled |= row.sampled
+            for (subject, stats) in row.stats where query.covers(subject) {
+                step.stats.add(stats)
+                guard let by = query.by else { continue }
+                let name = by == .queue ? subject.queue : subject.taskType
+                if name.isEmpty { continue }
+                let key = totalKey(for: name)
+                totals[key, default: Total()].stats.add(stats)
+                runs[key, default: [:]][at, default: DurationSketch()].add(stats.runs)
+            }
+            steps[at] = step
+            for error in row.errors.all where query.covers(error.subject) { errors.add(error) }
+        }
+        for (name, sketches) in runs {
+            for (at, sketch) in sketches {
+                if let run = sketch.quantile(0.95) { totals[name]?.updateWorst(run: run, at: at) }
+            }
+        }
+    }
+
+    public mutating func add(_ other: HistoryAggregate) {
+        for (at, step) in other.steps {
+            steps[at, default: Step()].sampled |= step.sampled
+            steps[at]?.stats.add(step.stats)
+        }
+        for (name, total) in other.totals.sorted(by: { $0.key < $1.key }) {
+            let key = totalKey(for: name)
+            totals[key, default: Total()].stats.add(total.stats)
+            if let at = total.worstAt { totals[key]?.updateWorst(run: total.worstRun, at: at) }
+        }
+        for error in other.errors.all { errors.add(error) }
+    }
+
+    private func totalKey(for name: String) -> String {
+        totals.count < Limits.historyTotals || totals[name] != nil ? name : HistoryRow.Subject.other.taskType
+    }
+}
+
+extension HistoryAggregate: Packable {
+    public func pack(into packer: inout Packer) {
+        packer.writeArray(steps.sorted { $0.key < $1.key }) { packer, step in
+            packer.writeSection { packer in
+                packer.writeTimestamp(step.key)
+                packer.writeVarint(step.value.sampled)
+                step.value.stats.pack(into: &packer)
+            }
+        }
+        packer.writeArray(totals.sorted { $0.key < $1.key }) { packer, total in
+            packer.writeSection { packer in
+                packer.writeString(total.key)
+                packer.writeOptional(total.value.worstAt) { $0.writeTimestamp($1) }
+                packer.writeVarint(UInt64(clamping: total.value.worstRun.nanoseconds / 1000))
+                total.value.stats.pack(into: &packer)
+            }
+        }
+        errors.pack(into: &packer)
+    }
+
+    public init(from unpacker: inout Unpacker) throws(UnpackError) {
+        let found = try unpacker.readArray { unpacker in
+            try unpacker.readSection {
+                (try $0.readTimestamp(), Step(sampled: try $0.readVarint(), stats: try HistoryStats(from: &$0)))
+            }
+        }
+        let named = try unpacker.readArray { unpacker in
+            try unpacker.readSection { unpacker in
+                let name = try unpacker.readString()
+                var total = Total()
+                total.worstAt = try unpacker.readOptional { try $0.readTimestamp() }
+                total.worstRun = .microseconds(try unpacker.readSize(upTo: 1 << 50))
+                total.stats = try HistoryStats(from: &unpacker)
+                return (name, total)
+            }
+        }
+        guard found.count <= Limits.historyQuerySteps, named.count <= Limits.historyTotals + 1 else {
+            throw UnpackError()
+        }
+        steps = Dictionary(found) { first, _ in first }
+        totals = Dictionary(named) { first, _ in first }
+        errors = try HistoryErrorCounts(from: &unpacker)
+    }
+}
+
+extension Limits {
+    /// Types, or queues, that an answer has totals of.
+    public static let historyTotals = 1000
+}

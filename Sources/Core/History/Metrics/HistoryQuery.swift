@@ -1,0 +1,88 @@
+public import ApusPrimitives
+
+/// Which rows of the history are wanted.
+public struct HistoryQuery: Hashable, Sendable {
+    public enum Dimension: String, CaseIterable, Sendable {
+        case taskType = "task_type"
+        case queue
+    }
+
+    /// Both are begins of steps, and `until` is not in the span.
+    public private(set) var from: Timestamp
+    public private(set) var until: Timestamp
+    public let step: HistoryStep
+    public var taskType: String?
+    public var queue: String?
+    /// What totals are wanted by; nil: none.
+    public var by: Dimension?
+
+    /// The span grows to whole steps.
+    public init(
+        from: Timestamp, until: Timestamp, step: HistoryStep, taskType: String? = nil, queue: String? = nil,
+        by: Dimension? = nil
+    ) {
+        self.from = step.start(of: from)
+        self.until = step.start(of: min(until + .milliseconds(step.milliseconds - 1), .last))
+        self.step = step
+        self.taskType = taskType
+        self.queue = queue
+        self.by = by
+    }
+
+    public var steps: Int { Int((until.milliseconds - from.milliseconds) / step.milliseconds) }
+
+    func covers(_ segment: HistorySegment) -> Bool { segment.start < until && segment.start + .seconds(3600) > from }
+
+    func covers(_ subject: HistoryRow.Subject) -> Bool {
+        (taskType == nil || subject.taskType == taskType) && (queue == nil || subject.queue == queue)
+    }
+
+    public func covers(_ annotation: HistoryAnnotation) -> Bool {
+        annotation.at >= from && annotation.at < until && (taskType.map(annotation.mayAffect) ?? true)
+    }
+}
+
+extension HistoryQuery: Packable {
+    public func pack(into packer: inout Packer) {
+        packer.writeTimestamp(from)
+        packer.writeTimestamp(until)
+        packer.writeVarint(UInt64(step.rawValue))
+        for text in [taskType, queue, by?.rawValue] { packer.writeOptional(text) { $0.writeString($1) } }
+    }
+
+    public init(from unpacker: inout Unpacker) throws(UnpackError) {
+        let (from, until) = (try unpacker.readTimestamp(), try unpacker.readTimestamp())
+        guard let step = HistoryStep(rawValue: Int64(try unpacker.readSize())) else { throw UnpackError() }
+        self.init(from: from, until: until, step: step)
+        taskType = try unpacker.readOptional { try $0.readString() }
+        queue = try unpacker.readOptional { try $0.readString() }
+        by = try unpacker.readOptional { try $0.readString() }.flatMap { Dimension(rawValue: $0) }
+        guard steps <= Limits.historyQuerySteps else { throw UnpackError() }
+    }
+}
+
+/// A node is to add up these sheets, and those of its present process.
+public struct HistoryAggregateRequest: Hashable, Packable {
+    public var query: HistoryQuery
+    public var files: [HistorySegmentFile]
+
+    public init(_ query: HistoryQuery, files: [HistorySegmentFile]) {
+        self.query = query
+        self.files = files
+    }
+
+    public func pack(into packer: inout Packer) {
+        query.pack(into: &packer)
+        packer.writeArray(files) { $1.pack(into: &$0) }
+    }
+
+    public init(from unpacker: inout Unpacker) throws(UnpackError) {
+        query = try HistoryQuery(from: &unpacker)
+        files = try unpacker.readArray { try HistorySegmentFile(from: &$0) }
+    }
+}
+
+extension Limits {
+    /// Rows of one answer.
+    public static let historyQuerySteps = 2000
+}

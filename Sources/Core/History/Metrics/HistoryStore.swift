@@ -1,0 +1,175 @@
+public import ApusPrimitives
+
+/// The files of a node's history: its own sheets, copies of those of others, and the marks. Calls block.
+///
+/// | sheets | are |
+/// | --- | --- |
+/// | of the newest `Limits.hoursOfMinutes` hours | kept by minutes |
+/// | older ones | folded to quarters of an hour |
+/// | beyond `Limits.hoursOfQuarters` hours | removed |
+///
+/// Hours count only if they have a sheet, so a clock that jumps ahead removes nothing. Beyond its room the oldest sheets
+/// are folded early, and then removed.
+public struct HistoryStore: Sendable {
+    private let directory: any HistoryDirectory
+    private let node: NodeName
+    private let process: UInt64
+    private let capacity: (bytes: Int, files: Int)
+    /// Sheets up to this hour were removed: they are not fetched again.
+    private var removedHour = -1
+    private static let annotationsFile = "marks"
+
+    public init(
+        in directory: any HistoryDirectory, node: NodeName, process: UInt64,
+        capacity: (bytes: Int, files: Int) = (Limits.historyBytes, Limits.historyFiles)
+    ) {
+        self.directory = directory
+        self.node = node
+        self.process = process
+        self.capacity = capacity
+    }
+
+    /// Ascending. A process that was killed while it folded a sheet has left both forms: the minutes come first.
+    private func listFiles() throws -> [HistorySegmentFile] {
+        try directory.fileSizes().compactMap { HistorySegmentFile(name: $0.key, size: $0.value) }
+            .sorted { ($0.segment, $0.isDownsampled ? 1 : 0) < ($1.segment, $1.isDownsampled ? 1 : 0) }
+    }
+
+    private func isOwn(_ segment: HistorySegment) -> Bool { segment.node == node && segment.process == process }
+
+    // MARK: Writing
+
+    public mutating func write(_ row: HistoryRow) throws {
+        let file = HistorySegmentFile(HistorySegment(at: row.at, node: node, process: process))
+        try directory.append(Blocks.makeBlock(containing: row.packed), to: file.name)
+        try enforceRetention()
+    }
+
+    public func addAnnotations(_ new: [HistoryAnnotation]) throws {
+        let known = try readAnnotations()
+        var merged = known
+        merged.add(new)
+        if merged != known {
+            try directory.replace(Self.annotationsFile, with: Blocks.makeBlock(containing: merged.packed))
+        }
+    }
+
+    private mutating func enforceRetention() throws {
+        var files = try listFiles()
+        let hours = Set(files.map(\.segment.hour)).sorted(by: >)
+        let firstOfMinutes = hours.prefix(Limits.minuteRetentionHours).last ?? 0
+        let firstKept = hours.prefix(Limits.quarterRetentionHours).last ?? 0
+        var bytes = files.reduce(0) { $0 + $1.size }
+        for (index, file) in files.enumerated() where !file.isDownsampled && file.segment.hour != hours.first {
+            guard file.segment.hour < firstOfMinutes || bytes > capacity.bytes else { break }
+            files[index] = try downsample(file)
+            bytes += files[index].size - file.size
+        }
+        for (index, file) in files.enumerated() {
+            guard file.segment.hour < firstKept || bytes > capacity.bytes || files.count - index > capacity.files else {
+                break
+            }
+            try directory.remove(file.name)
+            bytes -= file.size
+            removedHour = max(removedHour, file.segment.hour)
+        }
+    }
+
+    private func downsample(_ file: HistorySegmentFile) throws -> HistorySegmentFile {
+        var quarters: [Timestamp: HistoryRow] = [:]
+        for row in try readRows(of: file) ?? [] {
+            let at = HistoryStep.quarter.start(of: row.at)
+            quarters[at, default: HistoryRow(at: at)].add(row)
+        }
+        let bytes = quarters.sorted { $0.key < $1.key }.flatMap { Blocks.makeBlock(containing: $0.value.packed) }
+        let downsampled = HistorySegmentFile(file.segment, isDownsampled: true, size: bytes.count)
+        try directory.replace(downsampled.name, with: bytes)
+        try directory.remove(file.name)
+        return downsampled
+    }
+
+    // MARK: Copies
+
+    /// What is to be fetched of these files of another node: each with the size that it has here.
+    public func filesToFetch(from offered: [HistorySegmentFile]) throws -> [HistorySegmentFile] {
+        let local = Dictionary(try listFiles().map { ($0.segment, $0) }) { first, _ in first }
+        return offered.compactMap { file in
+            guard !isOwn(file.segment), file.segment.hour > removedHour, file.size > 0 else { return nil }
+            guard let known = local[file.segment] else {
+                return HistorySegmentFile(file.segment, isDownsampled: file.isDownsampled)
+            }
+            return !known.isDownsampled && !file.isDownsampled && known.size < file.size ? known : nil
+        }
+    }
+
+    /// What follows the size of `file`, `Limits.sheetPartBytes` at most.
+    public func readChunk(after file: HistorySegmentFile) throws -> HistorySegmentChunk {
+        HistorySegmentChunk(try directory.read(file.name, from: file.size, count: Limits.historyChunkBytes) ?? [])
+    }
+
+    /// - Returns: false: the sheet has changed here meanwhile, and the part is not taken.
+    public func appendChunk(_ chunk: HistorySegmentChunk, after file: HistorySegmentFile) throws -> Bool {
+        let sizes = try directory.fileSizes()
+        let other = HistorySegmentFile(file.segment, isDownsampled: !file.isDownsampled)
+        guard sizes[file.name] ?? 0 == file.size, sizes[other.name] == nil, !chunk.bytes.isEmpty else { return false }
+        try directory.append(chunk.bytes, to: file.name)
+        return true
+    }
+
+    // MARK: Reading
+
+    private func readAnnotations() throws -> HistoryAnnotations {
+        let bytes = try directory.read(Self.annotationsFile, from: 0, count: capacity.bytes) ?? []
+        // Dropped: what is damaged comes back from other nodes.
+        return Blocks.validBodyRanges(in: bytes).first.flatMap { try? HistoryAnnotations(packed: Array(bytes[$0])) }
+            ?? HistoryAnnotations()
+    }
+
+    /// Nil: there is no such file.
+    private func readRows(of file: HistorySegmentFile, only isWanted: (HistoryRow.Subject) -> Bool = { _ in true })
+        throws -> [HistoryRow]?
+    {
+        guard let bytes = try directory.read(file.name, from: 0, count: Limits.historyBytes) else { return nil }
+        return Blocks.validBodyRanges(in: bytes).compactMap { body in
+            var unpacker = Unpacker(bytes, in: body)
+            return try? HistoryRow(from: &unpacker, only: isWanted)  // Dropped: a damaged row is a gap in the history.
+        }
+    }
+
+    public func inventory(for query: HistoryQuery) throws -> HistoryInventory {
+        let files = try listFiles()
+        let oldest = files.prefix { $0.segment.hour == files.first?.segment.hour }
+        let begins = try oldest.compactMap { try readRows(of: $0) { _ in false }?.first?.at }
+        return HistoryInventory(
+            process: process, files: Array(files.filter { query.covers($0.segment) }.suffix(capacity.files)),
+            annotations: try readAnnotations(), knownSince: begins.min() ?? files.first?.segment.start)
+    }
+
+    /// - Parameter running: the row that this process has not written yet.
+    public func aggregate(for request: HistoryAggregateRequest, currentRow: HistoryRow) throws -> HistoryAggregate {
+        let query = request.query
+        let current = HistorySegment(at: currentRow.at, node: node, process: process)
+        let own = try listFiles().map(\.segment).filter(isOwn)
+        var sums = HistoryAggregate()
+        for segment in Set(request.files.map(\.segment) + own + [current]).sorted() where query.covers(segment) {
+            var rows = try readRows(of: HistorySegmentFile(segment), only: query.covers)
+            if rows == nil, query.step != .minute {
+                rows = try self.readRows(of: HistorySegmentFile(segment, isDownsampled: true), only: query.covers)
+            }
+            sums.add((rows ?? []) + (segment == current ? [currentRow] : []), for: query)
+        }
+        return sums
+    }
+}
+
+extension Limits {
+    /// A day, the hour that runs, and the one in which that day began.
+    public static let minuteRetentionHours = 26
+    /// The same for a week.
+    public static let quarterRetentionHours = 170
+    /// What the sheets of a node take, with its copies of others.
+    public static let historyBytes = 64 << 20
+    public static let historyFiles = 8192
+    /// Of a sheet, in one message.
+    public static let historyChunkBytes = 512 << 10
+}

@@ -1,0 +1,50 @@
+public import ApusPrimitives
+
+/// Records *strangers*: nodes that send gossip to this node but belong to another cluster with the same name. An
+/// unrelated node may have the address of a dead member, and two clusters that merge lose the data of one. Every
+/// datagram therefore names the sender's cluster.
+///
+/// | Sender | Receiver has a cluster | Receiver has no cluster |
+/// | --- | --- | --- |
+/// | same cluster, or neither has one | accepted | accepted |
+/// | another cluster | a stranger | accepted if the receiver contacted or knows the sender; the receiver joins that cluster |
+/// | no cluster | not a stranger, but may only join, unless it is known | accepted |
+///
+/// A node therefore joins only a cluster that it contacted itself: through its seeds or the nodes listed in Redis, and
+/// only the cluster that Redis names. If Redis names no cluster, the node waits 2 s before it bootstraps one, so that
+/// existing members can register again after a flush.
+///
+/// A joining node becomes a member only by responding to the node that plans the view, so an unrelated node at a dead
+/// member's address is never admitted by mistake. Because anyone can forge a datagram, indirect pings go only to known
+/// members at their known addresses.
+public struct ForeignNodes: Hashable, Sendable {
+    public struct Entry: Hashable, Sendable {
+        public var address: Address
+        public var name: NodeName
+        public var lastSeen: Instant
+    }
+
+    /// The ones heard last, a few of them.
+    public private(set) var recent: [Entry] = []
+    /// Datagrams.
+    public private(set) var count: UInt64 = 0
+
+    mutating func recordDatagram(_ name: NodeName, from address: Address, at now: Instant) {
+        count += 1
+        recent.removeAll { $0.address == address }
+        recent.append(Entry(address: address, name: name, lastSeen: now))
+        if recent.count > GossipLimits.foreignNodes { recent.removeFirst() }
+    }
+}
+
+extension GossipProtocol {
+    /// Whether the sender is to be heard. May make this node one of its cluster.
+    mutating func acceptSenderCluster(_ message: GossipMessage, from address: Address) -> Bool {
+        if message.cluster == cluster { return true }
+        let isKnown = table[message.sender]?.state.isLiving ?? false
+        if message.cluster == 0 { return isKnown || message.body == .join }
+        guard cluster == 0, isKnown || seeds.contains(address) else { return false }
+        cluster = message.cluster
+        return true
+    }
+}

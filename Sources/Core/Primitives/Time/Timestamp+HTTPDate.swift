@@ -1,0 +1,37 @@
+/// Dates as HTTP writes them (RFC 9110, section 5.6.7), in UTC and without fractions of a second.
+extension Timestamp {
+    private static let weekdays = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"]
+    private static let months = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"]
+
+    /// `Sun, 06 Nov 1994 08:49:37 GMT`, the one form that may be sent.
+    public var httpDate: String {
+        let text = rfc3339
+        let parts = text.prefix { $0 != "." }.split { $0 == "-" || $0 == "T" }
+        guard parts.count == 4, let month = Int(parts[1]) else { return text }
+        // 1970 began on a Thursday.
+        let days = milliseconds / 86_400_000 - (milliseconds % 86_400_000 < 0 ? 1 : 0)
+        let weekday = Self.weekdays[Int(((days + 4) % 7 + 7) % 7)]
+        return "\(weekday), \(parts[2]) \(Self.months[month - 1]) \(parts[0]) \(parts[3]) GMT"
+    }
+
+    /// Also the two forms that only old programs send: `Sunday, 06-Nov-94 08:49:37 GMT` and `Sun Nov  6 08:49:37 1994`.
+    ///
+    /// - Parameter now: a year of two digits is the one that lies at most 50 years ahead.
+    public init?(httpDate text: String, now: Timestamp) {
+        let parts = text.split { $0 == " " || $0 == "-" || $0 == "," }.map(String.init)
+        // Each begins with a day of the week, which says nothing new.
+        let isAsctime = parts.count == 5
+        guard isAsctime || parts.count == 6 && ["GMT", "UTC"].contains(parts[5].uppercased()),
+            Self.weekdays.contains(where: { parts[0].lowercased().hasPrefix($0.lowercased()) })
+        else { return nil }
+        var (day, name, year, time) =
+            isAsctime ? (parts[2], parts[1], parts[4], parts[3]) : (parts[1], parts[2], parts[3], parts[4])
+        guard let month = Self.months.firstIndex(where: { $0.lowercased() == name.lowercased() }) else { return nil }
+        if day.utf8.count == 1 { day = "0" + day }
+        if year.utf8.count == 2, let short = Int(year), short >= 0 {
+            let latest = (Int(now.rfc3339.prefix(4)) ?? 1970) + 50
+            year = String(latest - ((latest - short) % 100 + 100) % 100)
+        }
+        self.init(rfc3339: "\(year)-\(month < 9 ? "0" : "")\(month + 1)-\(day)T\(time)Z")
+    }
+}

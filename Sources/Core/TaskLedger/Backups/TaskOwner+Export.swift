@@ -1,0 +1,163 @@
+public import ApusPrimitives
+
+/// Asks a ledger for what follows a place.
+public struct ExportRequest: Hashable, Sendable {
+    public var ledger: LedgerID
+    /// All ledgers of one page answer in one view, so each key shard has one home.
+    public var view: UInt64
+    public var after: BackupPosition
+    /// Nothing behind this is wanted: another ledger came no further.
+    public var upTo: BackupPosition
+    /// The export ends with this id. Else it might never end, while tasks keep coming.
+    public var newest: TaskID
+
+    public init(ledger: LedgerID, view: UInt64, after: BackupPosition, upTo: BackupPosition, newest: TaskID) {
+        self.ledger = ledger
+        self.view = view
+        self.after = after
+        self.upTo = upTo
+        self.newest = newest
+    }
+}
+
+public struct ExportPart: Hashable, Sendable {
+    /// Ascending by place.
+    public var entries: [BackupEntry]
+    /// Up to here the ledger has told all; nil: as far as it was asked.
+    public var stoppedAt: BackupPosition?
+    /// No task that the ledger has accepted so far has a greater id.
+    public var newest: TaskID
+
+    public init(entries: [BackupEntry] = [], stoppedAt: BackupPosition? = nil, newest: TaskID) {
+        self.entries = entries
+        self.stoppedAt = stoppedAt
+        self.newest = newest
+    }
+}
+
+/// Exports the content of a ledger for a backup, page by page.
+///
+/// A backup contains every task that was committed before its first page and not purged before its last. The pages are
+/// read at different times, so each page must be consistent on its own:
+///
+/// - For each page, all ledgers of one view return what follows the cursor: first keys, ordered by shard, then tasks,
+///   ordered by ID. The page ends at the lowest position that any ledger reached.
+/// - Each primary needs a permit, and returns only committed state. If one primary cannot respond, the page fails.
+/// - Nodes keep no state between pages, so a new primary can continue, and a failover costs only one page.
+/// - The first page fixes the last task ID of the backup.
+/// - A key precedes its task, and a task precedes the tasks that depend on it.
+/// - A workflow is written as a header, its steps (including those added during the backup) and a trailer.
+extension TaskOwner {
+    /// - Parameter number: `accepted(number)` follows once all that the part tells is committed.
+    /// - Returns: nil: this node does not serve the ledger, or does not know the tasks of its workflows yet.
+    public mutating func export(
+        _ request: ExportRequest, request number: UInt64, at now: Instant, timestamp: Timestamp
+    ) -> ExportPart? {
+        guard let index = index(of: request.ledger), ledgers[index].recoveryScan == nil else { return nil }
+        // The newest task may be forgotten, and its key still bound.
+        let clock = TaskID(high: UInt64(clamping: timestamp.milliseconds) << 16 | 0xFFFF, low: .max)
+        var builder = ExportPartBuilder(
+            request: request, budget: Bound.backupPart.limited(to: settings.tasksPerStep).budget,
+            part: ExportPart(newest: max(clock, ledgers[index].primary.state.tasks.newest ?? clock)),
+            position: request.after)
+        if builder.addKeys(of: ledgers[index], at: now) { builder.addTasks(of: ledgers[index]) }
+        deferUntilVisible(.accepted(request: number), in: index)
+        return builder.part
+    }
+}
+
+/// Fills one part. Functions that return a truth say whether the part may go on.
+private struct ExportPartBuilder {
+    let request: ExportRequest
+    var budget: Bound.Budget
+    var part: ExportPart
+    /// Of what was looked at last.
+    var position: BackupPosition
+
+    mutating func addKeys(of ledger: TaskOwner.OwnedLedger, at now: Instant) -> Bool {
+        guard case .key(let first, let name) = request.after else { return true }
+        for shard in ledger.shards.sorted() where shard >= first {
+            guard !request.upTo.precedes(.key(shard, nil)) else { return false }
+            let from = shard == first ? name : nil
+            let keys = ledger.primary.state.keys.nextBindings(of: shard, after: from, budget: &budget)
+            for binding in keys.bindings where binding.expiresAt > now && binding.task <= request.newest {
+                if !Self.isClusterSpecific(binding.name) { part.entries.append(.key(binding)) }
+            }
+            position = .key(shard, keys.bindings.last?.name ?? from)
+            guard keys.isLast else {
+                part.stoppedAt = position
+                return false
+            }
+        }
+        return true
+    }
+
+    /// Marks of ledgers and the keys of firings name numbers of ledgers and views, which mean something else in another cluster.
+    private static func isClusterSpecific(_ name: KeyName) -> Bool {
+        OrphanedCopy.isMarker(name) || name.orderingKey?.hasPrefix(TaskSpec.scheduleOrderingKey(for: "")) == true
+    }
+
+    mutating func addTasks(of ledger: TaskOwner.OwnedLedger) {
+        if case .task(let id, let step) = request.after, request.after.incompleteWorkflow != nil,
+            let root = ledger.primary.state[id], root.spec.isWorkflow
+        {
+            guard addSteps(of: root, after: step, ledger) else { return }
+        }
+        var last = request.after.id
+        while let record = ledger.primary.state.tasks.next(after: last) {
+            last = record.id
+            if record.spec.isWorkflow {
+                guard addEntry(.workflowHeader(record)), addSteps(of: record, after: nil, ledger) else { return }
+            } else if let root = record.spec.workflow?.workflow, ledger.primary.state.contains(root) {
+                guard addEntry(nil, at: .after(record.id)) else { return }
+            } else {
+                guard addEntry(.task(exportedRecord(record))) else { return }
+            }
+        }
+    }
+
+    /// Also those that came after the export began: a step that is told as completed may have added them.
+    private mutating func addSteps(of root: TaskRecord, after step: TaskID?, _ ledger: TaskOwner.OwnedLedger) -> Bool {
+        var members = SortedChunks<TaskID>()
+        for id in ledger.workflows[root.id]?.members.sorted() ?? [] { members.insert(id) }
+        let groups: [SortedChunks<TaskID>] = ledger.workflows[root.id]?.groups.map(\.members) ?? []
+        let lists = [members] + groups
+        var last = step
+        while let id = lists.compactMap({ ids in ids.position(after: last).map { ids[$0] } }).min() {
+            last = id
+            let entry: BackupEntry? = ledger.primary.state[id].map { .step(exportedRecord($0)) }
+            guard addEntry(entry, at: .task(root.id, step: id)) else { return false }
+        }
+        return addEntry(.workflowTrailer(root.id, exportedRecord(root)))
+    }
+
+    /// What is newer than the export is not in it. So a task has to make such a delivery again, and has to begin such a wait again.
+    private func exportedRecord(_ record: TaskRecord) -> TaskRecord {
+        var record = record
+        let newest = request.newest
+        if record.hasCallbackDelivery, let delivery = record.deliveryID, delivery > newest {
+            record.hasCallbackDelivery = false
+        }
+        if record.isSuspended, record.awaited.contains(where: { $0.isOpen && $0.id > newest }) {
+            record.awaited = record.awaited.filter { !$0.isOpen }
+            record.awaitsAny = false
+            record.due = nil
+            record.status = .pending
+        }
+        return record
+    }
+
+    private mutating func addEntry(_ entry: BackupEntry) -> Bool { addEntry(entry, at: entry.position) }
+
+    /// - Parameter entry: nil: there is nothing to tell there, and the look counts all the same.
+    private mutating func addEntry(_ entry: BackupEntry?, at next: BackupPosition) -> Bool {
+        guard !request.upTo.precedes(next) else { return false }
+        guard budget.reserve(entry?.cost ?? 0) else {
+            part.stoppedAt = position
+            return false
+        }
+        if let entry { part.entries.append(entry) }
+        position = next
+        return true
+    }
+}

@@ -1,0 +1,232 @@
+public import ApusPrimitives
+
+/// What a ledger knows of a task that a backup has.
+public enum TaskPresence: UInt8, Hashable, Sendable, CaseIterable {
+    case unknown = 0
+    case present
+    case evicted
+    /// It is older than a task that was forgotten. That means something only if it was this ledger's.
+    case possiblyEvicted
+}
+
+/// What a ledger did with entries of a backup.
+public enum RestoreDecision: Hashable, Sendable {
+    public struct Counts: Hashable, Sendable {
+        public var tasks = 0
+        public var workflows = 0
+        public var keys = 0
+        /// Of the tasks: those that were open, and must not run.
+        public var failed = 0
+
+        public init() {}
+    }
+
+    case done(Counts)
+    /// The ledger, or one of its key shards, is changing hands. Nothing was done.
+    case retryLater
+    /// There is no room. Nothing was done.
+    case full
+}
+
+/// Restores the tasks and keys of a backup, and skips every task that a ledger already has.
+///
+/// A restore asks all ledgers of one view which tasks they know. It sends the unknown tasks to the homes of their
+/// shards, which accept them only in that view. If two restores of one task run concurrently, either both reach the
+/// same home or the later one finds the task. In the cluster that made the backup, a restore also skips a task whose
+/// ledger has drained or may have purged it.
+///
+/// One `restored` entry holds a task's whole record, so a failover never finds a task without its outcome or its
+/// checkpoints. That entry is never adopted from a former primary: the client got no response and sends the task again,
+/// possibly to another ledger.
+///
+/// | Content of the backup | Result |
+/// | --- | --- |
+/// | a running task | ready, without using a retry; cancelled, if cancellation was requested |
+/// | an unfinished at-most-once task that is due | failed as `interrupted`, because it may have started since |
+/// | an unfinished task whose key belongs to another task | failed as `replaced`; a workflow is cancelled |
+/// | an unfinished task with an ordering key | the last task of its lane |
+/// | the header of a workflow | a workflow that makes no decision until its trailer arrives or it is cancelled |
+/// | a key that belongs to another task | ignored |
+///
+/// For an hour after restoring a task with unfinished dependencies, a ledger declares no dependency lost, because the
+/// dependencies may still be restored.
+extension TaskOwner {
+    /// - Parameter request: `accepted(request)` follows once what is told is committed.
+    /// - Returns: nil: this node does not serve the ledger.
+    public mutating func checkPresence(
+        of ids: [TaskID], in ledger: LedgerID, request: UInt64, at now: Instant
+    ) -> [TaskPresence]? {
+        guard let index = index(of: ledger) else { return nil }
+        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        let state = ledgers[index].primary.state
+        return ids.map { id in
+            if state.contains(id) { return .present }
+            if state.hasEvicted(id) { return .evicted }
+            return state.mayHaveEvicted(id) && !state.mayHaveMissed(id, in: ledger, at: now)
+                ? .possiblyEvicted : .unknown
+        }
+    }
+
+    /// - Parameters:
+    ///   - entries: no other ledger has their tasks.
+    ///   - request: `accepted(request)` follows once they are committed, if it is `done`.
+    public mutating func restore(
+        _ entries: [BackupEntry], into ledger: LedgerID, request: UInt64, at now: Instant, timestamp: Timestamp
+    ) -> RestoreDecision {
+        guard let index = index(of: ledger), !ledgers[index].mayBeDeleted, ledgers[index].recoveryScan == nil,
+            entries.compactMap(\.shard).allSatisfy({ isActiveHome(of: $0, in: index) })
+        else { return .retryLater }
+        var (unfinished, keys): ([TaskSpec], [KeyBinding]) = ([], [])
+        for entry in entries {
+            if case .key(let binding) = entry, isNewBinding(binding, in: index, at: now) { keys.append(binding) }
+            guard let record = entry.record, !record.status.isFinal, !ledgers[index].primary.state.contains(record.id)
+            else { continue }
+            unfinished.append(record.spec)
+        }
+        guard capacityRejection(for: unfinished, keys: keys.map(\.name), in: index, at: now) == nil else {
+            return .full
+        }
+        var counts = RestoreDecision.Counts()
+        counts.keys = keys.count
+        if !keys.isEmpty { record(.keysBound(keys), in: index) }
+        if entries.contains(where: { $0.record?.pendingParents.isEmpty == false }) {
+            markParentsPendingRestore(in: index, at: now)
+        }
+        for entry in entries { restore(entry, in: index, &counts, at: now, timestamp) }
+        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        return .done(counts)
+    }
+
+    private func isActiveHome(of shard: KeyShard, in index: Int) -> Bool {
+        ledgers[index].shards.contains(shard) && ledgers[index].handover?.isFrozen(shard) != true
+    }
+
+    private func isNewBinding(_ binding: KeyBinding, in index: Int, at now: Instant) -> Bool {
+        binding.expiresAt > now && ledgers[index].primary.state.keys[binding.name].map { $0.expiresAt <= now } ?? true
+    }
+
+    private mutating func restore(
+        _ entry: BackupEntry, in index: Int, _ counts: inout RestoreDecision.Counts, at now: Instant,
+        _ timestamp: Timestamp
+    ) {
+        switch entry {
+        case .key: break
+        case .task(var task), .step(var task):
+            if case .step = entry, !awaitsSteps(entry.position.id, in: index) { return }
+            guard isUnknownTask(task.id, in: index) else { return }
+            let failure = task.status.isFinal ? nil : restoreFailure(for: task, in: index, at: now, timestamp)
+            task.prepareForRestore(failingWith: failure, at: timestamp)
+            recordRestored(task, in: index)
+            counts.tasks += 1
+            if failure != nil { counts.failed += 1 }
+        case .workflowHeader(let exported):
+            guard isUnknownTask(exported.id, in: index) else { return }
+            var root = exported.withoutOutcome
+            root.isBeingRestored = true
+            root.isCancelRequested = false
+            recordRestored(root, in: index)
+            counts.workflows += 1
+        case .workflowTrailer(let id, let exported):
+            guard awaitsSteps(id, in: index), let header = ledgers[index].primary.state[id] else { return }
+            var root = exported ?? header
+            if exported == nil {
+                root.isBeingRestored = false
+                let failure = TaskFailure(
+                    type: "interrupted",
+                    message:
+                        "the workflow finished and was evicted while the backup was running, so its result is unknown",
+                    isRetryable: false)
+                root.apply(.workflowEnded(id, .cancelled, failure, at: timestamp))
+            } else if !root.status.isFinal {
+                let isReplaced = conflictingTask(of: root, in: index, at: now, timestamp) != nil
+                root.isCancelRequested = root.isCancelRequested || header.isCancelRequested || isReplaced
+            }
+            recordRestored(root, in: index)
+            if !root.status.isFinal { parents.add(blocked: root) }
+            dirtyWorkflows.insert(id)
+        }
+    }
+
+    private func isUnknownTask(_ id: TaskID, in index: Int) -> Bool {
+        !ledgers[index].primary.state.contains(id) && !ledgers[index].primary.state.hasEvicted(id)
+    }
+
+    private func awaitsSteps(_ root: TaskID?, in index: Int) -> Bool {
+        root.flatMap { ledgers[index].primary.state.tasks.withRecord($0) { $0.awaitsSteps } } ?? false
+    }
+
+    private mutating func recordRestored(_ task: TaskRecord, in index: Int) {
+        record(.restored(task), in: index, then: task.status.isFinal ? .ended(task.id) : nil)
+    }
+
+    /// Why an open task must not run.
+    private func restoreFailure(for task: TaskRecord, in index: Int, at now: Instant, _ timestamp: Timestamp)
+        -> TaskFailure?
+    {
+        if let other = conflictingTask(of: task, in: index, at: now, timestamp) {
+            return TaskFailure(
+                type: "replaced",
+                message: "the task was restored from a backup, but its idempotency key now belongs to task \(other)",
+                isRetryable: false)
+        }
+        // A task whose start time is still ahead cannot have started since the backup.
+        guard task.spec.delivery == .atMostOnce, task.due.map({ $0 <= now }) ?? true else { return nil }
+        return TaskFailure(
+            type: "interrupted",
+            message: "this at-most-once task was restored from a backup and may already have run", isRetryable: false)
+    }
+
+    /// Another task that has had its key within the time for which this one was promised it. A key may serve one task after the other.
+    private func conflictingTask(of task: TaskRecord, in index: Int, at now: Instant, _ timestamp: Timestamp) -> TaskID?
+    {
+        guard let name = task.spec.keyName, let window = task.spec.idempotency?.window,
+            let bound = ledgers[index].primary.state.keys[name], bound.task != task.id
+        else { return nil }
+        let end = task.id.createdAt + .milliseconds(Int64(clamping: task.spec.delay + window))
+        return bound.task.createdAt < end && task.id.createdAt < timestamp + (bound.expiresAt - now) ? bound.task : nil
+    }
+
+    // MARK: Parents that are still to come
+
+    /// The mark is kept as idempotency keys are, so that the next primary has it, too.
+    private mutating func markParentsPendingRestore(in index: Int, at now: Instant) {
+        let mark = KeyBinding(
+            name: OrphanedCopy.restoreMarker(of: ledgers[index].primary.id), body: BodyDigest(high: 0, low: 0),
+            task: TaskID(high: 0, low: 0), expiresAt: now + Limits.restoreGracePeriod)
+        record(.keysBound([mark]), in: index)
+    }
+
+    /// Whether a task that nobody knows may be in a part of a backup that has not come yet.
+    func awaitsRestoredParents(at now: Instant) -> Bool {
+        ledgers.indices.contains { index in
+            let name = OrphanedCopy.restoreMarker(of: ledgers[index].primary.id)
+            return ledgers[index].primary.state.keys[name].map { $0.expiresAt > now } ?? false
+        }
+    }
+}
+
+extension TaskRecord {
+    /// It is a workflow of which a backup has more tasks.
+    var awaitsSteps: Bool { isBeingRestored && !status.isFinal }
+
+    /// Who had its lease is not known here.
+    fileprivate mutating func prepareForRestore(failingWith failure: TaskFailure?, at now: Timestamp) {
+        progress = nil
+        guard !status.isFinal else {
+            // Its end must not cancel its nested workflow again while that is being restored.
+            if spec.type == TaskSpec.nestedType { awaited = awaited.filter { !$0.isOpen } }
+            return
+        }
+        if let lease { apply(.interrupted(id, lease.token, isBlamed: false, at: now)) }
+        if let failure {
+            apply(.failed(id, FencingToken(run: run, term: Term(0), attempt: attempts), failure, by: nil, at: now))
+        } else if isCancelRequested {
+            apply(.cancelled(id, at: now))
+        }
+    }
+}
+
+extension Limits {
+    /// How long a ledger gives up no parent as lost after it has restored a task that waits for one.
+    static let restoreGracePeriod = Duration.seconds(3600)
+}

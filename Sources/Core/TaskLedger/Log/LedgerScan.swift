@@ -1,0 +1,47 @@
+import ApusPrimitives
+
+/// A way through all that a ledger holds, a part at a time, while that changes: tasks in the order of their ids, then keys.
+///
+/// It ends with the newest task of its beginning. What comes meanwhile, or comes again, is told by entries.
+struct LedgerScan: Sendable {
+    private let end: TaskID?
+    private var task: TaskID?
+    /// Nil: tasks are still to come.
+    private var shard: Int?
+    private var key: KeyName?
+    var isDone: Bool { shard == Limits.keyShards }
+
+    init(_ state: LedgerState) {
+        end = state.tasks.newest
+        if end == nil { startKeyPhase(state) }
+    }
+
+    private mutating func startKeyPhase(_ state: LedgerState) { shard = state.keys.count == 0 ? Limits.keyShards : 0 }
+
+    /// What comes next, as one part.
+    mutating func nextPart(of state: LedgerState, within bound: Bound) -> (records: [TaskRecord], keys: [KeyBinding]) {
+        var records: [TaskRecord] = []
+        var keys: [KeyBinding] = []
+        var budget = bound.budget
+        while shard == nil {
+            if let record = state.tasks.next(after: task), let end, record.id <= end {
+                guard budget.reserve(record.cost) else { return (records, keys) }
+                records.append(record)
+                task = record.id
+            } else {
+                startKeyPhase(state)
+            }
+        }
+        while let currentShard = shard, currentShard < Limits.keyShards, !budget.isFull {
+            let part = state.keys.nextBindings(of: KeyShard(rawValue: UInt8(currentShard)), after: key, budget: &budget)
+            keys += part.bindings
+            guard part.isLast else {
+                key = part.bindings.last?.name ?? key
+                break
+            }
+            key = nil
+            shard = currentShard + 1
+        }
+        return (records, keys)
+    }
+}

@@ -1,0 +1,80 @@
+import ApusPrimitives
+
+/// Manual retries. Every route (one task, a list of ids, a filter, a workflow) calls `retry`.
+///
+/// | the task is | a retry |
+/// | --- | --- |
+/// | a workflow, or a step of one that has failed or paused | retries the workflow: see `Mending` |
+/// | a step of a running workflow | is rejected |
+/// | any other step that a compensation may have made obsolete | is rejected |
+/// | replaced by a newer task | is rejected |
+/// | anything else that ended without success | starts a new run of this task alone |
+///
+/// `RunTiming` lists what a new run keeps and resets. Its tokens are above those of all earlier runs.
+extension TaskOwner {
+    /// - Parameter payloads: for a workflow, by the refs of its steps; for any other task at most one, with an empty ref.
+    mutating func retry(
+        _ record: TaskRecord, with payloads: [NewPayload], in index: Int, at now: Instant, _ timestamp: Timestamp
+    ) -> TaskChangeDecision {
+        guard isVisible(record), !record.hasPendingCallback else { return .unsettled }
+        if record.spec.isWorkflow { return retryWorkflow(record, with: payloads, in: index, at: now, timestamp) }
+        if let root = workflowToRetry(for: record, in: index) {
+            guard mayRetryWorkflows else { return .unsettled }
+            let named = payloads.map { NewPayload(ref: record.spec.workflow?.ref ?? "", payload: $0.payload) }
+            let decision = retry(root, with: named, in: index, at: now, timestamp)
+            guard decision == .notRetryable || decision == .notEnded else { return decision }
+        }
+        if let rejection = rejection(toRetryAlone: record, hasNewPayload: !payloads.isEmpty, in: index, at: now) {
+            return rejection
+        }
+        for new in payloads { amend(record.id, Amendment(payload: .replaced(new.payload)), in: index) }
+        startNewRun(of: record, in: index, at: now, timestamp)
+        return .done
+    }
+
+    private func workflowToRetry(for step: TaskRecord, in index: Int) -> TaskRecord? {
+        guard step.status.isFinal, step.status != .completed, let part = step.spec.workflow, part.isStep,
+            !step.spec.isSubscriptionTask, let root = ledgers[index].primary.state[part.workflow]
+        else { return nil }
+        // Once a nested workflow has failed, the outer one may have run its compensations.
+        if root.status == .failed { return step.spec.saga == .outerWorkflow ? nil : root }
+        return !root.status.isFinal && root.spec.plan?.pausesOnFailure == true ? root : nil
+    }
+
+    private func rejection(
+        toRetryAlone record: TaskRecord, hasNewPayload: Bool, in index: Int, at now: Instant
+    ) -> TaskChangeDecision? {
+        if isRetainedByWorkflow(record, in: index) { return .inWorkflow }
+        guard record.status.isFinal else { return .notEnded }
+        guard record.status != .completed else { return .completed }
+        if let part = record.spec.workflow {
+            let root = ledgers[index].primary.state[part.workflow]
+            if part.isStep, mayBeCompensated(record, root, in: index) { return .compensated }
+            // Only an open workflow releases a step that waits for a group.
+            if record.spec.join?.group != nil { return .inWorkflow }
+            if !part.isStep, let root, record.spec.round != root.run - 1 { return .superseded }
+        }
+        if record.spec.isSignal || !hasNewPayload, isSuperseded(record, in: index, at: now) { return .superseded }
+        return remainingCapacity > 0 && !ledgers[index].primary.isCongested ? nil : .full
+    }
+
+    private func mayBeCompensated(_ step: TaskRecord, _ root: TaskRecord?, in index: Int) -> Bool {
+        guard let root, step.spec.saga != .outerWorkflow else { return step.spec.saga != nil }
+        guard root.status != .completed else { return false }
+        return step.spec.saga != nil || members(of: root, in: index).contains { $0.spec.workflow?.compensation != nil }
+    }
+
+    mutating func startNewRun(
+        of record: TaskRecord, timing: RunTiming = RunTiming(), in index: Int, at now: Instant, _ timestamp: Timestamp
+    ) {
+        if !stopRetaining(record, in: index), let position = ledgers[index].evictable.firstIndex(of: record.id) {
+            ledgers[index].evictable.remove(at: position)
+        }
+        self.record(.retried(record.id, run: record.run + 1, enqueuedAt: now, at: timestamp, timing: timing), in: index)
+        // A replica of Apus 1.2 skips `timing`, but applies the same times from an amendment.
+        let expiry = timing.expires.map { Amendment.Expiry(at: $0, afterSubmission: timing.expiry ?? 0) }
+        if timing.due != nil || expiry != nil {
+            amend(record.id, Amendment(start: timing.due.map { .at($0) }, expiry: expiry), in: index)
+        }
+    }
+}

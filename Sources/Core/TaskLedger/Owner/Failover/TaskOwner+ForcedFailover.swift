@@ -1,0 +1,35 @@
+public import ApusPrimitives
+
+/// Records which tasks a forced primary may have missed, because the nodes that held them were absent at the failover.
+///
+/// A ledger does not adopt a task that is older than one it has purged. After purging any newer task, a forced primary
+/// would therefore reject the tasks that the absent nodes bring back. To prevent that, it records where its replica
+/// ended and when it became the primary. It keeps this record for 30 days, and adopts each task in that range once. The
+/// record is stored like an idempotency key, so that every replica and snapshot has it.
+extension TaskOwner {
+    mutating func recordMissedRange(in index: Int, at now: Instant, timestamp: Timestamp) {
+        let ledger = ledgers[index].primary.id
+        let newest = [ledgers[index].primary.state.tasks.newest, ledgers[index].primary.state.evictedUpTo]
+            .compactMap(\.self).max()
+        let marker = KeyBinding(
+            name: OrphanedCopy.missedRangeMarker(of: ledger),
+            body: BodyDigest(high: UInt64(clamping: timestamp.milliseconds), low: 0),
+            task: newest ?? TaskID(high: 0, low: 0), expiresAt: now + Limits.adoptionMarkerRetention)
+        record(.keysBound([marker]), in: index)
+    }
+}
+
+extension LedgerState {
+    /// Whether a task of this ledger may have been accepted by a primary whose copy was away at the last takeover by force.
+    func mayHaveMissed(_ id: TaskID, in ledger: LedgerID, at now: Instant) -> Bool {
+        guard let marker = keys[OrphanedCopy.missedRangeMarker(of: ledger)], marker.expiresAt > now else {
+            return false
+        }
+        return id > marker.task && UInt64(clamping: id.createdAt.milliseconds) <= marker.body.high
+    }
+}
+
+extension Limits {
+    /// A ledger whose term has risen by so much at once was taken over by force.
+    public static let forcedFailoverTermGap: UInt64 = 10_000
+}

@@ -1,0 +1,44 @@
+import ApusPrimitives
+
+extension TaskOwner {
+    /// Adds the learner that a ledger needs, if there is none yet, or releases a slow backup that others stand in for.
+    ///
+    /// - Parameter heir: who is to go on with the ledger.
+    mutating func chooseReplicas(
+        in index: Int, candidates: [StoreHolder], suspects: [StoreHolder], successor: StoreHolder?, copies: Int,
+        at now: Instant, isLinked: (NodeName) -> Bool, into effects: inout [ReplicationEffect]
+    ) {
+        let primary = ledgers[index].primary
+        let backups = primary.backups
+        let liveBackups = backups.filter { candidates.contains($0) || suspects.contains($0) }
+        func isSlow(_ replica: StoreHolder) -> Bool { primary.slowBackups.contains(replica.name, at: now) }
+        if liveBackups.count + 1 > copies, let slow = liveBackups.first(where: { isSlow($0) && $0 != successor }) {
+            ledgers[index].primary.requestRemoval(slow, into: &effects)
+        }
+        guard primary.learner == nil else { return }
+        if let successor, candidates.contains(successor), isLinked(successor.name), !backups.contains(successor) {
+            return ledgers[index].primary.addLearner(successor)
+        }
+        let eligible = candidates.filter { candidate in
+            candidate.name != me.name && isLinked(candidate.name)
+                && !backups.contains { $0.name == candidate.name }
+        }
+        let fast = eligible.filter { !isSlow($0) }
+        if liveBackups.count + 1 < copies {
+            nextLearner(among: fast.isEmpty ? eligible : fast, for: primary).map {
+                ledgers[index].primary.addLearner($0)
+            }
+        } else if liveBackups.count(where: { !isSlow($0) }) + 1 < copies {
+            nextLearner(among: fast, for: primary).map { ledgers[index].primary.addLearner($0) }
+        }
+    }
+
+    private func nextLearner<Action>(among eligible: [StoreHolder], for primary: LedgerPrimary<Action>) -> StoreHolder?
+    {
+        let failed = primary.failedLearners
+        // Who was released a moment ago lacks little.
+        let untried = eligible.filter { !failed.contains($0.name) }
+        return untried.first { primary.removedBackups.contains($0) } ?? untried.first
+            ?? eligible.min { failed.firstIndex(of: $0.name) ?? 0 < failed.firstIndex(of: $1.name) ?? 0 }
+    }
+}

@@ -1,0 +1,181 @@
+public import ApusPrimitives
+
+/// What the text of a failure says: its cause, and where it happened. Ledgers keep only the text.
+///
+/// | the text | cause | place |
+/// | --- | --- | --- |
+/// | of the libraries of Apus | the first line | the second: `  at shop/pay.py:88 in charge, shop 42` |
+/// | a traceback of Python | the line after its last frame | the last frame that is of no package |
+/// | a `stack` of JavaScript | the first line | the first frame that is of no package |
+/// | any other | the first line | none |
+public struct ErrorCause: Hashable, Sendable {
+    public struct Location: Hashable, Sendable {
+        /// With its folder, and no more: each machine may have the code elsewhere.
+        public var file: String
+        public var line: Int
+        public var function: String
+
+        public var text: String { "\(file):\(line) in \(function)" }
+        /// Without the line, since each deploy moves it.
+        public var stableText: String { "\(file) in \(function)" }
+    }
+
+    public let type: String
+    /// One line of at most `Limits.causeBytes`, which does not repeat the type. It may be empty.
+    public private(set) var cause = ""
+    public private(set) var location: Location?
+    /// Of the code that failed, if its worker says so.
+    public private(set) var version: String?
+    /// What else the text has.
+    public private(set) var trace: String?
+
+    public init(of failure: TaskFailure) {
+        type = failure.type
+        var lines = failure.message.utf8.split(separator: 10, omittingEmptySubsequences: false).map {
+            Substring($0.last == 13 ? $0.dropLast() : $0)
+        }
+        if lines[0].hasPrefix("  + Exception Group Traceback") {
+            lines = ["Traceback ("] + lines.compactMap(Self.strippingGroupBorder)
+        }
+        guard let start = lines.firstIndex(where: { !$0.isEmpty }) else { return }
+        var line = lines[start]
+        // An exception without a text has no first line.
+        if let locationLine = lines.prefix(2).firstIndex(where: { $0.hasPrefix("  at ") }),
+            parseApusLocation(lines[locationLine].dropFirst(5))
+        {
+            line = locationLine == 0 ? "" : lines[0]
+            trace = Self.joinedTrace(lines[(locationLine + 1)...])
+        } else if line.hasPrefix("Traceback (") || line.hasPrefix("... ") || line.hasPrefix("  "),
+            let last = lines.lastIndex(where: { $0.hasPrefix(Self.pythonFramePrefix) })
+        {
+            line = lines[last...].first { !$0.isEmpty && !$0.hasPrefix(" ") } ?? ""
+            let frames = lines.reversed().lazy.filter { $0.hasPrefix(Self.pythonFramePrefix) }
+            location =
+                frames.filter { !Self.isLibraryFrame($0) }.compactMap(Self.parsePythonFrame).first
+                ?? frames.first.flatMap(Self.parsePythonFrame)
+            trace = failure.message
+        } else {
+            let frames = lines[start...].dropFirst().lazy.filter { $0.hasPrefix("    at ") }
+            location = frames.first { !Self.isLibraryFrame($0) }.flatMap(Self.parseJavaScriptFrame)
+            trace = Self.joinedTrace(lines[(start + 1)...])
+        }
+        cause = String(removingTypePrefix(line)).truncatedPrefix(maxBytes: Limits.causeBytes)
+    }
+
+    /// The `ErrorPattern` of the cause; without a cause, the place.
+    public var pattern: String { ErrorPattern(of: cause.isEmpty ? location?.stableText ?? "" : cause).text }
+
+    /// The same for all failures that one mistake causes in tasks of this type.
+    public func group(of taskType: String) -> ErrorGroupID {
+        ErrorGroupID(of: [taskType, type, ErrorPattern(of: cause).text, location?.stableText ?? ""])
+    }
+
+    private static let pythonFramePrefix = "  File \""
+
+    /// Python draws a box around the members of a group of exceptions. Nil: the line is a part of that box.
+    private static func strippingGroupBorder(_ line: Substring) -> Substring? {
+        let text = line.drop { $0 == " " }
+        return text.hasPrefix("| ") ? text.dropFirst(2) : nil
+    }
+
+    /// `shop.errors.PaymentError: card expired` is `card expired`.
+    private func removingTypePrefix(_ line: Substring) -> Substring {
+        let head = line.prefix { $0 != ":" && $0 != " " }
+        guard head == type || head.hasSuffix("." + type) else { return line }
+        let remainder = line[head.endIndex...]
+        return remainder.isEmpty || remainder.hasPrefix(": ") ? remainder.dropFirst(2) : line
+    }
+
+    private mutating func parseApusLocation(_ text: Substring) -> Bool {
+        // A folder may have " in " in its name, so the search begins at the line number.
+        guard let first = text.firstIndex(of: ":"), let (end, remainder) = text[first...].splitOnce(at: " in "),
+            let colon = end.lastIndex(of: ":")
+        else { return false }
+        let (function, app) = remainder.splitOnce(at: ", ") ?? (remainder, "")
+        location = Self.makeLocation(text[..<colon], end[colon...].dropFirst(), function)
+        if location != nil, !app.isEmpty { version = String(app).truncatedPrefix(maxBytes: Limits.errorLocationBytes) }
+        return location != nil
+    }
+
+    private static func parsePythonFrame(_ line: Substring) -> Location? {
+        guard let (path, remainder) = line.dropFirst(pythonFramePrefix.count).splitOnce(at: "\", line "),
+            let (number, function) = remainder.splitOnce(at: ", in ")
+        else { return nil }
+        return makeLocation(path, number, function)
+    }
+
+    /// `    at charge (/app/shop/pay.js:88:11)`, or the same without a function.
+    private static func parseJavaScriptFrame(_ line: Substring) -> Location? {
+        let (function, spot) = line.dropFirst(7).splitOnce(at: " (") ?? ("<anonymous>", line.dropFirst(7))
+        let parts = spot.split(separator: ":")
+        guard parts.count >= 3 else { return nil }
+        return makeLocation(parts[parts.count - 3], parts[parts.count - 2], function)
+    }
+
+    private static func makeLocation(_ path: Substring, _ line: Substring, _ function: Substring) -> Location? {
+        guard let line = UInt32(line), !function.isEmpty else { return nil }
+        let file = path.split { $0 == "/" || $0 == "\\" }.suffix(2).joined(separator: "/")
+        return Location(
+            file: file.truncatedSuffix(maxBytes: Limits.errorLocationBytes), line: Int(line),
+            function: String(function).truncatedPrefix(maxBytes: Limits.errorLocationBytes))
+    }
+
+    private static func isLibraryFrame(_ frame: Substring) -> Bool {
+        ["-packages/", "/lib/python", "/apus.py", "<frozen ", "/node_modules/", "node:"].contains {
+            frame.splitOnce(at: $0) != nil
+        }
+    }
+
+    private static func joinedTrace(_ lines: ArraySlice<Substring>) -> String? {
+        let remainder = lines.drop(while: \.isEmpty)
+        return remainder.isEmpty ? nil : remainder.joined(separator: "\n")
+    }
+}
+
+/// Names a group of errors, at every node alike: eight hexadecimal digits.
+public struct ErrorGroupID: Hashable, Comparable, Sendable, CustomStringConvertible {
+    public let rawValue: UInt32
+
+    public init(rawValue: UInt32) { self.rawValue = rawValue }
+
+    public init?(_ text: String) {
+        guard text.utf8.count == 8, text.allSatisfy(\.isHexDigit), let value = UInt32(text, radix: 16) else {
+            return nil
+        }
+        rawValue = value
+    }
+
+    /// FNV-1a, since the hashes of Swift differ between processes.
+    init(of parts: [String]) {
+        var hash: UInt32 = 0x811C_9DC5
+        for part in parts {
+            for byte in part.utf8 { hash = (hash ^ UInt32(byte)) &* 0x0100_0193 }
+            hash = (hash ^ 0xFF) &* 0x0100_0193
+        }
+        rawValue = hash
+    }
+
+    public var description: String { String(String(UInt64(rawValue) | 1 << 32, radix: 16).dropFirst()) }
+
+    public static func < (a: Self, b: Self) -> Bool { a.rawValue < b.rawValue }
+}
+
+extension Substring {
+    /// What stands before and after the first `mark`, which is ASCII. Bytes are compared, since that is many times faster.
+    fileprivate func splitOnce(at separator: String) -> (Substring, Substring)? {
+        var start = utf8.startIndex
+        while let first = separator.utf8.first, let found = utf8[start...].firstIndex(of: first) {
+            if utf8[found...].starts(with: separator.utf8) {
+                return (Substring(utf8[..<found]), Substring(utf8[found...].dropFirst(separator.utf8.count)))
+            }
+            start = utf8.index(after: found)
+        }
+        return nil
+    }
+}
+
+extension Limits {
+    public static let causeBytes = 256
+    /// Each of the file, the function and the version of an error.
+    public static let errorLocationBytes = 128
+}

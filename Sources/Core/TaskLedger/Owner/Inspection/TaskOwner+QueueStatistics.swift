@@ -1,0 +1,54 @@
+public import ApusPrimitives
+
+typealias QueueMeter = SlidingWindow<QueueStatistics>
+
+/// Measuring queues.
+extension TaskOwner {
+    public var counters: Counters { meters.counters }
+
+    /// Nil: nothing was measured.
+    public func statistics(of queue: String, at now: Instant) -> QueueStatistics? {
+        meters.queues[queue].map { QueueStatistics($0.snapshot(at: now)) }
+    }
+
+    /// How long the oldest ready task of a queue has been waiting.
+    public func oldestAge(of queue: String, at now: Instant) -> Duration? {
+        readyCountByQueue[queue] == nil ? nil : ready.oldest(of: queue).map { max(.zero, now - $0) }
+    }
+
+    /// How long the oldest ready task of all queues has been waiting, also if its queue holds it back. What is paused waits on
+    /// purpose.
+    public func longestWait(at now: Instant) -> Duration {
+        readyCountByQueue.keys.prefix(Limits.meteredQueues).filter { !limits.isPaused($0) }
+            .compactMap { oldestAge(of: $0, at: now) }.max() ?? .zero
+    }
+
+    /// Queues whose oldest ready task has waited the longest, and then those in which the most runs.
+    public func longestWaits(upTo count: Int, at now: Instant) -> [NodeLiveStats.Queue] {
+        var running: [String: Int] = [:]
+        var remaining = Limits.meteredQueues
+        for owned in ledgers {
+            for (queue, counts) in owned.primary.state.statusCountsByQueue.prefix(remaining) {
+                remaining -= 1
+                running[queue, default: 0] += counts[Int(TaskStatus.processing.rawValue)]
+            }
+        }
+        for queue in readyCountByQueue.keys.prefix(Limits.meteredQueues) where running[queue] == nil {
+            running[queue] = 0
+        }
+        let queues = running.filter { $0.value > 0 || readyCountByQueue[$0.key] != nil }.map { name, running in
+            NodeLiveStats.Queue(
+                name: name, ready: UInt64(max(0, readyCountByQueue[name] ?? 0)), running: UInt64(max(0, running)),
+                oldestAge: oldestAge(of: name, at: now))
+        }
+        return Array(
+            queues.sorted {
+                ($1.oldestAge ?? .zero, $1.running, $0.name) < ($0.oldestAge ?? .zero, $0.running, $1.name)
+            }.prefix(count))
+    }
+}
+
+extension Limits {
+    /// Queues that are measured, at most 5 KiB each.
+    public static let meteredQueues = 1000
+}

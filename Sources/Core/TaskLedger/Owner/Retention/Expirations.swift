@@ -1,0 +1,77 @@
+public import ApusPrimitives
+
+/// The ended tasks of one ledger, ordered by the time at which their `resultTTL` is over. Dead letters have their own lifetime.
+///
+/// Kept in memory only: a new owner rebuilds it from the records.
+struct Expirations: Sendable {
+    private struct Entry: Ordered, Comparable {
+        var at: Timestamp
+        var id: TaskID
+        var key: Entry { self }
+        static func < (a: Entry, b: Entry) -> Bool { (a.at, a.id) < (b.at, b.id) }
+    }
+
+    private var entries = SortedChunks<Entry>()  // Bound: tasks of the ledger.
+    /// Expired steps that stay as long as their workflow does, by workflow.
+    private var deferred: [TaskID: [TaskID]] = [:]  // Bound: tasks of the ledger.
+    /// Expired steps whose workflow has been forgotten.
+    private var released: [TaskID] = []
+
+    func hasDue(by time: Timestamp) -> Bool { !released.isEmpty || entries.first.map { $0.at <= time } ?? false }
+
+    mutating func add(_ id: TaskID, at time: Timestamp) { entries.insertIfAbsent(Entry(at: time, id: id)) }
+    mutating func remove(_ id: TaskID, at time: Timestamp) { entries.remove(Entry(at: time, id: id)) }
+    mutating func add(_ step: TaskID, after workflow: TaskID) { deferred[workflow, default: []].append(step) }
+    mutating func releaseSteps(of workflow: TaskID) { released += deferred.removeValue(forKey: workflow) ?? [] }
+
+    mutating func popDue(by time: Timestamp) -> TaskID? {
+        hasDue(by: time) ? released.popLast() ?? entries.popFirst()?.id : nil
+    }
+}
+
+extension TaskOwner {
+    /// Forgets up to `tasksPerStep` outcomes per ledger whose `resultTTL` is over. Call it periodically.
+    public mutating func evictExpiredOutcomes(wallClock: Timestamp) {
+        for index in ledgers.indices where ledgers[index].recoveryScan == nil {
+            var remaining = settings.tasksPerStep
+            var postponed: [TaskID] = []
+            defer { for id in postponed { ledgers[index].expirations.add(id, at: wallClock) } }
+            while remaining > 0, let id = ledgers[index].expirations.popDue(by: wallClock) {
+                remaining -= 1
+                // A postponed task may have been retried or forgotten in the meantime.
+                guard let record = ledgers[index].primary.state[id], let end = record.retainedUntil, end <= wallClock
+                else { continue }
+                if let root = record.spec.workflow?.workflow, root != id, ledgers[index].primary.state.contains(root) {
+                    ledgers[index].expirations.add(id, after: root)
+                } else if !isVisible(record) || record.hasPendingCallback || parents.isAwaited(id) {
+                    postponed.append(id)
+                } else {
+                    evict(record, in: index)
+                }
+            }
+        }
+    }
+
+    /// Whether `dropExpiredOutcomes` has work by that time.
+    public func hasExpiredOutcomes(by time: Timestamp) -> Bool {
+        ledgers.indices.contains { ledgers[$0].expirations.hasDue(by: time) }
+    }
+
+    /// Whether a completed step is stored only because other steps of its workflow have a longer `resultTTL`. The step's own
+    /// lifetime counts from the end of the workflow.
+    public func isKeptOnlyForWorkflow(_ step: TaskRecord, at wallClock: Timestamp) -> Bool {
+        guard step.status == .completed, let part = step.spec.workflow, part.isStep,
+            let end = find(part.workflow, { $0.finishedAt })?.value
+        else { return false }
+        return end + .milliseconds(Int64(clamping: step.spec.resultTTL)) <= wallClock
+    }
+}
+
+extension TaskRecord {
+    /// When the `resultTTL` is over; nil for open tasks and dead letters.
+    var retainedUntil: Timestamp? {
+        guard status.isFinal, !isDeadLetter, let finishedAt else { return nil }
+        // A client that waits for a task with `result_ttl: 0` still has to get its outcome.
+        return Timestamp(milliseconds: finishedAt.milliseconds &+ max(Int64(clamping: spec.resultTTL), 500))
+    }
+}

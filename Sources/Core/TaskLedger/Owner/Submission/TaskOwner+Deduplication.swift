@@ -1,0 +1,199 @@
+import ApusPrimitives
+
+/// Deduplication: merges later submissions with the same unique key into a task that has not started.
+///
+/// A unique key forms a lane, as an ordering key does. The key's home therefore decides alone, and the tasks of the key
+/// run one after the other.
+///
+/// | Last task of the lane | `keep` | `replace` | `append` |
+/// | --- | --- | --- | --- |
+/// | was never leased | is unchanged | gets the new payload and delay | gets one more element, if it has capacity |
+/// | was leased | is unchanged; a new task waits behind it, unless the key is held until the task finishes | a new task waits behind it | a new task waits behind it |
+///
+/// - An `amended` entry changes the payload or due time of a task without a lease. The response waits for its commit
+///   (R5).
+/// - A task with a key starts only when its lease is committed, so it starts with every submission that was
+///   acknowledged.
+/// - The entry that merges a submission also binds the request's idempotency key, or else the request's ID for 30 s. A
+///   repeated request therefore changes nothing.
+/// - A merge that a former primary could not commit is not adopted, because the request may have been merged into
+///   another task since.
+extension TaskOwner {
+    /// - Parameter id: that the request would have as a task.
+    /// - Returns: the task that has taken it in; nil: none has.
+    mutating func coalesce(_ spec: TaskSpec, _ id: TaskID, in index: Int, at now: Instant) -> TaskID? {
+        guard let unique = spec.unique, let lane = spec.orderingKey else { return nil }
+        let last = ledgers[index].primary.state.lastTask(of: lane)
+        if let last { ensureRecovered(last, in: index) }
+        guard unique.onRepeat != .keep else {
+            return coalesceKeepingFirst(last, for: spec, id, lane, in: index, at: now)
+        }
+        let marker = KeyName(key: "\(TaskSpec.reservedKeyPrefix)taken/\(id)", orderingKey: lane)
+        if let earlier = ledgers[index].primary.state.keys[marker] { return earlier.task }
+        guard let last,
+            var change = ledgers[index].primary.state.tasks.withRecord(last, { $0.amendment(for: spec, at: now) })
+                ?? nil
+        else { return nil }
+        guard change.payload != nil else {
+            amend(last, change, in: index)
+            return nil
+        }
+        change.binding =
+            binding(of: spec, to: last, at: now)
+            ?? KeyBinding(
+                name: marker, body: BodyDigest(high: 0, low: 0), task: last,
+                expiresAt: now + Limits.coalescedRequestRetention)
+        amend(last, change, in: index)
+        return last
+    }
+
+    private mutating func coalesceKeepingFirst(
+        _ last: TaskID?, for spec: TaskSpec, _ id: TaskID, _ lane: String, in index: Int, at now: Instant
+    ) -> TaskID? {
+        let unfinished = last.flatMap { ledgers[index].primary.state[$0] }.flatMap {
+            $0.mayStillRun(at: now) ? $0 : nil
+        }
+        let held = ledgers[index].primary.state.keys[Uniqueness.holderKey(of: lane)].flatMap {
+            $0.expiresAt > now && $0.body != .releasedPeriod ? $0.task : nil
+        }
+        let kept: TaskID? =
+            switch spec.unique?.until {
+            case .start, nil: unfinished?.wasNeverLeased == true ? last : nil
+            case .end:
+                unfinished?.id ?? held.flatMap { spec.isSignal && mayHaveSignalValue(of: $0, in: index) ? $0 : nil }
+            case .period: held.flatMap { ledgers[index].primary.state[$0]?.willNeverRun == true ? nil : $0 }
+            }
+        guard let kept else { return nil }
+        var change = Amendment(binding: binding(of: spec, to: kept, at: now))
+        if spec.isSignal, let unfinished {
+            markSignalAwaited(kept)
+            // A signal stays for who waits longest.
+            if let expiry = spec.expiry.map({ unfinished.expiry(after: $0, at: now) }),
+                unfinished.expires.map({ $0 < expiry.at }) ?? false
+            {
+                change.expiry = expiry
+            }
+            // Only a sender chooses a lifetime.
+            if spec.resultTTL != Limits.defaultSignalTTLMilliseconds { change.resultTTL = spec.resultTTL }
+        }
+        // Not `bound`: a successor adopts that from a tail, and the key would name a task that it has not adopted.
+        if change != Amendment() { amend(kept, change, in: index) }
+        return kept
+    }
+
+    /// Records what later submissions and retries have to know about a task with a unique key, even after it is forgotten.
+    /// A new owner repeats this for every ended task.
+    mutating func updateUniqueKey(afterOutcomeOf record: TaskRecord, in index: Int) {
+        guard let unique = record.spec.unique, let lane = record.spec.orderingKey else { return }
+        if case .period = unique.until, record.willNeverRun,
+            let held = ledgers[index].primary.state.keys[Uniqueness.holderKey(of: lane)], held.task == record.id,
+            held.body != .releasedPeriod
+        {
+            rebind(held.name, to: record.id, body: .releasedPeriod, until: held.expiresAt, in: index)
+        }
+        let others =
+            ledgers[index].primary.state.unsuccessfulReplacements[lane, default: 0]
+            - (record.status == .completed ? 0 : 1)
+        // A task that never started has replaced nothing.
+        guard unique.onRepeat == .replace, others > 0, record.attempts > 0,
+            ledgers[index].primary.state.keys[Uniqueness.newestTaskKey(in: lane)].map({ $0.task < record.id }) ?? true
+        else { return }
+        let lifetime = Duration.milliseconds(settings.retention.deadLetterMilliseconds)
+        rebind(Uniqueness.newestTaskKey(in: lane), to: record.id, until: record.enqueuedAt + lifetime, in: index)
+    }
+
+    /// Whether a new run of this ended task would override a newer payload of a `replace` key, or hide a signal's value.
+    func isSuperseded(_ record: TaskRecord, in index: Int, at now: Instant) -> Bool {
+        guard let lane = record.spec.orderingKey else { return false }
+        if record.spec.isSignal { return hasSignal(record.spec, in: index, at: now) }
+        guard record.spec.unique?.onRepeat == .replace else { return false }
+        let ended = ledgers[index].primary.state.keys[Uniqueness.newestTaskKey(in: lane)].map { [$0.task] } ?? []
+        return (ledgers[index].primary.state.lane(of: lane) + ended).contains { $0 > record.id }
+    }
+
+    /// Binds a key over any earlier binding. Of two bindings, the one that lasts longer counts.
+    mutating func rebind(
+        _ name: KeyName, to task: TaskID, body: BodyDigest = BodyDigest(high: 0, low: 0), until: Instant, in index: Int
+    ) {
+        let earlier = ledgers[index].primary.state.keys[name].map { $0.expiresAt + .milliseconds(1) } ?? until
+        record(.keysBound([KeyBinding(name: name, body: body, task: task, expiresAt: max(until, earlier))]), in: index)
+    }
+
+    /// Apus 1.2 evicted signals from their ledger. Without a registry such a value is lost, and its name is free.
+    func mayHaveSignalValue(of signal: TaskID, in index: Int) -> Bool {
+        settings.hasRegistry || signal.ledgerTag != TaskID.tag(of: ledgers[index].primary.id)
+            || ledgers[index].primary.state.contains(signal)
+    }
+
+    private func binding(of spec: TaskSpec, to task: TaskID, at now: Instant) -> KeyBinding? {
+        Acceptance(id: task, spec: spec, at: now).binding
+    }
+}
+
+extension BodyDigest {
+    /// Marks a key with `until: SECONDS` as free, because its task was cancelled or has expired.
+    fileprivate static let releasedPeriod = BodyDigest(high: 0, low: 1)
+}
+
+extension Uniqueness {
+    /// The key under which a `replace` lane names the newest task that has run.
+    fileprivate static func newestTaskKey(in lane: String) -> KeyName {
+        KeyName(key: TaskSpec.reservedKeyPrefix + "newest/", orderingKey: lane)
+    }
+}
+
+extension TaskRecord {
+    fileprivate var willNeverRun: Bool { status == .cancelled || status == .expired }
+
+    fileprivate var wasNeverLeased: Bool {
+        return run == 1 && attempts == 0
+    }
+
+    fileprivate func mayStillRun(at now: Instant) -> Bool { !isCancelRequested && expires.map { $0 > now } ?? true }
+
+    /// How it takes a request in; nil: not at all. Without a payload: it has no room for that one, and starts.
+    fileprivate func amendment(for request: TaskSpec, at now: Instant) -> Amendment? {
+        guard let own = spec.unique, let wanted = request.unique, own.onRepeat == wanted.onRepeat, wasNeverLeased,
+            mayStillRun(at: now)
+        else { return nil }
+        let immediateStart: Amendment.Start? = due == nil ? nil : .now
+        guard own.onRepeat == .append else {
+            var start = now + .milliseconds(Int64(request.delay))
+            if let limit = own.maxDelayMilliseconds { start = min(start, enqueuedAt + .milliseconds(Int64(limit))) }
+            var change = Amendment(
+                payload: .replaced(request.payload), start: start > now ? .at(start) : immediateStart,
+                expiry: request.expiry.map { expiry(after: $0, at: now) })
+            change.removesExpiry = request.expiry == nil && expires != nil
+            return change
+        }
+        let size = own.size ?? UInt32(Limits.appendedPayloads)
+        // What a node with a slow clock sends for an earlier window goes into this one: the order stays.
+        guard own.count < size, wanted.window <= own.window else { return nil }
+        let element = Array(request.payload.dropFirst().dropLast())
+        guard spec.payload.count + element.count < Limits.payloadBytes else {
+            return immediateStart.map { Amendment(start: $0) }
+        }
+        var change = Amendment(payload: .appended(element), start: own.count + 1 >= size ? immediateStart : nil)
+        // No payload may expire early, so the batch has the latest expiry.
+        if let expires {
+            change.expiry = request.expiry.map { expiry(after: $0, at: now) }.flatMap { $0.at > expires ? $0 : nil }
+            change.removesExpiry = request.expiry == nil
+        }
+        return change
+    }
+}
+
+extension Acceptance {
+    /// By which its unique key counts for a period.
+    var periodBinding: KeyBinding? {
+        guard case .period(let milliseconds)? = spec.unique?.until, let lane = spec.orderingKey else { return nil }
+        return KeyBinding(
+            name: Uniqueness.holderKey(of: lane), body: BodyDigest(high: 0, low: 0), task: id,
+            expiresAt: enqueuedAt + .milliseconds(Int64(clamping: milliseconds)))
+    }
+}
+
+extension Limits {
+    /// How long a request without an idempotency key is known again: far longer than a node goes on sending it.
+    static let coalescedRequestRetention = Duration.seconds(30)
+}

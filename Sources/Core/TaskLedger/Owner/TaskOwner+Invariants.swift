@@ -1,0 +1,131 @@
+import ApusPrimitives
+
+/// Whether the books of an owner are right. It goes through all tasks, so only tests and the simulator ask.
+extension TaskOwner {
+    /// What is derived from the states of tasks, counted anew; a sentence about the first thing that differs.
+    package func firstInvariantViolation() -> String? {
+        var unfenced: [String: Int] = [:]
+        for owned in ledgers {
+            let state = owned.primary.state
+            var depth: [String: [Int]] = [:]
+            var (open, cost) = (0, 0)
+            var queued: [String: Int] = [:]
+            var leased: [TaskID] = []
+            for record in state.tasks {
+                if !record.spec.isWorkflow {
+                    depth[record.spec.queue, default: Array(repeating: 0, count: TaskStatus.allCases.count)][
+                        Int(record.status.rawValue)] += 1
+                }
+                cost += record.cost
+                if !record.status.isFinal { open += 1 }
+                if owned.recoveryScan?.awaitsRecoveryScan(record) == true {
+                    if leases.revoked[record.id] != nil { return "\(record.id) rests before it was reached" }
+                } else if record.status == .pending {
+                    if leases.revoked[record.id] == nil { queued[record.spec.queue, default: 0] += 1 }
+                } else if leases.revoked[record.id] != nil, record.status == .processing {
+                    return "\(record.id) runs while it rests"
+                }
+                if record.status == .processing { leased.append(record.id) }
+                if (record.lease != nil) != (record.status == .processing) {
+                    return "\(record.id) has a lease as \(record.status)"
+                }
+                if record.status != .blocked, (record.due != nil) != (record.status == .scheduled) {
+                    return "\(record.id) is due as \(record.status)"
+                }
+            }
+            if queued != owned.readyCountByQueue {
+                return "the ready queue has \(owned.readyCountByQueue) of \(owned.primary.id), counted \(queued)"
+            }
+            if let violation = retentionViolation(in: owned) ?? timerViolation(in: owned) { return violation }
+            if owned.fencedUntil == nil { unfenced.merge(queued, uniquingKeysWith: +) }
+            if depth != state.statusCountsByQueue {
+                return "depth of \(owned.primary.id) is \(state.statusCountsByQueue), counted \(depth)"
+            }
+            if open != state.unfinishedCount {
+                return "openCount of \(owned.primary.id) is \(state.unfinishedCount), counted \(open)"
+            }
+            if cost != state.cost { return "cost of \(owned.primary.id) is \(state.cost), counted \(cost)" }
+            if leased.sorted() != state.leased { return "leased of \(owned.primary.id) is \(state.leased)" }
+        }
+        if unfenced != readyCountByQueue { return "readyOf is \(readyCountByQueue), counted \(unfenced)" }
+        let pending = unfenced.reduce(0) { $0 + (ready.isBlocked($1.key) ? 0 : $1.value) }
+        if pending != readyCount { return "readyCount is \(readyCount), counted \(pending)" }
+        if let violation = readyQueueViolation() ?? typeGateViolation() { return violation }
+        for attempt in leases.unverified.values where lease(of: attempt) == nil {
+            return "a doubt about \(attempt.id) has no lease"
+        }
+        return slots.reserved < 0 ? "\(slots.reserved) slots are reserved" : nil
+    }
+
+    /// Whatever has ended can be forgotten in its turn; and what waits for a workflow waits for one that needs it.
+    private func retentionViolation(in owned: OwnedLedger) -> String? {
+        let deadLetters = owned.unwrittenDeadLetters.union(owned.evictableDeadLetters.map(\.id))
+        let known = Set(owned.deadLetters.map(\.id))
+        guard deadLetters.isSubset(of: known) else { return "\(deadLetters.subtracting(known)) are no dead letters" }
+        var kept = Set(owned.unwritten).union(owned.evictable).union(deadLetters)
+        kept.formUnion(owned.releasedSteps.joined())
+        kept.formUnion(owned.primary.state.sortedIDs.filter(owned.retryableWorkflows.contains))
+        for (root, steps) in owned.retainedSteps {
+            // Without a registry, too, a workflow lets go of them only once its end is committed.
+            guard let index = index(of: owned.primary.id),
+                isRetainedForRetry(root, in: index) || owned.unwritten.position(of: root) != nil
+                    || steps.allSatisfy({ owned.primary.state[$0].map { isRetainedByWorkflow($0, in: index) } == true })
+            else {
+                return "steps of \(root) stay apart, and it does not need them"
+            }
+            kept.formUnion(steps)
+        }
+        let lost = owned.primary.state.tasks.first { record in
+            record.status.isFinal && owned.recoveryScan?.awaitsRecoveryScan(record) != true && !kept.contains(record.id)
+                && !record.isStoredValue
+        }
+        return lost.map { "\($0.id) is \($0.status), and stays for ever" }
+    }
+
+    /// Each alarm has a reason that is still there.
+    private func timerViolation(in owned: OwnedLedger) -> String? {
+        let timers = Set(owned.timers.map { "\($0.id) \($0.at)" })
+        if timers.count != owned.timers.count { return "an alarm is set twice" }
+        // Also of tasks that are forgotten meanwhile.
+        var reasons = Set(leases.revoked.map { "\($0.key) \($0.value)" })
+        for record in owned.primary.state.tasks where owned.recoveryScan?.awaitsRecoveryScan(record) != true {
+            var times = [leases.workers[record.id]?.timer]
+            if !record.status.isFinal { times += [record.expires, record.status == .scheduled ? record.due : nil] }
+            times += [record.waitDeadline, record.needsExpiryTime ? record.enqueuedAt : nil]
+            for time in times.compactMap(\.self) { reasons.insert("\(record.id) \(time)") }
+        }
+        return timers.subtracting(reasons).min().map { "nothing is to be seen of \($0)" }
+    }
+
+    /// The ready queue holds the tasks that are ready, and none of them has lapsed when its turn comes.
+    private func readyQueueViolation() -> String? {
+        let queued = ledgers.reduce(0) { $0 + $1.readyCountByQueue.values.reduce(0, +) }
+        if queued != ready.count { return "the ready queue says that it has \(ready.count) tasks, counted \(queued)" }
+        var remaining = ready
+        for type in gates.byType.keys { remaining.setTypeBlocked(false, type) }
+        var count = 0
+        while let item = remaining.popLocalType(in: []) {
+            guard readyTask(for: item) != nil else { return "\(item.id) has lapsed, and has a turn" }
+            count += 1
+        }
+        while let item = remaining.popNonLocalType(in: [], where: { _ in true }) {
+            guard readyTask(for: item) != nil else { return "\(item.id) has lapsed, and has a turn elsewhere" }
+            count += 1
+        }
+        return count == readyCount ? nil : "the ready queue has \(count) tasks, counted \(readyCount)"
+    }
+
+    /// Types with limits know what runs of them.
+    private func typeGateViolation() -> String? {
+        for (type, gate) in gates.byType {
+            var running: [TaskID: LedgerID] = [:]
+            for owned in ledgers {
+                for record in owned.primary.state.tasks where record.status == .processing && record.spec.type == type {
+                    running[record.id] = owned.primary.id
+                }
+            }
+            if running != gate.running { return "\(gate.running.count) tasks of \(type) run, counted \(running.count)" }
+        }
+        return nil
+    }
+}

@@ -1,0 +1,84 @@
+import ApusPrimitives
+
+/// How a client ends a task that waits for it.
+public enum ExternalCompletion: Hashable, Sendable {
+    case value(TaskResult)
+    case failure(TaskFailure)
+}
+
+/// Tasks that a client completes: approvals, signals and files. They have the type `TaskSpec.waitType`.
+///
+/// Such a task is `blocked` until it finishes, and has no lease. The node that receives the client's request generates
+/// a token for the completion. A large value is stored under that token, and the node recognizes its own completion by
+/// the token if it has to repeat the request to the owner.
+///
+/// - The first completion counts. None counts before the task's dependencies have finished.
+/// - The expiry timer also starts when the dependencies have finished, and the owner then writes the expiry time.
+/// - A signal is such a task with a deduplication key. Its value binds the key for as long as the result is kept. The
+///   key is bound before the value is written, so every value has its key.
+extension TaskOwner {
+    private func rejection(ofCompletionUnder token: FencingToken, for record: TaskRecord, in index: Int)
+        -> TaskChangeDecision?
+    {
+        guard record.spec.isExternalWait else { return .notExternallyCompletable }
+        guard !record.status.isFinal else { return .ended }
+        // The end of a workflow's task is later than all before it, and those are not all known.
+        guard token.run == record.run, ledgers[index].recoveryScan == nil || record.spec.workflow == nil else {
+            return .unsettled
+        }
+        guard record.dependencyState == .satisfied else { return .dependenciesPending }
+        return ledgers[index].primary.isCongested ? .full : nil
+    }
+
+    mutating func completeExternally(
+        _ completion: ExternalCompletion, under token: FencingToken, for record: TaskRecord, in index: Int,
+        at now: Instant,
+        _ timestamp: Timestamp
+    ) -> TaskChangeDecision {
+        if let rejection = rejection(ofCompletionUnder: token, for: record, in: index) { return rejection }
+        let (id, end) = (record.id, endTime(of: record, in: index, timestamp))
+        switch completion {
+        case .value(let result):
+            guard !record.spec.storesValue || canStore(result, for: record, in: index) else { return .storageFull }
+            bindSignalKey(record, in: index, at: now)
+            self.record(.completed(id, token, result: result, by: me.name, at: end), in: index, then: .ended(id))
+        case .failure(let failure):
+            self.record(.failed(id, token, failure, by: nil, at: end), in: index, then: .ended(id))
+        }
+        return .done
+    }
+
+    /// Signals and files are never evicted, so they are rejected at capacity. They leave a quarter of the capacity for result
+    /// files to the results of tasks.
+    private func canStore(_ value: TaskResult, for record: TaskRecord, in index: Int) -> Bool {
+        let cost = ledgers[index].primary.state.storedValueUsage.cost + record.cost + value.cost
+        guard cost <= settings.retention.storedValueBytes else { return false }
+        guard value.detached != nil else { return true }
+        let stored = ledgers.map(\.primary.state.storedValueUsage)
+        return stored.reduce(value.byteCount) { $0 + $1.fileBytes } <= fileQuota.bytes / 4 * 3
+            && stored.reduce(1) { $0 + $1.files } <= fileQuota.count / 4 * 3
+    }
+
+    /// Whether a task stands for this signal already. A full node has to take its value: its tasks may all be waiting for it.
+    func hasSignal(_ spec: TaskSpec, in index: Int, at now: Instant) -> Bool {
+        guard spec.isSignal, let lane = spec.orderingKey else { return false }
+        if ledgers[index].primary.state.lastTask(of: lane) != nil { return true }
+        guard let held = ledgers[index].primary.state.keys[Uniqueness.holderKey(of: lane)] else { return false }
+        return held.expiresAt > now && mayHaveSignalValue(of: held.task, in: index)
+    }
+
+    /// Before its value is recorded: a key that names an open signal does no harm, a value without its key is lost.
+    mutating func bindSignalKey(_ record: TaskRecord, in index: Int, at now: Instant) {
+        guard record.spec.isSignal, let lane = record.spec.orderingKey else { return }
+        let lifetime = Duration.milliseconds(Int64(clamping: record.spec.resultTTL))
+        rebind(Uniqueness.holderKey(of: lane), to: record.id, until: now + lifetime, in: index)
+    }
+}
+
+extension TaskRecord {
+    /// It may be answered now, and nobody has written yet when it expires.
+    var needsExpiryTime: Bool {
+        status == .blocked && expires == nil && spec.expiry != nil && spec.isExternalWait
+            && dependencyState == .satisfied
+    }
+}

@@ -1,0 +1,130 @@
+public import ApusPrimitives
+
+/// The signals that one run of a task has to look up by name.
+public struct SignalLookup: Sendable {
+    public let task: TaskID
+    let run: UInt32
+    /// Submitting these returns the tasks that represent the signals now.
+    public let signals: [TaskSpec]
+}
+
+/// What an owner tracks about signals. Kept in memory only: a new owner rebuilds it from the records.
+struct SignalTracker: Sendable {
+    /// Retried tasks that have to look up their signals.
+    fileprivate var unresolved = SortedChunks<TaskID>()  // Bound: open tasks.
+    fileprivate var isResolving = false
+    /// Signals without a value.
+    fileprivate var open = SortedChunks<TaskID>()  // Bound: open tasks, and signals since the last sweep.
+    /// Open signals that a task has asked about since the last sweep.
+    fileprivate var wanted: Set<TaskID> = []  // Bound: `open`.
+    fileprivate var nextSweep: Instant?
+    fileprivate var cursor: TaskID?
+
+    mutating func track(blocked record: TaskRecord) {
+        if !record.unresolvedSignals.isEmpty { unresolved.insertIfAbsent(record.id) }
+        guard record.spec.isSignal else { return }
+        open.insertIfAbsent(record.id)
+        wanted.insert(record.id)
+    }
+}
+
+/// Ties the task that represents a signal to the tasks that wait for it.
+///
+/// - A waiter depends on the signal's name. Its first run resolves the name when it is submitted. Each later run resolves it
+///   again, because the earlier task may have expired and another one may hold the value.
+/// - A signal without a value exists only for its waiters. Their owners ask about it every `Limits.parentInterval`, so one that
+///   no owner has asked about between two sweeps expires.
+extension TaskOwner {
+    public var hasSignalLookups: Bool { !signals.isResolving && !signals.unresolved.isEmpty }
+
+    /// The next batch of lookups. There is no further batch until `finish` is called with this one.
+    public mutating func takeSignalLookups(at now: Instant) -> [SignalLookup] {
+        guard hasSignalLookups else { return [] }
+        var lookups: [SignalLookup] = []
+        var remaining = entriesPerStep
+        while remaining > 0, let id = signals.unresolved.popFirst() {
+            remaining -= 1
+            guard let record = task(id), case let names = record.unresolvedSignals, !names.isEmpty else { continue }
+            remaining -= names.count - 1
+            let time = record.expires.map { UInt64(clamping: ($0 - now).milliseconds) }
+            lookups.append(
+                SignalLookup(task: id, run: record.run, signals: names.map { .signal($0.name, awaitedFor: time) }))
+        }
+        signals.isResolving = !lookups.isEmpty
+        return lookups
+    }
+
+    /// - Parameter tasks: for each signal of the batch in order, the task that represents it; nil if its lookup has to be repeated.
+    public mutating func finishSignalLookups(_ lookups: [SignalLookup], tasks: [TaskID?]) {
+        signals.isResolving = false
+        var tasks = tasks[...]
+        for lookup in lookups {
+            let found = zip(lookup.signals, tasks).compactMap { signal, task in
+                task.map { SignalParent(name: signal.unique?.key ?? "", task: $0) }
+            }
+            tasks = tasks.dropFirst(lookup.signals.count)
+            guard let (index, record) = find(lookup.task, { $0 }), !record.unresolvedSignals.isEmpty else { continue }
+            if record.run == lookup.run, found.count == lookup.signals.count {
+                var change = Amendment()
+                change.signalParents = found
+                amend(record.id, change, in: index)
+            }
+            if let record = task(lookup.task), record.status == .blocked { trackBlockedTask(record, in: index) }
+        }
+    }
+
+    /// A task waits for this one, which may be a signal.
+    public mutating func markSignalAwaited(_ id: TaskID) {
+        if signals.open.position(of: id) != nil { signals.wanted.insert(id) }
+    }
+
+    /// Expires signals that no task waits for. Call it periodically.
+    ///
+    /// - Parameter canHearAllOwners: whether every waiter's owner can ask. If not, the sweep is postponed.
+    public mutating func expireAbandonedSignals(areAllOwnersReachable: Bool, at now: Instant, timestamp: Timestamp) {
+        guard areAllOwnersReachable, let due = signals.nextSweep else {
+            signals.nextSweep = now + Limits.signalSweepInterval
+            return
+        }
+        for _ in 0..<(due <= now ? entriesPerStep : 0) {
+            guard let id = signals.open.position(after: signals.cursor).map({ signals.open[$0] }) else {
+                (signals.cursor, signals.nextSweep) = (nil, now + Limits.signalSweepInterval)
+                return
+            }
+            signals.cursor = id
+            let isWanted = signals.wanted.remove(id) != nil || parents.isAwaited(id)
+            if let (index, signal) = find(id, { $0 }), !signal.status.isFinal {
+                if isWanted { continue }
+                terminate(signal, as: .expired, in: index, timestamp)
+            }
+            signals.open.remove(id)
+        }
+    }
+}
+
+extension TaskRecord {
+    /// Signals without a value that this run still has to look up by name.
+    var unresolvedSignals: [SignalParent] {
+        guard run > 1, status == .blocked, !hasResolvedSignals, !isSuspended else { return [] }
+        return spec.signalParents.filter { signal in
+            spec.dependencies.parents.firstIndex(of: signal.task).map { parents[$0] == nil } ?? false
+        }
+    }
+
+    /// Replaces the tasks that represented these signals among the dependencies.
+    mutating func replaceSignalParents(with signals: [SignalParent]) {
+        hasResolvedSignals = true
+        for signal in signals {
+            guard let known = spec.signalParents.firstIndex(where: { $0.name == signal.name }),
+                let position = spec.dependencies.parents.firstIndex(of: spec.signalParents[known].task)
+            else { continue }
+            spec.dependencies.parents[position] = signal.task
+            spec.signalParents[known] = signal
+        }
+        removeDuplicateParents()
+    }
+}
+
+extension Limits {
+    package static let signalSweepInterval = Duration.seconds(300)
+}

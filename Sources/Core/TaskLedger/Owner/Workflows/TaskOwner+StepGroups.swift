@@ -1,0 +1,171 @@
+public import ApusPrimitives
+
+/// A task whose end another one asks for in pages.
+public struct PagedParent: Hashable, Sendable {
+    public var id: TaskID
+    public var ref: String
+    /// Nil: it has not ended.
+    public var outcome: ParentOutcome?
+
+    public init(id: TaskID, ref: String, outcome: ParentOutcome?) {
+        self.id = id
+        self.ref = ref
+        self.outcome = outcome
+    }
+}
+
+/// Some of the tasks that a step has waited for, ascending.
+public struct ParentPage: Hashable, Sendable {
+    public var parents: [PagedParent]
+    /// Where the next page begins; nil: this is the last.
+    public var next: TaskID?
+
+    public init(parents: [PagedParent], next: TaskID?) {
+        self.parents = parents
+        self.next = next
+    }
+}
+
+/// Groups: steps of a workflow that are too many to be named one by one.
+///
+/// A step that waits for a group (`TaskSpec.Join`) has no entry for each of them. The owner counts, and writes one `released`.
+///
+/// | its own dependencies are met, no gate is open, and | then |
+/// | --- | --- |
+/// | a step of the group has ended without success, and its policy is not `run` | it is `cancelled`, or has `failed` |
+/// | else: all steps of the group have ended, committed | `released` |
+///
+/// It is released as well when its patience is over. A *gate* is a step that a client completes when it has sent all parts of the
+/// workflow: until then no group is whole, and the workflow does not end.
+///
+/// A step that finishes writes no entry for its group. The counts exist only in memory, so a new owner recounts the
+/// steps before it decides about a group.
+extension TaskOwner {
+    /// A step of each group that has one without success.
+    func groupFailures(of root: TaskID, in index: Int) -> [TaskRecord] {
+        (ledgers[index].workflows[root]?.groups ?? []).compactMap(\.failure).compactMap {
+            ledgers[index].primary.state[$0]
+        }
+    }
+
+    /// Releases, or ends, those of the steps whose groups have ended.
+    mutating func resolveGroupJoins(_ steps: [TaskRecord], of root: TaskID, in index: Int, _ timestamp: Timestamp) {
+        let gate = steps.first { $0.spec.isGate && $0.status != .completed }
+        for step in steps where step.awaitsGroup && step.dependencyState == .satisfied {
+            guard let join = step.spec.join, let name = join.group else { continue }
+            let group = ledgers[index].workflows[root]?.group(name)
+            // Without its last part a group is never whole.
+            let failedGate = gate.flatMap { $0.status.isFinal ? $0.id : nil }
+            let isComplete = group?.isComplete ?? true
+            if let failure = failedGate ?? (join.onFailure == .run ? nil : group?.failure) {
+                endJoinStep(step, becauseOf: failure, join.onFailure, in: index, timestamp)
+            } else if isComplete, gate == nil {
+                record(.released(step.id, at: timestamp), in: index)
+            }
+        }
+    }
+
+    private mutating func endJoinStep(
+        _ step: TaskRecord, becauseOf other: TaskID, _ policy: TaskDependencies.FailurePolicy, in index: Int,
+        _ timestamp: Timestamp
+    ) {
+        guard policy == .fail else { return terminate(step, as: .cancelled, in: index, timestamp) }
+        let at = endTime(of: step, in: index, timestamp)
+        let failure = TaskFailure(
+            type: "dependency_failed", message: "task \(other) in the group that this step depends on did not complete",
+            isRetryable: false)
+        let token = FencingToken(run: step.run, term: Term(0), attempt: 0)
+        record(.failed(step.id, token, failure, by: nil, at: at), in: index, then: .ended(step.id))
+    }
+
+    /// Cancels the steps of groups that no executor has: some now, and more when that is committed.
+    mutating func cancelGroupSteps(of root: TaskID, in index: Int, _ timestamp: Timestamp) {
+        var remaining = entriesPerStep
+        while let id = ledgers[index].workflows[root]?.groups.lazy.compactMap(\.waiting.first).first,
+            let step = ledgers[index].primary.state[id]
+        {
+            guard remaining > 0, !ledgers[index].primary.isCongested else {
+                dirtyWorkflows.remove(root)
+                return ledgers[index].primary.whenCommitted(.markDirty(root))
+            }
+            remaining -= 1
+            terminate(step, as: .cancelled, in: index, timestamp)
+        }
+    }
+
+    /// Each is an entry, and costs more than a look.
+    var entriesPerStep: Int { max(1, settings.tasksPerStep / 4) }
+
+    func stepCount(of root: TaskRecord, in index: Int) -> UInt32 {
+        let grouped = ledgers[index].workflows[root.id]?.groups.reduce(0) { $0 + $1.members.count } ?? 0
+        return UInt32(clamping: grouped + members(of: root, in: index).count { $0.spec.workflow?.isStep == true })
+    }
+
+    /// The steps of groups that are called so; nil: this node does not own the workflow, or does not know all of it yet.
+    public func groupedSteps(_ refs: [String], of root: TaskID) -> [TaskID?]? {
+        guard let index = index(of: root), ledgers[index].recoveryScan == nil else { return nil }
+        let groups = ledgers[index].workflows[root]?.groups ?? []
+        return refs.map { ref in groups.lazy.compactMap { $0.stepID(forRef: ref) }.first }
+    }
+
+    /// The steps of the group that a task has waited for; of a callback, all steps that no other one waits for.
+    ///
+    /// - Returns: nil: this node does not own it, or does not know all of its workflow: not yet, or not any more.
+    public func pagedParents(of id: TaskID, after cursor: TaskID?) -> ParentPage? {
+        guard let index = index(of: id), ledgers[index].recoveryScan == nil,
+            let task = ledgers[index].primary.state[id],
+            let root = task.spec.workflow.flatMap({ ledgers[index].primary.state[$0.workflow] }),
+            !root.status.isFinal || isRetainedForRetry(root.id, in: index)
+        else { return nil }
+        let lists = parentLists(of: task, in: root, index)
+        var page = ParentPage(parents: [], next: nil)
+        var budget = Bound.parentPage.budget
+        var last = cursor
+        while let next = lists.compactMap({ ids in ids.position(after: last).map { ids[$0] } }).min() {
+            if let step = ledgers[index].primary.state[next] {
+                let outcome = isVisible(step) ? step.outcome : nil
+                guard budget.reserve(128 + (outcome?.cost ?? 0)) else {
+                    page.next = last
+                    break
+                }
+                page.parents.append(PagedParent(id: next, ref: step.spec.workflow?.ref ?? "", outcome: outcome))
+            }
+            last = next
+        }
+        return page
+    }
+
+    private func parentLists(of task: TaskRecord, in root: TaskRecord, _ index: Int) -> [SortedChunks<TaskID>] {
+        let groups = ledgers[index].workflows[root.id]?.groups ?? []
+        if let name = task.spec.join?.group { return groups.filter { $0.name == name }.map(\.members) }
+        let steps = members(of: root, in: index).filter { $0.spec.workflow?.isStep == true && !$0.spec.isGate }
+        let (parents, joined) = (Set(steps.flatMap(\.spec.dependencies.parents)), steps.map(\.spec.join?.group))
+        var leaves = SortedChunks<TaskID>()
+        for step in steps where !parents.contains(step.id) { leaves.insert(step.id) }
+        return [leaves] + groups.filter { !joined.contains($0.name) }.map(\.members)
+    }
+}
+
+extension TaskSpec {
+    /// How the step is called that keeps a workflow open for more parts.
+    public static let gateRef = "(more)"
+
+    public var isGate: Bool { isExternalWait && workflow?.ref.hasPrefix(Self.gateRef) == true }
+}
+
+extension TaskRecord {
+    public var awaitsGroup: Bool { status == .blocked && spec.join?.group != nil && !hasGroupWaitEnded }
+
+    /// It waits for its group no longer.
+    mutating func endGroupWait(_ at: Timestamp) {
+        guard awaitsGroup else { return }
+        hasGroupWaitEnded = true
+        guard dependencyState == .satisfied, !staysBlocked else { return }
+        status = due == nil ? .pending : .scheduled
+        history.append(TaskHistory.Step(kind: .released, at: at, run: run, due: due))
+    }
+}
+
+extension Bound {
+    public static let parentPage = Bound(count: Limits.pageTasks, bytes: 2 << 20)
+}

@@ -1,0 +1,92 @@
+public import ApusPrimitives
+
+/// What came of more tasks for a workflow that is open.
+public enum ExtensionDecision: UInt8, Hashable, Sendable, CaseIterable {
+    case done = 1
+    /// This node does not own it.
+    case unknown
+    /// It fails, is to be cancelled, or has ended all its steps: nothing more is begun.
+    case closed
+    /// The node has no capacity now, or the workflow is changing: a later request may succeed.
+    case full
+    /// A task of it is called so already.
+    case duplicateRef
+    /// It would have too many steps or groups.
+    case tooLarge
+}
+
+/// Adding tasks to a workflow while it runs: what a step of it finds out may be what has to be done. As long as a step has not
+/// ended the workflow does not, so an executor that runs one can add to it.
+///
+/// A ref is given once: a handler that adds the same tasks again, since an answer was lost or an attempt is made again, adds
+/// nothing. What a deposed primary had accepted, and could not commit, is not adopted: its client was told nothing, and
+/// asks again.
+extension TaskOwner {
+    /// All of them or none. With none at all, what was added before is only awaited, whether or not more can be.
+    ///
+    /// - Parameters:
+    ///   - isLastPart: completes the step `(more)` in the same turn, before any of these steps can fail and cancel it.
+    ///   - request: `accepted(request)` follows once they are committed, if it is `done`.
+    public mutating func extendWorkflow(
+        _ root: TaskID, _ specs: [TaskSpec], ids: [TaskID], isLastPart: Bool = false, request: UInt64, at now: Instant,
+        timestamp: Timestamp
+    ) -> ExtensionDecision {
+        guard let index = index(of: root), let record = ledgers[index].primary.state[root], record.spec.isWorkflow
+        else {
+            return .unknown
+        }
+        guard !specs.isEmpty || isLastPart else {
+            ledgers[index].primary.whenCommitted(.accepted(request: request))
+            return .done
+        }
+        // After a failover not all refs are known yet, and during a retry not all steps have been restarted.
+        guard ledgers[index].recoveryScan == nil, !record.isRestartingSteps else { return .full }
+        let members = members(of: record, in: index)
+        let gate =
+            isLastPart ? members.first { $0.spec.workflow?.ref == TaskSpec.gateRef && $0.status != .completed } : nil
+        guard gate?.status.isFinal != true else { return .closed }
+        if !specs.isEmpty {
+            if let rejection = rejection(toAdd: specs, to: record, members, in: index) { return rejection }
+            let saga = members.compactMap(\.spec.saga).max { $0.rawValue < $1.rawValue }
+            let acceptances = zip(ids, specs).map { id, spec in
+                var spec = spec
+                spec.saga = saga ?? spec.saga
+                return Acceptance(id: id, spec: spec, at: now)
+            }
+            acceptAtomically(acceptances, in: index)
+            // Its group may be over already.
+            if specs.contains(where: { $0.join != nil }) { dirtyWorkflows.insert(root) }
+            meters.recordArrivals(specs, at: now)
+        }
+        if let gate {
+            let token = FencingToken(run: gate.run, term: Term(0), attempt: 1)
+            let end = endTime(of: gate, in: index, timestamp)
+            self.record(
+                .completed(gate.id, token, result: .inline(Array("null".utf8)), by: me.name, at: end), in: index,
+                then: .ended(gate.id))
+        }
+        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        return .done
+    }
+
+    private func rejection(toAdd specs: [TaskSpec], to record: TaskRecord, _ members: [TaskRecord], in index: Int)
+        -> ExtensionDecision?
+    {
+        let root = record.id
+        let groups = ledgers[index].workflows[root]?.groups ?? []
+        let parts = members.compactMap(\.spec.workflow)
+        guard !record.status.isFinal, record.failedBy == nil, !record.isCancelRequested,
+            parts.allSatisfy(\.isStep),
+            members.contains(where: { !$0.status.isFinal }) || groups.contains(where: \.hasUnfinishedSteps)
+        else { return .closed }
+        let grouped = specs.compactMap(\.group)
+        guard groups.reduce(grouped.count, { $0 + $1.members.count }) <= Limits.groupedSteps,
+            Set(grouped + groups.map(\.name)).count <= Limits.workflowGroups,
+            members.count + specs.count - grouped.count <= Limits.workflowTasks
+        else { return .tooLarge }
+        guard countWithinCapacity(specs) == specs.count, !ledgers[index].primary.isCongested else { return .full }
+        let refs = Set(parts.map(\.ref))
+        let isFree = { (ref: String) in !refs.contains(ref) && groups.allSatisfy { $0.stepID(forRef: ref) == nil } }
+        return specs.allSatisfy { $0.workflow.map { isFree($0.ref) } ?? false } ? nil : .duplicateRef
+    }
+}

@@ -1,0 +1,102 @@
+/// A heap of small numbers, each with a key that may change: the least first; O(log n) for every change.
+///
+/// It takes room for what is in it only, however large the numbers are.
+struct IndexedHeap<Key: Comparable & Sendable>: Sendable {
+    private struct Entry: Sendable {
+        var key: Key
+        let cell: Int32
+    }
+
+    private var heap: [Entry] = []
+    /// Where in `heap` each cell stands.
+    private var positions: [Int32: Int32] = [:]  // Bound: `heap`.
+
+    /// The cell with the least key.
+    var first: Int? { heap.first.map { Int($0.cell) } }
+    var minimumKey: Key? { heap.first?.key }
+    var isEmpty: Bool { heap.isEmpty }
+    var count: Int { heap.count }
+
+    /// Nil: it is not in the heap.
+    func key(of cell: Int) -> Key? { positions[Int32(cell)].map { heap[Int($0)].key } }
+
+    /// Puts it in, or changes its key.
+    mutating func set(_ cell: Int, to key: Key) {
+        let entry = Entry(key: key, cell: Int32(cell))
+        guard let position = positions[entry.cell] else {
+            heap.append(entry)
+            return siftUp(heap.count - 1)
+        }
+        let isLess = key < heap[Int(position)].key
+        heap[Int(position)] = entry
+        if isLess { siftUp(Int(position)) } else { siftDown(Int(position)) }
+    }
+
+    mutating func remove(_ cell: Int) {
+        guard let found = positions.removeValue(forKey: Int32(cell)) else { return }
+        let (position, last) = (Int(found), heap.removeLast())
+        guard position < heap.count else { return }
+        let isLess = last.key < heap[position].key
+        heap[position] = last
+        if isLess { siftUp(position) } else { siftDown(position) }
+    }
+
+    private mutating func siftUp(_ start: Int) {
+        let entry = heap[start]
+        var position = start
+        while position > 0, entry.key < heap[(position - 1) / 2].key {
+            heap[position] = heap[(position - 1) / 2]
+            positions[heap[position].cell] = Int32(position)
+            position = (position - 1) / 2
+        }
+        heap[position] = entry
+        positions[entry.cell] = Int32(position)
+    }
+
+    private mutating func siftDown(_ start: Int) {
+        let entry = heap[start]
+        var position = start
+        while true {
+            var child = 2 * position + 1
+            guard child < heap.count else { break }
+            if child + 1 < heap.count, heap[child + 1].key < heap[child].key { child += 1 }
+            guard heap[child].key < entry.key else { break }
+            heap[position] = heap[child]
+            positions[heap[position].cell] = Int32(position)
+            position = child
+        }
+        heap[position] = entry
+        positions[entry.cell] = Int32(position)
+    }
+}
+
+/// Things with small numbers, which are given away and used again.
+struct Slab<Value: Sendable>: Sendable {
+    private var values: [Value?] = []
+    private var free: [Int] = []
+
+    mutating func insert(_ value: Value) -> Int {
+        if let cell = free.popLast() {
+            values[cell] = value
+            return cell
+        }
+        values.append(value)
+        return values.count - 1
+    }
+
+    mutating func remove(_ cell: Int) {
+        values[cell] = nil
+        free.append(cell)
+    }
+
+    /// In place, and nothing where there is nothing.
+    mutating func update<Result>(_ cell: Int, _ change: (inout Value) -> Result) -> Result? {
+        guard values[cell] != nil else { return nil }
+        // Taken out meanwhile: a second reference would copy it.
+        guard var value = values[cell].take() else { return nil }
+        defer { values[cell] = value }
+        return change(&value)
+    }
+
+    subscript(cell: Int) -> Value? { values[cell] }
+}

@@ -1,0 +1,282 @@
+public import ApusPrimitives
+
+/// Converts the whole content of an orphaned replica into entries that other ledgers can adopt.
+///
+/// A replica is *orphaned* if its ledger was abandoned because all listed replicas were lost, or if a forced view
+/// omitted the replica and the ledger has a different history by now. The node that holds the replica offers all of it
+/// to the remaining ledgers.
+///
+/// - A ledger skips a task that it already has.
+/// - A finished task is offered with its outcome. Finished workflows are not offered, because the adopting ledger would
+///   decide their outcome again, and might repeat their compensations.
+/// - An at-most-once task that is unfinished in this replica may have started since, so it is failed. So is an
+///   unfinished task whose idempotency key now belongs to another task.
+/// - An outcome moves together with the task that delivers its webhook, because the new owner would otherwise create a
+///   second delivery.
+/// - A task with a key is left out if this process accepted it but could not commit it. Its client was told to retry,
+///   so the key may belong to another task by now.
+/// - The groups of a workflow are adopted in parts. A placeholder step (a *gate*) keeps the workflow open until the
+///   last part arrives.
+/// - Checkpoints and waits are not adopted, so a task that had them starts from the beginning.
+///
+/// Lookups return 503 instead of 404 for 15 s after a ledger is abandoned, and while a member is offering the task.
+public struct OrphanedCopy: Sendable {
+    /// What is adopted together.
+    public struct Item: Sendable {
+        /// Of the task, or of the workflow that it is about.
+        public var id: TaskID
+        public var spec: TaskSpec
+        public var events: [LedgerEvent]
+
+        fileprivate var cost: Int { events.reduce(0) { $0 + $1.cost } }
+    }
+
+    /// Accepted here, and nobody was told.
+    private var unconfirmed: Set<TaskID> = []  // Bound: tasks of the ledger.
+    private var areUnconfirmedKnown = false
+    /// Up to which entry they were looked for.
+    private var scannedSequence: UInt64 = 0
+    /// The steps of each workflow that is open.
+    private var steps: [TaskID: [TaskID]] = [:]  // Bound: tasks of the ledger.
+    private var areStepsKnown = false
+    private var last: TaskID?
+    private var isScanComplete = false
+    /// What did not fit any more, the next one last.
+    private var pendingItems: [Item] = []
+
+    public var isDone: Bool { isScanComplete && pendingItems.isEmpty }
+
+    public init() {}
+
+    /// The part of the cluster's keys whose home is to have a task when the task's own ledger is none any more: all nodes choose the
+    /// same one.
+    public static func shard(of id: TaskID, _ spec: TaskSpec) -> KeyShard {
+        spec.homeShard ?? KeyShard(of: "\(id)", in: .idempotency)
+    }
+
+    /// An idempotency key that stands for a task which was taken in from another ledger: a second copy of that ledger may come
+    /// long after, when the task is forgotten. It belongs to the shard by which the task was taken in, and moves with that.
+    public static func adoptionMarker(of id: TaskID, in shard: KeyShard) -> KeyName {
+        KeyName(key: "\(markerPrefix)\(id)", orderingKey: lanes[Int(shard.rawValue)])
+    }
+
+    /// Of what the copy of a ledger may have missed (`TaskOwner.markMissed`).
+    static func missedRangeMarker(of ledger: LedgerID) -> KeyName { KeyName(key: "\(markerPrefix)missed/\(ledger)") }
+
+    /// Of a ledger that waits for more of a backup (`TaskOwner.awaitsRestoredParents`).
+    static func restoreMarker(of ledger: LedgerID) -> KeyName { KeyName(key: "\(markerPrefix)restoring/\(ledger)") }
+
+    static func isMarker(_ name: KeyName) -> Bool { name.key.hasPrefix(markerPrefix) }
+
+    private static let markerPrefix = TaskSpec.reservedKeyPrefix + "bequest/"
+
+    /// An ordering key of each shard, which no client may use.
+    private static let lanes: [String] = {
+        var lanes: [KeyShard: String] = [:]
+        var number = 0
+        while lanes.count < Limits.keyShards {
+            let lane = "\(markerPrefix)\(number)"
+            let shard = KeyShard(of: lane, in: .ordering)
+            if lanes[shard] == nil { lanes[shard] = lane }
+            number += 1
+        }
+        return lanes.sorted { $0.key < $1.key }.map(\.value)
+    }()
+
+    /// What comes next, as one part: perhaps nothing, though more follows. Goes through so many tasks at most.
+    public mutating func nextItems(
+        of copy: LedgerCopy, tasks limit: Int, within bound: Bound = .offer, at now: Timestamp
+    ) -> [Item] {
+        var items: [Item] = []
+        var budget = bound.budget
+        var remaining = limit
+        while !budget.isFull {
+            if let item = pendingItems.last {
+                guard budget.reserve(item.cost, count: item.events.count) else { break }
+                pendingItems.removeLast()
+                items.append(item)
+            } else if remaining > 0, !areUnconfirmedKnown {
+                remaining -= collectUnconfirmed(in: copy, limit: remaining)
+            } else if remaining > 0, !isScanComplete {
+                remaining -= 1
+                scanRecord(copy.state.tasks.next(after: last), of: copy, now)
+            } else {
+                break
+            }
+        }
+        return items
+    }
+
+    /// Returns how many entries it went through.
+    private mutating func collectUnconfirmed(in copy: LedgerCopy, limit: Int) -> Int {
+        let start = scannedSequence
+        guard let entries = copy.unconfirmedEntries(after: &scannedSequence, limit: limit) else {
+            areUnconfirmedKnown = true
+            return 0
+        }
+        for entry in entries {
+            switch entry.event {
+            case .accepted(let acceptance): unconfirmed.insert(acceptance.id)
+            case .acceptedTogether(let acceptances): if let first = acceptances.first { unconfirmed.insert(first.id) }
+            default: break
+            }
+        }
+        return Int(min(scannedSequence - start, UInt64(limit)))
+    }
+
+    private mutating func scanRecord(_ record: TaskRecord?, of copy: LedgerCopy, _ now: Timestamp) {
+        last = record?.id
+        guard let record else {
+            isScanComplete = areStepsKnown
+            areStepsKnown = true
+            return
+        }
+        if !areStepsKnown {
+            if let part = record.spec.workflow, part.isStep { steps[part.workflow, default: []].append(record.id) }
+        } else if record.spec.homeShard != nil, unconfirmed.contains(record.id) {
+            return
+        } else if record.spec.workflow != nil {
+            pendingItems = workflowItems(of: record, in: copy, now).reversed()
+        } else if !Self.isOfferedWithSourceTask(record, in: copy) {
+            let events = [.accepted(Acceptance(record))] + Self.outcomeEvents(of: record, in: copy, now)
+            pendingItems = [Item(id: record.id, spec: record.spec, events: events)]
+        }
+    }
+
+    /// Whether it tells of the end of a task that is bequeathed as well.
+    private static func isOfferedWithSourceTask(_ record: TaskRecord, in copy: LedgerCopy) -> Bool {
+        guard record.spec.isDelivery,
+            let label = record.spec.metadata.first(where: { $0.key == TaskSpec.deliveryLabel }),
+            let source = TaskID(label.value).flatMap({ copy.state[$0] }), source.hasCallbackDelivery,
+            source.deliveryID == record.id
+        else { return false }
+        guard let part = source.spec.workflow else { return true }
+        return part.isStep && copy.state[part.workflow]?.status.isFinal == false
+    }
+
+    /// Its end, and the delivery that tells of it with what became of that. Of a task that is open: how many nodes were lost with it,
+    /// since it may have been the cause.
+    private static func outcomeEvents(of record: TaskRecord, in copy: LedgerCopy, _ now: Timestamp) -> [LedgerEvent] {
+        guard let end = finalEvent(of: record, at: now) else {
+            let losses = Int(record.interruptionsSinceProgress) + (record.lease?.isStarted == true ? 1 : 0)
+            return Array(
+                repeating: .interrupted(record.id, .inLostLedger, isBlamed: true, at: now),
+                count: min(losses, Int(Limits.poisonInterruptions) - 1))
+        }
+        guard record.hasCallbackDelivery, let delivery = record.deliveryID.flatMap({ copy.state[$0] }) else {
+            return [end]
+        }
+        return [end, .callbackCreated(record.id, Acceptance(delivery))]
+            + [Self.finalEvent(of: delivery, at: now)].compactMap(\.self)
+    }
+
+    /// The workflow with its steps and what has failed of them; then each success by itself, since results may be large.
+    ///
+    /// A step that may start only once would start again before its success arrives, so that comes with the workflow. Where it would
+    /// make the part too large for a request, its end is told without the result. What has failed beyond that comes by itself, too.
+    ///
+    /// Steps of groups follow in parts of their own. Until the last one a gate keeps the workflow from deciding without them.
+    private func workflowItems(of root: TaskRecord, in copy: LedgerCopy, _ now: Timestamp) -> [Item] {
+        guard root.spec.isWorkflow, !root.status.isFinal else { return [] }
+        let steps = (steps[root.id] ?? []).compactMap { copy.state[$0] }
+        let gate = Self.gateStep(of: root)
+        let (named, grouped) = (
+            steps.filter { $0.spec.group == nil && $0.id != gate.id }, steps.filter { $0.spec.group != nil }
+        )
+        var parts = Self.eventBatches(
+            accepting: ([root] + named).map { Acceptance($0) } + (grouped.isEmpty ? [] : [gate]), named, in: copy, now)
+        for some in grouped.parts(within: .groupAdoption, cost: \.spec.cost) {
+            parts += Self.eventBatches(accepting: some.map { Acceptance($0) }, Array(some), in: copy, now)
+        }
+        if !grouped.isEmpty, let placeholderNode = NodeName("rescue") {
+            parts.append([
+                .completed(gate.id, .inLostLedger, result: .inline(Array("null".utf8)), by: placeholderNode, at: now)
+            ])
+        }
+        return parts.map { Item(id: root.id, spec: root.spec, events: $0) }
+    }
+
+    /// Every copy makes the same one.
+    private static func gateStep(of root: TaskRecord) -> Acceptance {
+        var spec = TaskSpec(type: TaskSpec.waitType)
+        spec.workflow = WorkflowPart(workflow: root.id, ref: TaskSpec.gateRef + " rescued", role: .step)
+        let id = TaskID(after: root.id, run: 0, endedAt: root.id.createdAt)
+        return Acceptance(id: id, spec: spec, enqueuedAt: root.enqueuedAt, due: nil, expires: nil)
+    }
+
+    private static func eventBatches(
+        accepting tasks: [Acceptance], _ steps: [TaskRecord], in copy: LedgerCopy, _ now: Timestamp
+    ) -> [[LedgerEvent]] {
+        var parts: [[LedgerEvent]] = [[.acceptedTogether(tasks)]]
+        var budget = Bound.workflowAdoption.budget
+        _ = budget.reserve(parts[0][0].cost)
+        for step in steps {
+            let outcome = Self.outcomeEvents(of: step, in: copy, now)
+            guard let end = outcome.first else { continue }
+            let isAtMostOnce = step.spec.delivery == .atMostOnce
+            if end.isUnsuccessfulOutcome || !step.status.isFinal || isAtMostOnce || step.spec.group != nil,
+                budget.reserve(outcome.reduce(0) { $0 + $1.cost }, count: outcome.count)
+            {
+                parts[0] += outcome
+            } else if isAtMostOnce {
+                parts[0].append(
+                    Self.interruptionFailure(
+                        step, "the task's result was too large to recover from the remaining replica", now)
+                )
+            } else {
+                parts.append(outcome)
+            }
+        }
+        return parts
+    }
+
+    /// As that of a first run, which it is to those who adopt it.
+    private static func finalEvent(of record: TaskRecord, at now: Timestamp) -> LedgerEvent? {
+        let end = record.finishedAt ?? now
+        let token = FencingToken(
+            run: 1, term: record.finalToken?.term ?? Term(0), attempt: record.finalToken?.attempt ?? 0)
+        switch record.status {
+        case .completed:
+            guard let result = record.result, let worker = record.worker else { return nil }
+            return .completed(record.id, token, result: result, by: worker, at: end)
+        case .failed:
+            guard let failure = record.failure else { return nil }
+            return .failed(record.id, token, failure, by: record.worker, at: end)
+        case .cancelled: return .cancelled(record.id, at: end)
+        case .expired: return .expired(record.id, at: end)
+        case .scheduled, .blocked, .pending, .processing:
+            guard record.spec.delivery == .atMostOnce else { return nil }
+            return interruptionFailure(
+                record, "this at-most-once task may already have run; every replica that could confirm it was lost", now
+            )
+        }
+    }
+
+    private static func interruptionFailure(_ record: TaskRecord, _ message: String, _ now: Timestamp) -> LedgerEvent {
+        let failure = TaskFailure(type: "interrupted", message: message, isRetryable: false)
+        let token = FencingToken(
+            run: 1, term: record.finalToken?.term ?? Term(0), attempt: record.finalToken?.attempt ?? 0)
+        return .failed(record.id, token, failure, by: nil, at: now)
+    }
+}
+
+extension Acceptance {
+    /// As it was accepted, or as a client has changed it since.
+    fileprivate init(_ record: TaskRecord) {
+        self.init(
+            id: record.id, spec: record.spec, enqueuedAt: record.enqueuedAt,
+            due: record.status == .scheduled ? record.due : nil, expires: record.expires)
+    }
+}
+
+extension FencingToken {
+    /// Of attempts in a ledger that is none any more: they count, and decide nothing.
+    static let inLostLedger = FencingToken(run: 1, term: Term(0), attempt: 0)
+}
+
+extension Bound {
+    /// Events of a workflow that are adopted together: they are one message. A thousand steps may need one more each.
+    fileprivate static let workflowAdoption = Bound(count: 1024, bytes: Limits.frameBytes * 3 / 4)
+    /// Steps of groups that come together: each may need three events more.
+    fileprivate static let groupAdoption = Bound(count: 250, bytes: Limits.frameBytes / 4)
+}

@@ -1,0 +1,149 @@
+import ApusPrimitives
+
+/// Why a view is refused.
+public enum ViewError: Error, Hashable, Sendable, CustomStringConvertible {
+    /// It breaks an invariant of `View`.
+    case malformed(String)
+    /// It cannot follow the view that it claims to follow.
+    case illegalChange(String)
+
+    public var description: String {
+        switch self {
+        case .malformed(let what): "invalid cluster configuration: \(what)"
+        case .illegalChange(let what): "invalid change to the cluster configuration: \(what)"
+        }
+    }
+}
+
+extension View {
+    /// Throws unless the invariants hold. For every view that comes from a peer or from a disk.
+    public func validate() throws(ViewError) {
+        func require(_ holds: Bool, _ what: @autoclosure () -> String) throws(ViewError) {
+            guard holds else { throw .malformed(what()) }
+        }
+        func isSortedByName(_ holders: [StoreHolder]) -> Bool {
+            zip(holders, holders.dropFirst()).allSatisfy { $0.name < $1.name }
+        }
+
+        try require(number >= 1, "the configuration version must be at least 1")
+        try require(members.count <= Limits.members, "too many members (\(members.count))")
+        try require(
+            zip(members, members.dropFirst()).allSatisfy { $0.id.name < $1.id.name }, "members are not sorted by name")
+        try require((1...Limits.voters).contains(voters.count), "invalid voter count (\(voters.count))")
+        try require(isSortedByName(voters), "voters are not sorted by name")
+        for voter in voters {
+            try require(
+                member(voter.name)?.voter == voter,
+                "voter \(voter) does not match the name and data directory of any member")
+        }
+        try require(
+            tieMarker == nil || voters.count == 2,
+            "the Redis tiebreaker requires exactly 2 voters, found \(voters.count)"
+        )
+        try require(exits.count <= Limits.members, "too many departed nodes (\(exits.count))")
+        try require(zip(exits, exits.dropFirst()).allSatisfy { $0 < $1 }, "departed nodes are not sorted")
+        try require(exits.allSatisfy { member($0) == nil }, "a current member is listed as departed")
+        try require(ledgers.count <= Limits.ledgers, "too many ledgers (\(ledgers.count))")
+        try require(
+            zip(ledgers, ledgers.dropFirst()).allSatisfy { $0.id < $1.id },
+            "ledgers (task partitions) are not sorted by ID")
+        try require(nextLedger.rawValue >= 1, "the next ledger (task partition) ID must be at least L1")
+        for ledger in ledgers {
+            try require(
+                ledger.id.rawValue >= 1 && ledger.id < nextLedger,
+                "task partition ID \(ledger.id) must be at least L1 and below the next unused ID \(nextLedger)")
+            try require(ledger.term >= .first, "task partition \(ledger.id) has invalid ownership epoch \(ledger.term)")
+            try require(
+                ledger.backups.count < Limits.replicas,
+                "task partition \(ledger.id) has too many replicas (\(ledger.backups.count))")
+            try require(
+                isSortedByName(ledger.backups), "the replicas of task partition \(ledger.id) are not sorted by name")
+            try require(
+                ledger.backups.allSatisfy { $0.name != ledger.primary.name },
+                "the owner of task partition \(ledger.id) is also listed as its replica")
+        }
+        try require(shards.count == Limits.keyShards, "invalid key shard count (\(shards.count))")
+        if ledgers.isEmpty {
+            try require(shards.allSatisfy { $0.rawValue == 0 }, "a key shard belongs to an unlisted ledger")
+        } else {
+            let listed = Set(ledgers.map(\.id))
+            try require(shards.allSatisfy(listed.contains), "a key shard belongs to an unlisted ledger")
+            for move in moves {
+                let isMove = listed.contains(move.to) && shards[Int(move.shard.rawValue)] != move.to
+                try require(isMove, "a key shard is moving to its current ledger (task partition) or to an unknown one")
+            }
+        }
+        try require(
+            !ledgers.isEmpty || moves.isEmpty, "a key shard move is planned, but there are no ledgers (task partitions)"
+        )
+        try require(
+            zip(moves, moves.dropFirst()).allSatisfy { $0.shard < $1.shard }, "key shard moves are not sorted by shard")
+        try settings.validate()
+        try require(losses.count <= Limits.lostLedgers, "too many lost task partitions (\(losses.count))")
+    }
+
+    /// Throws unless this view may be proposed after `previous`: the rules that safety rests on, for any proposer.
+    ///
+    /// A ledger's term never falls, and rises when its primary changes or was restarted; a takeover lists only replicas
+    /// that `previous` listed; numbers of ledgers are never used again. A founder changes only where another one had taken over, and
+    /// to the new primary. In a forced view every term rises by the jump
+    /// of the view's number, and the numbers of new ledgers leave a gap.
+    public func validate(after previous: View) throws(ViewError) {
+        func require(_ holds: Bool, _ what: @autoclosure () -> String) throws(ViewError) {
+            guard holds else { throw .illegalChange(what()) }
+        }
+        try validate()
+        try require(
+            cluster == previous.cluster, "the new configuration has a different cluster ID than the current one")
+        let isForced = isForced(after: previous)
+        for (shard, ledger) in previous.shards.enumerated() where shards[shard] != ledger && self.ledger(ledger) != nil
+        {
+            let isPlanned = previous.moves.contains { Int($0.shard.rawValue) == shard && $0.to == shards[shard] }
+            try require(isPlanned, "key shard \(shard) moved to another task partition unexpectedly")
+        }
+        try require(
+            number == previous.number &+ 1 || isForced,
+            "version \(number) cannot directly follow version \(previous.number)")
+        let (firstNew, overflow) = previous.nextLedger.rawValue.addingReportingOverflow(
+            isForced ? Limits.forcedLedgerJump : 0)
+        try require(
+            !overflow && nextLedger.rawValue >= firstNew,
+            "the next ledger (task partition) ID decreased, or did not skip ahead in a forced recovery")
+        try require(
+            exits.allSatisfy { previous.member($0) != nil }, "a node is listed as departed but was never a member")
+        for ledger in ledgers {
+            guard let before = previous.ledger(ledger.id) else {
+                try require(ledger.id.rawValue >= firstNew, "task partition ID \(ledger.id) may have been used before")
+                try require(
+                    ledger.backups.isEmpty, "new task partition \(ledger.id) lists replicas that have no data yet")
+                continue
+            }
+            let isSuccession =
+                ledger.term > before.term && ledger.founder == ledger.primary && before.primary != before.founder
+            try require(
+                ledger.founder == before.founder || isSuccession,
+                "the original owner of task partition \(ledger.id) changed")
+            if isForced {
+                let jump = number &- previous.number
+                try require(
+                    ledger.term.rawValue &- before.term.rawValue == jump,
+                    "the ownership epoch of task partition \(ledger.id) did not skip ahead in a forced recovery")
+            }
+            if ledger.term == before.term {
+                try require(
+                    ledger.primary == before.primary,
+                    "the owner of task partition \(ledger.id) changed without a new ownership epoch")
+                let process = previous.member(before.primary.name)?.id
+                try require(
+                    !isAvailable(ledger) || member(ledger.primary.name)?.id == process,
+                    "the owner of task partition \(ledger.id) restarted without a new ownership epoch")
+            } else {
+                try require(ledger.term > before.term, "the ownership epoch of task partition \(ledger.id) decreased")
+                let listed = before.replicas
+                try require(
+                    ledger.replicas.allSatisfy(listed.contains),
+                    "the failover of task partition \(ledger.id) names a node that was not one of its replicas")
+            }
+        }
+    }
+}

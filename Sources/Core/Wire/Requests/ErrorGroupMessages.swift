@@ -1,0 +1,138 @@
+public import ApusPrimitives
+public import ApusTaskLedger
+
+/// The errors of an owner's tasks that fit a `ListRequest`.
+public struct ErrorsReply: LedgerCoveringReply, Hashable {
+    public var groups: ErrorGroups
+    public var covered: Set<LedgerID>?
+
+    public init(groups: ErrorGroups, covered: Set<LedgerID>? = nil) {
+        self.groups = groups
+        self.covered = covered
+    }
+}
+
+extension ByteWriter {
+    public mutating func writeErrorsReply(_ value: ErrorsReply) {
+        writeVarint(value.groups.ungrouped)
+        writeArray(value.groups.groups) { $0.writeErrorGroup($1) }
+        writeCoveredLedgers(1, value.covered)
+    }
+
+    private mutating func writeErrorGroup(_ group: ErrorGroup) {
+        writeUInt32(group.id.rawValue)
+        writeString(group.taskType)
+        writeTruncatedString(group.type, upTo: Limits.nameBytes)
+        writeTruncatedString(group.cause, upTo: Limits.causeBytes)
+        writeOptional(group.location) { $0.writeTruncatedString($1, upTo: Limits.fullSourceLocationBytes) }
+        writeTaskID(group.sample)
+        writeTimestamp(group.first)
+        writeTimestamp(group.last)
+        for count in [group.failed, group.retrying, group.attempts] { writeVarint(count) }
+        writeArray(group.minutes.sorted { $0.key < $1.key }) { writer, minute in
+            writer.writeVarint(UInt64(truncatingIfNeeded: minute.key))
+            writer.writeVarint(minute.value)
+        }
+        writeArray(group.versions.sorted()) { $0.writeTruncatedString($1, upTo: Limits.errorLocationBytes) }
+        writeArray(group.queues.sorted()) { $0.writeString($1) }
+        endFields()
+    }
+
+    public mutating func writeStalledKeys(_ value: StalledKeys) {
+        writeVarint(value.total)
+        writeArray(value.keys) { writer, key in
+            writer.writeTaskRecord(key.head)
+            writer.writeVarint(key.waiting)
+            writer.writeDuration(key.age)
+            writer.endFields()
+        }
+    }
+
+    public mutating func writeTaskCounts(_ value: TaskCounts) { for count in value.values { writeVarint(count) } }
+
+    mutating func writeWaitingTasks(_ value: WaitingTasks) {
+        writeString(value.queue)
+        writeOptional(value.type) { $0.writeString($1) }
+        writeUInt8(value.reason.rawValue)
+        writeVarint(value.count)
+    }
+}
+
+extension ByteReader {
+    public mutating func readErrorsReply() throws(WireError) -> ErrorsReply {
+        var groups = ErrorGroups()
+        groups.ungrouped = try readVarint()
+        for _ in 0..<(try readCount(upTo: Limits.errorGroups, "groups")) { groups.add(try readErrorGroup()) }
+        return ErrorsReply(groups: groups, covered: try readTrailingCoveredLedgers())
+    }
+
+    private mutating func readErrorGroup() throws(WireError) -> ErrorGroup {
+        var group = ErrorGroup(
+            id: ErrorGroupID(rawValue: try readUInt32()), taskType: try readString(upTo: Limits.nameBytes, "task type"),
+            type: try readString(upTo: Limits.nameBytes, "error"),
+            cause: try readString(upTo: Limits.causeBytes, "cause"),
+            location: try readOptional { reader throws(WireError) in
+                try reader.readString(upTo: Limits.fullSourceLocationBytes, "place")
+            },
+            sample: try readTaskID(), first: try readTimestamp(), last: try readTimestamp())
+        (group.failed, group.retrying, group.attempts) = (try readVarint(), try readVarint(), try readVarint())
+        for _ in 0..<(try readCount(upTo: Limits.errorMinutes, "minutes")) {
+            let minute = Int64(truncatingIfNeeded: try readVarint())
+            group.minutes[minute] = try readVarint()
+        }
+        for _ in 0..<(try readCount(upTo: Limits.namesPerGroup, "versions")) {
+            group.versions.insert(try readString(upTo: Limits.errorLocationBytes, "version"))
+        }
+        group.queues = try readGroupNames()
+        try skipFields()
+        return group
+    }
+
+    public mutating func readStalledKeys() throws(WireError) -> StalledKeys {
+        let total = try readVarint()
+        let keys = try readArray(upTo: Limits.stalledKeys, "stalled keys") { reader throws(WireError) in
+            let key = StalledKey(
+                head: try reader.readTaskRecord(), waiting: try reader.readVarint(), age: try reader.readDuration())
+            try reader.skipFields()
+            return key
+        }
+        var stalled = StalledKeys()
+        stalled.add(keys, total: total)
+        return stalled
+    }
+
+    public mutating func readTaskCounts() throws(WireError) -> TaskCounts {
+        var counts = TaskCounts()
+        for status in 0..<UInt8(TaskCounts.statuses) { counts[status] = try readVarint() }
+        return counts
+    }
+
+    mutating func readWaitReason() throws(WireError) -> WaitReason {
+        guard let reason = WaitReason(rawValue: try readUInt8()) else { throw .invalid("reason of waiting") }
+        return reason
+    }
+
+    mutating func readWaitingTasks() throws(WireError) -> WaitingTasks {
+        WaitingTasks(
+            queue: try readString(upTo: Limits.nameBytes, "queue"),
+            type: try readOptional { reader throws(WireError) in
+                try reader.readString(upTo: Limits.nameBytes, "task type")
+            },
+            reason: try readWaitReason(), count: try readVarint())
+    }
+
+    /// The fields that end a message or a record, if the only one is a ledger's counts of what it has forgotten.
+    mutating func readTrailingTaskCounts() throws(WireError) -> TaskCounts {
+        var counts = TaskCounts()
+        try readFields(isLast: true) { reader, number throws(WireError) in
+            if number == 1 { counts = try reader.readTaskCounts() }
+            return number == 1
+        }
+        return counts
+    }
+}
+
+extension Limits {
+    /// A file, a line and a function.
+    fileprivate static let fullSourceLocationBytes = 3 * errorLocationBytes
+}

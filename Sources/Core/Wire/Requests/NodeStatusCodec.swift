@@ -1,0 +1,283 @@
+public import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+
+extension ByteWriter {
+    public mutating func writeNodeStatus(_ value: NodeStatus) {
+        writeNodeID(value.node)
+        writeUInt64(value.viewNumber)
+        writeUInt64(value.viewDigest)
+        writeLoadDigest(value.load)
+        writeVarint(UInt64(value.slotCount))
+        writeArray(value.busy) { writer, slot in
+            writer.writeVarint(UInt64(slot.index))
+            writer.writeTaskID(slot.task)
+            writer.writeString(slot.taskType)
+            writer.writeString(slot.queue)
+            writer.writeLedgerID(slot.ledger)
+            writer.writeTimestamp(slot.since)
+        }
+        writeArray(value.taskTypes) { $0.writeString($1) }
+        for counter in [
+            value.completed, value.failed, value.duplicatesDiscarded, value.stolen, value.unwrittenResults,
+        ] { writeVarint(counter) }
+        writeOptional(value.isRegistryConnected) { $0.writeBool($1) }
+        writeArray(value.ledgers) { writer, ledger in
+            writer.writeLedgerID(ledger.id)
+            writer.writeVarint(ledger.unfinished)
+        }
+        writeArray(value.queues) { writer, queue in
+            writer.writeString(queue.name)
+            writer.writeArray(queue.counts) { $0.writeVarint($1) }
+            writer.writeOptional(queue.oldestAge) { $0.writeDuration($1) }
+            writer.writeOptional(queue.statistics) { writer, statistics in
+                writer.writeVarint(statistics.arrivals)
+                writer.writeVarint(statistics.completions)
+                writer.writeArray(statistics.waits.counts) { $0.writeVarint(UInt64($1)) }
+                writer.writeArray(statistics.runs.counts) { $0.writeVarint(UInt64($1)) }
+                writer.writeDuration(statistics.span)
+            }
+        }
+        writeArray(value.failovers) { $0.writeFailover($1) }
+        writeVarint(value.disk.journalBytes)
+        writeBool(value.disk.isFull)
+        writeTruncatedString(value.disk.sync, upTo: Limits.nameBytes)
+        writeOptional(value.disk.sinceSync) { $0.writeDuration($1) }
+        writeDuration(value.disk.worstSync)
+        writeBool(value.readiness.mayStart)
+        writeBool(value.readiness.reachesMajority)
+        writeOptional(value.readiness.notReadyReason) { $0.writeTruncatedString($1, upTo: Limits.reasonBytes) }
+        for counter in [value.deadLetters.count, value.deadLetters.bytes, value.deadLetters.dropped] {
+            writeVarint(counter)
+        }
+        writeOptional(value.deadLetters.oldest) { $0.writeTimestamp($1) }
+        let retention = value.retention
+        for counter in [retention.outcomes, retention.outcomeBytes, retention.evicted, retention.queuedBytes] {
+            writeVarint(counter)
+        }
+        writeField(1, value.turns) { writer, turns in
+            writer.writeDuration(turns.p999)
+            writer.writeDuration(turns.longest)
+            writer.writeDuration(turns.p999Work)
+            writer.writeDuration(turns.longestWork)
+        }
+        writeField(2, value.breakers, unless: []) { writer, breakers in
+            writer.writeArray(breakers) { writer, breaker in
+                writer.writeString(breaker.taskType)
+                writer.writeOptional(breaker.cooldown) { $0.writeDuration($1) }
+                writer.writeArray(breaker.queues) { $0.writeString($1) }
+            }
+        }
+        // Beside them, since what a takeover began with has no room for fields.
+        writeField(3, value.failovers.compactMap(\.progress), unless: []) {
+            $0.writeArray($1) { $0.writeFailoverProgress($1) }
+        }
+        writeField(4, value.types, unless: []) { writer, types in writer.writeArray(types) { $0.writeTypeStats($1) } }
+        writeField(5, value.keys) { writer, keys in
+            for counter in [keys.count, keys.bytes, keys.limit] { writer.writeVarint(counter) }
+        }
+        writeField(6, value.warnings.prefix(Limits.nodeWarnings), unless: []) { writer, warnings in
+            writer.writeArray(warnings) { $0.writeTruncatedString($1, upTo: Limits.reasonBytes) }
+        }
+        writeField(7, value.files) { writer, files in
+            for counter in [files.count, files.bytes, files.limit] { writer.writeVarint(counter) }
+        }
+        writeField(9, value.registryProblem) { $0.writeTruncatedString($1, upTo: Limits.reasonBytes) }
+        writeField(10, value.disk.workBytes) { $0.writeVarint($1) }
+        writeField(11, value.workers, unless: []) { $0.writeArray($1) { $0.writeWorkerSnapshot($1) } }
+        writeField(12, value.workerLeases, unless: []) { $0.writeArray($1) { $0.writeWorkerLeaseSummary($1) } }
+        writeField(13, value.newTypes, unless: []) { $0.writeArray($1) { $0.writeString($1) } }
+        writeField(14, value.featureLevel, unless: 0) { $0.writeVarint($1) }
+        writeField(15, value.waiting) { $0.writeArray($1) { $0.writeWaitingTasks($1) } }
+        writeField(16, value.ledgers.compactMap(\.counts), unless: []) { $0.writeArray($1) { $0.writeTaskCounts($1) } }
+    }
+}
+
+extension ByteReader {
+    /// The last value of its message.
+    public mutating func readNodeStatus() throws(WireError) -> NodeStatus {
+        var status = try readFixedNodeStatusFields()
+        try readFields(isLast: true) { reader, number throws(WireError) in
+            switch number {
+            case 1:
+                status.turns = NodeStatus.Turns(
+                    p999: try reader.readDuration(), longest: try reader.readDuration(),
+                    p999Work: try reader.readDuration(),
+                    longestWork: try reader.readDuration())
+            case 2:
+                status.breakers = try reader.readArray(upTo: Limits.configuredTypes, "breakers") {
+                    reader throws(WireError) in
+                    NodeStatus.Breaker(
+                        taskType: try reader.readTaskType(),
+                        cooldown: try reader.readOptional { reader throws(WireError) in try reader.readDuration() },
+                        queues: try reader.readArray(upTo: Limits.heldQueues, "held queues") {
+                            reader throws(WireError) in
+                            try reader.readSettingName("held queue")
+                        })
+                }
+            case 3:
+                let progresses = try reader.readArray(upTo: status.failovers.count, "courses") {
+                    reader throws(WireError) in
+                    try reader.readFailoverProgress()
+                }
+                guard progresses.count == status.failovers.count else { throw .invalid("courses") }
+                for (index, progress) in progresses.enumerated() { status.failovers[index].progress = progress }
+            case 4:
+                status.types = try reader.readArray(upTo: Limits.meteredTypes, "types") { reader throws(WireError) in
+                    try reader.readTypeStats()
+                }
+            case 6:
+                status.warnings = try reader.readArray(upTo: Limits.nodeWarnings, "complaints") {
+                    reader throws(WireError) in
+                    try reader.readString(upTo: Limits.reasonBytes, "complaint")
+                }
+            case 9: status.registryProblem = try reader.readString(upTo: Limits.reasonBytes, "Redis error")
+            case 5:
+                status.keys = NodeStatus.Keys(
+                    count: try reader.readVarint(), bytes: try reader.readVarint(), limit: try reader.readVarint())
+            case 7:
+                status.files = NodeStatus.Files(
+                    count: try reader.readVarint(), bytes: try reader.readVarint(), limit: try reader.readVarint())
+            case 10: status.disk.workBytes = try reader.readVarint()
+            case 11:
+                status.workers = try reader.readArray(upTo: Limits.reportedWorkers, "workers") {
+                    reader throws(WireError) in
+                    try reader.readWorkerSnapshot()
+                }
+            case 12:
+                status.workerLeases = try reader.readArray(upTo: Limits.reportedWorkers, "shares") {
+                    reader throws(WireError) in
+                    try reader.readWorkerLeaseSummary()
+                }
+            case 14: status.featureLevel = try reader.readVarint()
+            case 15:
+                status.waiting = try reader.readArray(upTo: Limits.waitingRows, "waiting tasks") {
+                    reader throws(WireError) in try reader.readWaitingTasks()
+                }
+            case 16:
+                guard try reader.readCount(upTo: Limits.ledgers, "counts") == status.ledgers.count else {
+                    throw .invalid("counts")
+                }
+                for index in status.ledgers.indices { status.ledgers[index].counts = try reader.readTaskCounts() }
+            case 13:
+                status.newTypes = try reader.readArray(upTo: Limits.servedTypes, "new types") {
+                    reader throws(WireError) in
+                    try reader.readString(upTo: Limits.nameBytes, "task type")
+                }
+            default: return false
+            }
+            return true
+        }
+        return status
+    }
+
+    private mutating func readFixedNodeStatusFields() throws(WireError) -> NodeStatus {
+        NodeStatus(
+            node: try readMemberID(), viewNumber: try readUInt64(), viewDigest: try readUInt64(),
+            load: try readLoadDigest(),
+            slotCount: try readVarint32("slots"),
+            busy: try readArray(upTo: Limits.busySlots, "busy slots") { reader throws(WireError) in
+                try reader.readBusySlot()
+            },
+            taskTypes: try readArray(upTo: Limits.servedTypes, "task types") { reader throws(WireError) in
+                try reader.readString(upTo: Limits.nameBytes, "task type")
+            }, completed: try readVarint(), failed: try readVarint(), duplicatesDiscarded: try readVarint(),
+            stolen: try readVarint(),
+            unwrittenResults: try readVarint(),
+            isRegistryConnected: try readOptional { reader throws(WireError) in try reader.readBool() },
+            ledgers: try readLedgerCounts(),
+            queues: try readArray(upTo: Limits.reportedQueues, "queues") { reader throws(WireError) in
+                try reader.readQueueDepth()
+            },
+            failovers: try readArray(upTo: Limits.rememberedFailovers, "takeovers") { reader throws(WireError) in
+                try reader.readFailover()
+            }, disk: try readDiskStatus(), readiness: try readReadiness(), deadLetters: try readDeadLetterStatus(),
+            retention: NodeStatus.Retention(
+                outcomes: try readVarint(), outcomeBytes: try readVarint(), evicted: try readVarint(),
+                queuedBytes: try readVarint()))
+    }
+
+    private mutating func readDiskStatus() throws(WireError) -> NodeStatus.Disk {
+        NodeStatus.Disk(
+            journalBytes: try readVarint(), isFull: try readBool(),
+            sync: try readString(upTo: Limits.nameBytes, "sync"),
+            sinceSync: try readOptional { reader throws(WireError) in try reader.readDuration() },
+            worstSync: try readDuration())
+    }
+
+    private mutating func readDeadLetterStatus() throws(WireError) -> NodeStatus.DeadLetters {
+        var deadLetters = NodeStatus.DeadLetters(
+            count: try readVarint(), bytes: try readVarint(), dropped: try readVarint())
+        deadLetters.oldest = try readOptionalTimestamp()
+        return deadLetters
+    }
+
+    private mutating func readReadiness() throws(WireError) -> NodeStatus.Readiness {
+        NodeStatus.Readiness(
+            mayStart: try readBool(), reachesMajority: try readBool(),
+            notReadyReason: try readOptional { reader throws(WireError) in
+                try reader.readString(upTo: Limits.reasonBytes, "reason")
+            })
+    }
+
+    private mutating func readLedgerCounts() throws(WireError) -> [NodeStatus.Ledger] {
+        try readArray(upTo: Limits.ledgers, "ledgers") { reader throws(WireError) in
+            NodeStatus.Ledger(id: try reader.readLedgerID(), unfinished: try reader.readVarint())
+        }
+    }
+
+    private mutating func readBusySlot() throws(WireError) -> NodeStatus.Slot {
+        NodeStatus.Slot(
+            index: try readVarint32("slot"), task: try readTaskID(),
+            taskType: try readString(upTo: Limits.nameBytes, "task type"),
+            queue: try readString(upTo: Limits.nameBytes, "queue"), ledger: try readLedgerID(),
+            since: try readTimestamp())
+    }
+
+    private mutating func readQueueDepth() throws(WireError) -> NodeStatus.Queue {
+        let name = try readString(upTo: Limits.nameBytes, "queue")
+        let counts = try readArray(upTo: TaskStatus.allCases.count, "depth") { reader throws(WireError) in
+            try reader.readVarint()
+        }
+        guard counts.count == TaskStatus.allCases.count else { throw .invalid("depth") }
+        return NodeStatus.Queue(
+            name: name, counts: counts,
+            oldestAge: try readOptional { (reader) throws(WireError) in try reader.readDuration() },
+            statistics: try readOptional { (reader) throws(WireError) in try reader.readQueueStatistics() })
+    }
+
+    private mutating func readQueueStatistics() throws(WireError) -> QueueStatistics {
+        var statistics = QueueStatistics()
+        statistics.arrivals = try readBoundedVarint(upTo: Limits.counterValue, "arrivals")
+        statistics.completions = try readBoundedVarint(upTo: Limits.counterValue, "completions")
+        statistics.waits = try readDurationSketch()
+        statistics.runs = try readDurationSketch()
+        statistics.span = try readDuration()
+        return statistics
+    }
+
+    mutating func readDurationSketch() throws(WireError) -> DurationSketch {
+        let counts = try readArray(upTo: DurationSketch.bucketCount, "durations") { (reader) throws(WireError) in
+            try reader.readVarint32("durations")
+        }
+        guard let sketch = DurationSketch(counts: counts) else { throw .invalid("durations") }
+        return sketch
+    }
+}
+
+extension Limits {
+    /// Types of tasks that one node can run.
+    public static let servedTypes = 10_000
+    /// Slots in which something runs: a handler that does not end runs beside the next task.
+    static let busySlots = 65_536
+    /// Takeovers that a node remembers.
+    public static let rememberedFailovers = 64
+    /// Queues of one status answer.
+    public static let reportedQueues = 10_000
+    /// Queues that one circuit breaker is told to hold up.
+    public static let heldQueues = 100
+    /// Why a node takes no submissions: a sentence.
+    static let reasonBytes = 1024
+    /// Sentences about what is wrong with a node.
+    static let nodeWarnings = 64
+}

@@ -1,0 +1,300 @@
+public import ApusPrimitives
+public import ApusTaskLedger
+public import ApusViews
+
+/// What a node knows of a task that somebody asks for.
+public enum LookupReply: Hashable, Sendable {
+    case found(TaskRecord)
+    /// None of the ledgers that it serves has it. `viewNumber`: as of this view.
+    case unknown(viewNumber: UInt64)
+    /// It had the task when it was asked, and cannot tell what has become of it: its end is not committed yet, or the
+    /// ledger has gone to somebody else meanwhile, or may have.
+    case unsettled
+    /// One of its ledgers had the task, with an outcome, and keeps it no more.
+    case evicted
+}
+
+/// Which tasks to list.
+public struct ListRequest: Hashable, Sendable {
+    /// A bit for each raw value of a status; 0: any.
+    public var statuses: UInt8
+    public var queue: String?
+    public var taskType: String?
+    /// Ended at least so long ago.
+    public var age: Duration?
+    /// The type of the last failure, or a part of its message.
+    public var error: String?
+    public var before: TaskID?
+    public var limit: UInt32
+    /// Workflows, and no tasks; else the other way round.
+    public var listsWorkflows: Bool
+    /// Only the tasks of this schedule.
+    public var schedule: String?
+    /// Only tasks with all of these in their metadata.
+    public var labels: [TaskSpec.Label] = []
+    /// Only tasks that were made then or later.
+    public var since: Timestamp?
+    /// How many tasks to look at; nil: all.
+    public var budget: UInt32?
+    /// Only tasks that have this somewhere: see `TextSearch`.
+    public var text: String?
+    /// In their payloads, too.
+    public var readsPayloads = false
+    /// Only these, which are looked up; none: any.
+    public var ids: [TaskID] = []
+    /// Only tasks that wait for this reason.
+    public var waiting: WaitReason?
+    /// What nobody serves: that depends on more than an owner knows.
+    public var unserved: Set<TaskKind> = []  // Bound: `Limits.unservedKinds`.
+    /// Only the tasks of this workflow.
+    public var workflow: TaskID?
+    /// Only tasks whose last error is of this group.
+    public var group: ErrorGroupID?
+    /// Of workflows: only messages of topics, or none of these; nil: both.
+    public var listsMessages: Bool?
+    /// Names a retry of dead letters, so that its outcome can be asked for. In a list request with `ids`, it makes the owner count
+    /// those tasks as part of that retry.
+    public var retry: UInt64?
+    /// Only tasks that finished at or after this time.
+    public var endedSince: Timestamp?
+    /// Only tasks that finished before this time.
+    public var endedBefore: Timestamp?
+
+    public init(
+        statuses: UInt8, queue: String?, taskType: String?, age: Duration? = nil, error: String? = nil,
+        before: TaskID?, limit: UInt32, listsWorkflows: Bool = false, schedule: String? = nil
+    ) {
+        self.statuses = statuses
+        self.queue = queue
+        self.taskType = taskType
+        self.age = age
+        self.error = error
+        self.before = before
+        self.limit = limit
+        self.listsWorkflows = listsWorkflows
+        self.schedule = schedule
+    }
+}
+
+public struct CancelReply: Hashable, Sendable {
+    public var decision: CancelDecision
+    public var record: TaskRecord?
+
+    public init(decision: CancelDecision, record: TaskRecord?) {
+        self.decision = decision
+        self.record = record
+    }
+}
+
+/// What became of tasks that another node was asked to accept: all or none.
+public enum ForwardReply: Hashable, Sendable {
+    case accepted([TaskID], holders: [NodeName])
+    /// There is room for so many of them, from the first on; seconds after which there may be more.
+    case full(fitting: UInt32, retryAfter: UInt32)
+    /// There is room in their queues for so many of them, from the first on.
+    case queueFull(fitting: UInt32)
+    case unavailable
+    /// No room on its disk: in its data folder.
+    case diskFull(directory: String)
+}
+
+/// What the voters are told, for the next view: by a primary about one of its ledgers, or by anybody about the settings.
+public enum ViewChangeRequest: Hashable, Sendable {
+    case promoteLearner(LearnerPromotion)
+    case promotionFailed(LearnerPromotion)
+    case unreachable(UnreachableBackup)
+    case drained(DrainedLedger)
+    case change(SettingsChange)
+    case shardsShipped(ShippedShards)
+}
+
+extension ByteWriter {
+    public mutating func writeLookupReply(_ value: LookupReply) {
+        switch value {
+        case .found(let record):
+            writeUInt8(1)
+            writeTaskRecord(record)
+        case .unknown(let viewNumber):
+            writeUInt8(2)
+            writeUInt64(viewNumber)
+        case .unsettled:
+            writeUInt8(3)
+        case .evicted:
+            writeUInt8(4)
+        }
+    }
+
+    public mutating func writeListRequest(_ value: ListRequest) {
+        writeUInt8(value.statuses)
+        writeOptional(value.queue) { $0.writeString($1) }
+        writeOptional(value.taskType) { $0.writeString($1) }
+        writeOptional(value.age) { $0.writeDuration($1) }
+        writeOptional(value.error) { $0.writeString($1) }
+        writeOptional(value.before) { $0.writeTaskID($1) }
+        writeUInt32(value.limit)
+        writeBool(value.listsWorkflows)
+        writeScheduleName(value.schedule)
+        writeListRequestFields(value)
+    }
+
+    public mutating func writeCancelReply(_ value: CancelReply) {
+        switch value.decision {
+        case .cancelled: writeUInt8(1)
+        case .requested: writeUInt8(2)
+        case .finished: writeUInt8(3)
+        case .unknown: writeUInt8(4)
+        }
+        writeOptional(value.record) { $0.writeTaskRecord($1) }
+    }
+
+    public mutating func writeForwardReply(_ value: ForwardReply) {
+        switch value {
+        case .accepted(let ids, let holders):
+            writeUInt8(1)
+            writeArray(ids) { $0.writeTaskID($1) }
+            writeArray(holders) { $0.writeNodeName($1) }
+        case .full(let fitting, let retryAfter):
+            writeUInt8(2)
+            writeVarint(UInt64(fitting))
+            writeVarint(UInt64(retryAfter))
+        case .unavailable: writeUInt8(3)
+        case .diskFull(let directory):
+            writeUInt8(4)
+            writeTruncatedString(directory, upTo: Limits.directoryPathBytes)
+        case .queueFull(let fitting):
+            writeUInt8(5)
+            writeUInt32(fitting)
+        }
+    }
+
+    public mutating func writeViewChangeRequest(_ value: ViewChangeRequest) {
+        switch value {
+        case .promoteLearner(let promotion):
+            writeUInt8(1)
+            writeLearnerPromotion(promotion)
+        case .promotionFailed(let promotion):
+            writeUInt8(2)
+            writeLearnerPromotion(promotion)
+        case .unreachable(let report):
+            writeUInt8(3)
+            writeLedgerID(report.ledger)
+            writeUInt64(report.view)
+            writeUInt64(report.term.rawValue)
+            writeStoreHolder(report.backup)
+        case .shardsShipped(let shipped):
+            writeUInt8(6)
+            writeLedgerID(shipped.ledger)
+            writeUInt64(shipped.view)
+            writeUInt64(shipped.term.rawValue)
+            writeArray(shipped.moves) { $0.writeShardMove($1) }
+        case .drained(let ledger):
+            writeUInt8(4)
+            writeLedgerID(ledger.ledger)
+            writeUInt64(ledger.view)
+            writeUInt64(ledger.term.rawValue)
+            writeField(1, ledger.counts, unless: TaskCounts()) { $0.writeTaskCounts($1) }
+        case .change(let change):
+            writeUInt8(5)
+            writeSettingsChange(change)
+        }
+    }
+
+    private mutating func writeLearnerPromotion(_ value: LearnerPromotion) {
+        writeLedgerID(value.ledger)
+        writeUInt64(value.view)
+        writeUInt64(value.term.rawValue)
+        writeStoreHolder(value.learner)
+    }
+}
+
+extension ByteReader {
+    public mutating func readLookupReply() throws(WireError) -> LookupReply {
+        switch try readUInt8() {
+        case 1: .found(try readTaskRecord())
+        case 2: .unknown(viewNumber: try readUInt64())
+        case 3: .unsettled
+        case 4: .evicted
+        default: throw .invalid("lookup reply")
+        }
+    }
+
+    public mutating func readListRequest() throws(WireError) -> ListRequest {
+        let name = { (reader: inout ByteReader) throws(WireError) -> String in
+            try reader.readString(upTo: Limits.nameBytes, "name")
+        }
+        var request = ListRequest(
+            statuses: try readUInt8(), queue: try readOptional(name), taskType: try readOptional(name),
+            age: try readOptional { reader throws(WireError) in try reader.readDuration() },
+            error: try readOptional { reader throws(WireError) in
+                try reader.readString(upTo: Limits.errorFilterBytes, "error")
+            },
+            before: try readOptional { reader throws(WireError) in try reader.readTaskID() }, limit: try readUInt32(),
+            listsWorkflows: try readBool(), schedule: try readScheduleName())
+        try readListRequestFields(&request)
+        return request
+    }
+
+    public mutating func readCancelReply() throws(WireError) -> CancelReply {
+        let decision: CancelDecision
+        switch try readUInt8() {
+        case 1: decision = .cancelled
+        case 2: decision = .requested
+        case 3: decision = .finished
+        case 4: decision = .unknown
+        default: throw .invalid("cancel reply")
+        }
+        return CancelReply(
+            decision: decision, record: try readOptional { reader throws(WireError) in try reader.readTaskRecord() })
+    }
+
+    public mutating func readForwardReply() throws(WireError) -> ForwardReply {
+        switch try readUInt8() {
+        case 1:
+            .accepted(
+                try readArray(upTo: Limits.batchTasks, "ids") { reader throws(WireError) in try reader.readTaskID() },
+                holders: try readArray(upTo: Limits.members, "holders") { reader throws(WireError) in
+                    try reader.readNodeName()
+                })
+        case 2: .full(fitting: try readVarint32("fitting tasks"), retryAfter: try readVarint32("seconds"))
+        case 3: .unavailable
+        case 5: .queueFull(fitting: try readUInt32())
+        case 4: .diskFull(directory: try readString(upTo: Limits.directoryPathBytes, "folder"))
+        default: throw .invalid("forward reply")
+        }
+    }
+
+    public mutating func readViewChangeRequest() throws(WireError) -> ViewChangeRequest {
+        switch try readUInt8() {
+        case 1: .promoteLearner(try readLearnerPromotion())
+        case 2: .promotionFailed(try readLearnerPromotion())
+        case 3:
+            .unreachable(
+                UnreachableBackup(
+                    ledger: try readLedgerID(), view: try readUInt64(), term: Term(try readUInt64()),
+                    backup: try readStoreHolder()))
+        case 6:
+            .shardsShipped(
+                ShippedShards(
+                    ledger: try readLedgerID(), view: try readUInt64(), term: Term(try readUInt64()),
+                    moves: try readShardMoves()))
+        case 4:
+            .drained(
+                DrainedLedger(
+                    ledger: try readLedgerID(), view: try readUInt64(), term: Term(try readUInt64()),
+                    counts: try readTrailingTaskCounts()))
+        case 5: .change(try readSettingsChange())
+        default: throw .invalid("evidence")
+        }
+    }
+
+    private mutating func readLearnerPromotion() throws(WireError) -> LearnerPromotion {
+        LearnerPromotion(
+            ledger: try readLedgerID(), view: try readUInt64(), term: Term(try readUInt64()),
+            learner: try readStoreHolder())
+    }
+}
+
+extension Limits {
+    /// The path of a data folder, as a peer tells it; a longer one is cut.
+    static let directoryPathBytes = 1024
+}

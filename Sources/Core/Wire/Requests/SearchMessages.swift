@@ -1,0 +1,232 @@
+public import ApusPrimitives
+public import ApusTaskLedger
+
+/// Tasks that fit a `ListRequest`, newest first.
+public struct ListReply: LedgerCoveringReply, Hashable {
+    public var tasks: [TaskRecord]
+    /// The last task that was looked at, if the request's budget ended there: older ones may fit as well.
+    public var stoppedAt: TaskID?
+    public var covered: Set<LedgerID>?
+    /// Why each of them waits; none: a node of an earlier version.
+    public var reasons: [WaitReason?]
+
+    public init(
+        tasks: [TaskRecord], stoppedAt: TaskID? = nil, covered: Set<LedgerID>? = nil, reasons: [WaitReason?] = []
+    ) {
+        self.reasons = reasons
+        self.tasks = tasks
+        self.stoppedAt = stoppedAt
+        self.covered = covered
+    }
+
+    /// Ends where a message is full: older ones may fit as well.
+    public var truncatedToFit: ListReply {
+        let part = tasks.firstPart(within: .list, cost: \.cost)
+        guard part.count < tasks.count else { return self }
+        return ListReply(
+            tasks: Array(part), stoppedAt: part.last?.id, covered: covered, reasons: Array(reasons.prefix(part.count)))
+    }
+}
+
+extension Bound {
+    /// Tasks of one answer, as summaries.
+    static let list = Bound(bytes: Limits.frameBytes / 2)
+}
+
+/// Dead letters that fit a `ListRequest`, by what they have in common.
+public struct DeadLetterGroupsReply: LedgerCoveringReply, Hashable {
+    public var groups: DeadLetterGroups
+    public var covered: Set<LedgerID>?
+
+    public init(groups: DeadLetterGroups, covered: Set<LedgerID>? = nil) {
+        self.groups = groups
+        self.covered = covered
+    }
+}
+
+/// What a node does when somebody asks any node for it.
+public enum NodeAdminRequest: Hashable, Sendable {
+    /// To take no new work, and to finish or hand over what it has.
+    case drain
+    /// And then to end.
+    case leave
+    /// To log from this level up, by its name; after that time the level that held before holds again.
+    case log(String, for: Duration?)
+    /// To forget a process that is dead: it will not come back.
+    case dismiss(NodeID)
+}
+
+extension ByteWriter {
+    /// What came after the first version: the last fields of the message. A node that does not know a filter must not answer as if
+    /// all fitted it.
+    mutating func writeListRequestFields(_ value: ListRequest) {
+        if !value.labels.isEmpty { writeField(1, isEssential: true) { $0.writeLabels(value.labels) } }
+        if let since = value.since { writeField(2, isEssential: true) { $0.writeTimestamp(since) } }
+        writeField(3, value.budget) { $0.writeUInt32($1) }
+        if let text = value.text {
+            writeField(4, isEssential: true) { writer in
+                writer.writeString(text)
+                writer.writeBool(value.readsPayloads)
+            }
+        }
+        if !value.ids.isEmpty { writeField(5, isEssential: true) { $0.writeArray(value.ids) { $0.writeTaskID($1) } } }
+        if let reason = value.waiting {
+            writeField(6, isEssential: true) { writer in
+                writer.writeUInt8(reason.rawValue)
+                writer.writeArray(value.unserved.sorted()) { writer, kind in
+                    writer.writeString(kind.queue)
+                    writer.writeString(kind.type)
+                }
+            }
+        }
+        if let workflow = value.workflow { writeField(7, isEssential: true) { $0.writeTaskID(workflow) } }
+        if let group = value.group { writeField(8, isEssential: true) { $0.writeUInt32(group.rawValue) } }
+        if let listsMessages = value.listsMessages { writeField(9, isEssential: true) { $0.writeBool(listsMessages) } }
+        writeField(10, value.retry) { $0.writeUInt64($1) }
+        if let time = value.endedSince { writeField(11, isEssential: true) { $0.writeTimestamp(time) } }
+        if let time = value.endedBefore { writeField(12, isEssential: true) { $0.writeTimestamp(time) } }
+    }
+
+    public mutating func writeListReply(_ value: ListReply) {
+        writeArray(value.tasks) { $0.writeTaskRecord($1) }
+        writeField(1, value.stoppedAt) { $0.writeTaskID($1) }
+        writeCoveredLedgers(2, value.covered)
+        writeField(3, value.reasons, unless: []) {
+            $0.writeArray($1) { $0.writeOptional($1) { $0.writeUInt8($1.rawValue) } }
+        }
+    }
+
+    public mutating func writeDeadLetterGroupsReply(_ value: DeadLetterGroupsReply) {
+        writeDeadLetterGroups(value.groups)
+        writeCoveredLedgers(1, value.covered)
+    }
+
+    public mutating func writeDeadLetterGroups(_ value: DeadLetterGroups) {
+        writeVarint(UInt64(max(0, value.searched)))
+        writeArray(value.groups) { writer, group in
+            writer.writeOptional(group.signature.error) { $0.writeString($1) }
+            writer.writeOptional(group.signature.message) { $0.writeString($1) }
+            writer.writeVarint(UInt64(max(0, group.count)))
+            writer.writeArray(group.queues.sorted()) { $0.writeString($1) }
+            writer.writeArray(group.taskTypes.sorted()) { $0.writeString($1) }
+            writer.writeTimestamp(group.newest)
+            writer.writeTimestamp(group.oldest)
+            writer.writeTaskID(group.sample)
+            writer.endFields()
+        }
+    }
+
+    public mutating func writeNodeAdminRequest(_ value: NodeAdminRequest) {
+        switch value {
+        case .drain: writeUInt8(1)
+        case .leave: writeUInt8(2)
+        case .log(let level, let time):
+            writeUInt8(3)
+            writeString(level)
+            writeOptional(time) { $0.writeDuration($1) }
+        case .dismiss(let process):
+            writeUInt8(4)
+            writeNodeID(process)
+        }
+    }
+}
+
+extension ByteReader {
+    mutating func readListRequestFields(_ request: inout ListRequest) throws(WireError) {
+        try readFields(isLast: true) { reader, number throws(WireError) in
+            switch number {
+            case 1: request.labels = try reader.readLabels()
+            case 2: request.since = try reader.readTimestamp()
+            case 3: request.budget = try reader.readUInt32()
+            case 4:
+                request.text = try reader.readString(upTo: Limits.searchedTextBytes, "text")
+                request.readsPayloads = try reader.readBool()
+            case 5:
+                request.ids = try reader.readArray(upTo: Limits.listedIDs, "ids") { reader throws(WireError) in
+                    try reader.readTaskID()
+                }
+            case 6:
+                request.waiting = try reader.readWaitReason()
+                for _ in 0..<(try reader.readCount(upTo: Limits.unservedKinds, "unserved")) {
+                    request.unserved.insert(
+                        TaskKind(
+                            queue: try reader.readString(upTo: Limits.nameBytes, "queue"),
+                            type: try reader.readString(upTo: Limits.nameBytes, "task type")))
+                }
+            case 7: request.workflow = try reader.readTaskID()
+            case 8: request.group = ErrorGroupID(rawValue: try reader.readUInt32())
+            case 9: request.listsMessages = try reader.readBool()
+            case 10: request.retry = try reader.readUInt64()
+            case 11: request.endedSince = try reader.readTimestamp()
+            case 12: request.endedBefore = try reader.readTimestamp()
+            default: return false
+            }
+            return true
+        }
+    }
+
+    public mutating func readListReply() throws(WireError) -> ListReply {
+        var reply = ListReply(
+            tasks: try readArray(upTo: Limits.pageTasks + 1, "tasks") { reader throws(WireError) in
+                try reader.readTaskRecord()
+            })
+        try readFields(isLast: true) { reader, number throws(WireError) in
+            switch number {
+            case 1: reply.stoppedAt = try reader.readTaskID()
+            case 2: reply.covered = try reader.readCoveredLedgers()
+            case 3:
+                reply.reasons = try reader.readArray(upTo: reply.tasks.count, "reasons") { reader throws(WireError) in
+                    try reader.readOptional { reader throws(WireError) in try reader.readWaitReason() }
+                }
+            default: return false
+            }
+            return true
+        }
+        return reply
+    }
+
+    public mutating func readDeadLetterGroupsReply() throws(WireError) -> DeadLetterGroupsReply {
+        DeadLetterGroupsReply(groups: try readDeadLetterGroups(), covered: try readTrailingCoveredLedgers())
+    }
+
+    public mutating func readDeadLetterGroups() throws(WireError) -> DeadLetterGroups {
+        let searched = Int(try readBoundedVarint(upTo: UInt64(Int32.max), "dead letters"))
+        let groups = try readArray(upTo: 2 * Limits.deadLetterGroups + 1, "groups") { reader throws(WireError) in
+            let likeness = DeadLetterGroup.Signature(
+                error: try reader.readOptional { reader throws(WireError) in
+                    try reader.readString(upTo: Limits.nameBytes, "error")
+                },
+                message: try reader.readOptional { reader throws(WireError) in
+                    try reader.readString(upTo: Limits.errorFilterBytes, "pattern")
+                })
+            let group = DeadLetterGroup(
+                likeness, count: Int(try reader.readBoundedVarint(upTo: UInt64(Int32.max), "dead letters")),
+                queues: try reader.readGroupNames(), taskTypes: try reader.readGroupNames(),
+                newest: try reader.readTimestamp(),
+                oldest: try reader.readTimestamp(), sample: try reader.readTaskID())
+            try reader.skipFields()
+            return group
+        }
+        return DeadLetterGroups(groups, searched: searched)
+    }
+
+    mutating func readGroupNames() throws(WireError) -> Set<String> {
+        Set(
+            try readArray(upTo: Limits.namesPerGroup, "names") { reader throws(WireError) in
+                try reader.readString(upTo: Limits.nameBytes, "name")
+            })
+    }
+
+    public mutating func readNodeAdminRequest() throws(WireError) -> NodeAdminRequest {
+        switch try readUInt8() {
+        case 1: .drain
+        case 2: .leave
+        case 3:
+            .log(
+                try readString(upTo: Limits.nameBytes, "level"),
+                for: try readOptional { reader throws(WireError) in try reader.readDuration() })
+        case 4: .dismiss(try readMemberID())
+        default: throw .invalid("order")
+        }
+    }
+}

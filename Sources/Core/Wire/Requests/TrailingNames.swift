@@ -1,0 +1,23 @@
+import ApusPrimitives
+
+// Names that a message has gained behind its list of types of tasks: as a field, so that earlier versions skip them.
+extension ByteWriter {
+    public mutating func writeTrailingNames(_ names: [String]) {
+        writeField(1, names, unless: []) { $0.writeArray($1) { $0.writeString($1) } }
+    }
+}
+
+extension ByteReader {
+    /// The last value of its message.
+    public mutating func readTrailingNames(upTo limit: Int, _ what: String) throws(WireError) -> [String] {
+        var names: [String] = []
+        try readFields(isLast: true) { reader, number throws(WireError) in
+            guard number == 1 else { return false }
+            names = try reader.readArray(upTo: limit, what) { reader throws(WireError) in
+                try reader.readString(upTo: Limits.nameBytes, what)
+            }
+            return true
+        }
+        return names
+    }
+}

@@ -1,0 +1,55 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+// Tasks as Apus 1.0 wrote them (`Format.first`): all fields, one after the other. Everything else of that version is
+// read like the current one, but for the numbered fields, which it did not have.
+
+extension ByteReader {
+    mutating func readFormat1TaskSpec() throws(WireError) -> TaskSpec {
+        var spec = TaskSpec(
+            type: try readTaskType(), payload: try readByteString(upTo: Limits.payloadBytes, "payload"),
+            priority: try readPriority(), queue: try readTaskQueueName(), retry: try readRetryPolicy(),
+            timeout: try readTimeout(),
+            delay: try readPeriodMilliseconds("delay"),
+            expiry: try readOptional { (reader) throws(WireError) in try reader.readPeriodMilliseconds("expiry") },
+            delivery: try readDelivery(), resultTTL: try readPeriodMilliseconds("result TTL"),
+            metadata: try readLabels())
+        spec.fairnessKey = try readOptional { reader throws(WireError) in try reader.readFairnessKey() }
+        spec.dependencies = try readDependencies()
+        spec.workflow = try readOptional { reader throws(WireError) in try reader.readWorkflowPart() }
+        spec.idempotency = try readOptional { reader throws(WireError) in try reader.readIdempotency() }
+        spec.orderingKey = try readOptional { reader throws(WireError) in try reader.readKey("ordering key") }
+        spec.callbackURL = try readOptional { reader throws(WireError) in
+            try reader.readString(upTo: Limits.urlBytes, "callback URL")
+        }
+        return spec
+    }
+
+    /// All of a record after its fourth field.
+    mutating func readFormat1Fields(of record: inout TaskRecord) throws(WireError) {
+        record.due = try readOptionalInstant()
+        record.expires = try readOptionalInstant()
+        record.lease = try readOptional { reader throws(WireError) in try reader.readLease() }
+        record.run = try readCounter("run")
+        record.attempts = try readCounter("attempts")
+        record.unstartedLeases = try readCounter("idle leases")
+        record.failures = try readCounter("failures")
+        record.interruptions = try readCounter("interruptions")
+        record.isCancelRequested = try readBool()
+        record.duplicatesDiscarded = try readCounter("duplicates")
+        record.startedAt = try readOptionalTimestamp()
+        record.worker = try readOptional { reader throws(WireError) in try reader.readNodeName() }
+        record.finishedAt = try readOptionalTimestamp()
+        record.result = try readOptional { reader throws(WireError) in try reader.readTaskResult() }
+        record.failure = try readOptional { reader throws(WireError) in try reader.readTaskFailure() }
+        record.finalToken = try readOptional { reader throws(WireError) in try reader.readBoundedFencingToken() }
+        record.leasedAt = try readOptionalTimestamp()
+        record.changes = try readCounter("changes")
+        record.parents = try readParentOutcomes()
+        record.failedBy = try readOptional { reader throws(WireError) in try reader.readTaskID() }
+        record.history = try readTaskHistory()
+        record.ordinal = try readBoundedVarint(upTo: Limits.logPositionNumber, "ordering position")
+        record.isBlockedByOrderingKey = try readBool()
+        record.hasCallbackDelivery = try readBool()
+    }
+}

@@ -1,0 +1,39 @@
+import ApusPrimitives
+import ApusViews
+
+// Tokens of clients. Whatever narrows a token has to be an essential field: a node that skipped it would allow more.
+
+extension ByteWriter {
+    mutating func writeAPITokenSettings(_ value: APITokenSettings) {
+        writeString(value.name)
+        writeByteString(value.digest)
+        writeUInt8(value.scopes.rawValue)
+        writeTimestamp(value.createdAt)
+        writeArray(value.queues) { $0.writeString($1) }
+        writeArray(value.types) { $0.writeString($1) }
+        writeOptional(value.rate) { $0.writeVarint(UInt64($1)) }
+        writeOptional(value.expiresAt) { $0.writeTimestamp($1) }
+        endFields()
+    }
+}
+
+extension ByteReader {
+    mutating func readAPITokenSettings() throws(WireError) -> APITokenSettings {
+        var token = APITokenSettings(
+            name: try readSettingName("token"),
+            digest: try readByteString(upTo: Limits.tokenDigestBytes, "digest of a token"),
+            scopes: TokenScopes(rawValue: try readUInt8()), createdAt: try readTimestamp())
+        token.queues = try readTokenPatterns()
+        token.types = try readTokenPatterns()
+        token.rate = try readOptional { (reader) throws(WireError) in try reader.readVarint32("rate of a token") }
+        token.expiresAt = try readOptional { (reader) throws(WireError) in try reader.readTimestamp() }
+        try skipFields()
+        return token
+    }
+
+    private mutating func readTokenPatterns() throws(WireError) -> [String] {
+        try readArray(upTo: Limits.tokenPatterns, "patterns") { (reader) throws(WireError) in
+            try reader.readString(upTo: Limits.nameBytes, "pattern")
+        }
+    }
+}

@@ -1,0 +1,30 @@
+import Glibc
+
+/// A file that a setting names, or that has settings. A wrong name may lead to one without an end, so it is read up to a bound.
+public enum SettingFile {
+    public static let maxBytes = 64 << 10
+
+    /// Why it cannot be read.
+    public struct ReadError: Error, CustomStringConvertible {
+        public let description: String
+        public var isTooLarge = false
+
+        public init(description: String, isTooLarge: Bool = false) {
+            self.description = description
+            self.isTooLarge = isTooLarge
+        }
+    }
+
+    /// It may be a pipe, too.
+    public static func read(at path: String) throws(ReadError) -> [UInt8] {
+        guard let file = fopen(path, "re") else { throw ReadError(description: String(cString: strerror(errno))) }
+        defer { fclose(file) }
+        var bytes = [UInt8](repeating: 0, count: maxBytes + 1)
+        let count = Int(fread(&bytes, 1, numericCast(maxBytes + 1), file))
+        guard ferror(file) == 0 else { throw ReadError(description: String(cString: strerror(errno))) }
+        guard count <= maxBytes else {
+            throw ReadError(description: "the file is larger than \(maxBytes) bytes", isTooLarge: true)
+        }
+        return Array(bytes[..<count])
+    }
+}

@@ -1,0 +1,362 @@
+import ApusCLibuv
+public import ApusPrimitives
+import Glibc
+
+/// A TCP connection on the loop, from either side.
+///
+/// connecting -> open -> closed. What is written goes to the system at once, as far as it takes it; the rest waits here.
+/// An end of the other side's sending is no end of the connection.
+///
+/// All functions only on the loop. The loop holds the stream until `close`, a failure, or its shutdown.
+///
+/// `@unchecked`: only touched on the loop.
+public final class TCPStream: ByteStream, @unchecked Sendable {
+    private enum State { case connecting, open, closed }
+
+    /// Bytes that are handed to libuv at a time, when the system takes no more: they are copied.
+    private static let writeChunkBytes = 64 << 10
+
+    private let loop: EventLoop
+    private var delegate: (any ByteStreamDelegate)?
+    private var tcp: UnsafeMutablePointer<uv_tcp_t>?
+    private var state: State
+    private var shutdownHookID = 0
+    private var keepAlive: TCPNetwork.KeepAlive?
+    private var wantsRead = false
+    /// Reads on when the loop has turned.
+    private var isReadPaused = false
+    /// What the system has not taken: the first of them from `sentBytes` on.
+    private var queue: [[UInt8]] = []
+    private var sentBytes = 0
+    /// A part of the queue is in libuv's hands.
+    private var isWriting = false
+    private var isFinishing = false
+    private var hasFinished = false
+    /// Everything that waits here.
+    public private(set) var queuedBytes = 0
+
+    /// Dials. Fails by `failed`, also at once.
+    /// - Parameter address: numeric.
+    public convenience init(
+        on loop: EventLoop, to address: Address, keepAlive: TCPNetwork.KeepAlive? = nil,
+        delegate: any ByteStreamDelegate
+    ) {
+        self.init(on: loop, state: .connecting)
+        self.delegate = delegate
+        self.keepAlive = keepAlive
+        do throws(SystemError) {
+            guard !loop.isShuttingDown else { throw SystemError(operation: "connect to \(address)", code: ESHUTDOWN) }
+            let target = try SocketAddress.encode(address)
+            let tcp = try openHandle()
+            let request = UnsafeMutablePointer<uv_connect_t>.allocate(capacity: 1)
+            request.pointee.data = Unmanaged.passRetained(ConnectRequest(self, address)).toOpaque()
+            let result = withSocketAddress(target) {
+                uv_tcp_connect(request, tcp, $0) { request, status in
+                    guard let request else { return }
+                    let connectRequest = Unmanaged<ConnectRequest>.fromOpaque(request.pointee.data).takeRetainedValue()
+                    request.deallocate()
+                    connectRequest.stream.loop.beginTurn()
+                    connectRequest.stream.handleConnectResult(status, connectRequest.address)
+                }
+            }
+            guard result < 0 else { return }
+            Unmanaged<ConnectRequest>.fromOpaque(request.pointee.data).release()
+            request.deallocate()
+            throw SystemError(operation: "connect to \(address)", code: -result)
+        } catch {
+            loop.execute { [self] in fail(error) }
+        }
+    }
+
+    /// Takes a connection that waits at `listener`. Reads nothing before it has a delegate.
+    init(on loop: EventLoop, from listener: UnsafeMutablePointer<uv_tcp_t>) throws(SystemError) {
+        self.loop = loop
+        state = .open
+        let tcp = try openHandle()
+        let result = uv_accept(uvStream(listener), uvStream(tcp))
+        guard result < 0 else { return }
+        close()
+        throw SystemError(operation: "accept a connection", code: -result)
+    }
+
+    private init(on loop: EventLoop, state: State) {
+        loop.assertCurrent()
+        self.loop = loop
+        self.state = state
+    }
+
+    private func openHandle() throws(SystemError) -> UnsafeMutablePointer<uv_tcp_t> {
+        let tcp = UnsafeMutablePointer<uv_tcp_t>.allocate(capacity: 1)
+        do throws(SystemError) {
+            try checkUVResult(uv_tcp_init(loop.uv, tcp), "open a TCP socket")
+        } catch {
+            tcp.deallocate()
+            throw error
+        }
+        tcp.pointee.data = Unmanaged.passRetained(self).toOpaque()
+        self.tcp = tcp
+        shutdownHookID = loop.addShutdownHook { [unowned self] in
+            fail(SystemError(operation: "keep a connection open", code: ESHUTDOWN))
+        }
+        return tcp
+    }
+
+    /// Who is told of an accepted connection from now on.
+    public func setDelegate(_ delegate: any ByteStreamDelegate) {
+        loop.assertCurrent()
+        self.delegate = delegate
+    }
+
+    /// The other side; nil if it is gone already.
+    public var remoteAddress: Address? {
+        guard let tcp else { return nil }
+        // Dropped: a connection that is gone has no address.
+        return try? querySocketAddress { uv_tcp_getpeername(tcp, $0, $1) }
+    }
+
+    private func handleConnectResult(_ status: Int32, _ address: Address) {
+        guard state == .connecting else { return }
+        guard status >= 0 else { return fail(SystemError(operation: "connect to \(address)", code: -status)) }
+        // Who knocks at a free port of his own machine often enough is given that very port for his own end.
+        // Dropped: a connection that is gone fails when it is used.
+        if let tcp, (try? querySocketAddress { uv_tcp_getsockname(tcp, $0, $1) }) == address {
+            return fail(SystemError(operation: "connect to \(address)", code: ECONNREFUSED))
+        }
+        state = .open
+        setOptions(keepAlive)
+        delegate?.didConnect()
+        if state == .open { flushWriteQueue() }
+    }
+
+    /// Small writes leave at once, and a peer that has vanished is noticed.
+    func setOptions(_ keepAlive: TCPNetwork.KeepAlive?) {
+        guard let tcp else { return }
+        var descriptor: uv_os_fd_t = -1
+        guard uv_fileno(uvHandle(tcp), &descriptor) == 0 else { return }
+        // None of these fails on a socket that is open.
+        uv_tcp_nodelay(tcp, 1)
+        guard let keepAlive else { return }
+        uv_tcp_keepalive(tcp, 1, UInt32(max(1, keepAlive.idle.milliseconds / 1000)))
+        for (option, value) in [
+            (TCP_KEEPINTVL, Int32(max(1, keepAlive.interval.milliseconds / 1000))),
+            (TCP_KEEPCNT, Int32(keepAlive.probes)),
+        ] {
+            var value = value
+            setsockopt(descriptor, Int32(IPPROTO_TCP), option, &value, socklen_t(MemoryLayout<Int32>.size))
+        }
+    }
+
+    public func setAcknowledgementTimeout(_ limit: Duration) {
+        loop.assertCurrent()
+        var descriptor: uv_os_fd_t = -1
+        guard let tcp, uv_fileno(uvHandle(tcp), &descriptor) == 0 else { return }
+        var milliseconds = UInt32(clamping: limit.milliseconds)
+        // Does not fail on a socket that is open.
+        setsockopt(
+            descriptor, Int32(IPPROTO_TCP), TCP_USER_TIMEOUT, &milliseconds, socklen_t(MemoryLayout<UInt32>.size))
+    }
+
+    // MARK: - Reading
+
+    /// Calls that change nothing cost nothing.
+    public func setReading(_ wantsRead: Bool) {
+        loop.assertCurrent()
+        guard state == .open, wantsRead != self.wantsRead else { return }
+        self.wantsRead = wantsRead
+        if !isReadPaused { updateReading() }
+    }
+
+    private func updateReading() {
+        guard let tcp else { return }
+        if wantsRead {
+            uv_read_start(uvStream(tcp), Self.allocCallback, Self.readCallback)
+        } else {
+            uv_read_stop(uvStream(tcp))
+        }
+    }
+
+    /// libuv would read up to 32 buffers of one stream in a turn: then nobody else is heard meanwhile.
+    private func pauseReadingForTurn() {
+        guard let tcp, !isReadPaused else { return }
+        isReadPaused = true
+        uv_read_stop(uvStream(tcp))
+        loop.execute { [self] in
+            isReadPaused = false
+            if state == .open, wantsRead { updateReading() }
+        }
+    }
+
+    private static let allocCallback: uv_alloc_cb = { handle, _, target in
+        guard let handle, let data = handle.pointee.data, let target else { return }
+        // One for all streams of the loop: what was read is taken before the next one reads.
+        let buffer = Unmanaged<TCPStream>.fromOpaque(data).takeUnretainedValue().loop.readBuffer
+        target.pointee = uv_buf_init(buffer.baseAddress?.assumingMemoryBound(to: CChar.self), UInt32(buffer.count))
+    }
+
+    private static let readCallback: uv_read_cb = { tcp, count, buffer in
+        guard let tcp, let data = tcp.pointee.data, count != 0 else { return }
+        let stream = Unmanaged<TCPStream>.fromOpaque(data).takeUnretainedValue()
+        stream.loop.beginTurn()
+        stream.handleRead(count, buffer?.pointee.base)
+    }
+
+    private func handleRead(_ count: Int, _ base: UnsafeMutablePointer<CChar>?) {
+        guard state == .open else { return }
+        if count > 0 {
+            if count == loop.readBuffer.count { pauseReadingForTurn() }
+            delegate?.didReceive(UnsafeRawBufferPointer(start: base, count: count))
+        } else if count == Int(UV_EOF.rawValue) {
+            wantsRead = false
+            delegate?.remoteDidFinish()
+        } else {
+            fail(SystemError(operation: "read from a connection", code: Int32(-count)))
+        }
+    }
+
+    // MARK: - Writing
+
+    public func write(_ bytes: [UInt8]) {
+        loop.assertCurrent()
+        guard state != .closed, !isFinishing, !bytes.isEmpty else { return }
+        queue.append(bytes)
+        queuedBytes += bytes.count
+        if state == .open, !isWriting { flushWriteQueue() }
+    }
+
+    /// Ends our direction once everything has left. The other side may go on sending.
+    public func finishWriting() {
+        loop.assertCurrent()
+        guard state != .closed, !isFinishing else { return }
+        isFinishing = true
+        if state == .open, !isWriting { flushWriteQueue() }
+    }
+
+    private func flushWriteQueue() {
+        guard let tcp else { return }
+        while let first = queue.first {
+            let result = first.withUnsafeBytes { bytes in
+                var part = Self.uvBuffer(UnsafeRawBufferPointer(rebasing: bytes[sentBytes...]))
+                return uv_try_write(uvStream(tcp), &part, 1)
+            }
+            if result == UV_EAGAIN.rawValue { return startAsyncWrite(first) }
+            // By `failed`, as any other loss, but not from within `write`.
+            guard result >= 0 else {
+                isWriting = true
+                let error = SystemError(operation: "write to a connection", code: -result)
+                return loop.execute { [self] in fail(error) }
+            }
+            consumeSentBytes(Int(result))
+        }
+        guard isFinishing, !hasFinished else { return }
+        hasFinished = true
+        let request = UnsafeMutablePointer<uv_shutdown_t>.allocate(capacity: 1)
+        let result = uv_shutdown(request, uvStream(tcp)) { request, _ in request?.deallocate() }
+        if result < 0 { request.deallocate() }
+    }
+
+    private func consumeSentBytes(_ bytes: Int) {
+        queuedBytes -= bytes
+        sentBytes += bytes
+        while let first = queue.first, sentBytes >= first.count {
+            sentBytes -= first.count
+            queue.removeFirst()
+        }
+    }
+
+    /// libuv tells when the system takes more only of what it holds itself: so it is given a part.
+    private func startAsyncWrite(_ bytes: [UInt8]) {
+        guard let tcp else { return }
+        isWriting = true
+        let part = PendingWrite(bytes[sentBytes..<min(bytes.count, sentBytes + Self.writeChunkBytes)], stream: self)
+        let result = part.start(on: tcp)
+        if result < 0 {
+            let error = SystemError(operation: "write to a connection", code: -result)
+            loop.execute { [self] in fail(error) }
+        }
+    }
+
+    fileprivate func handleWriteCompletion(_ status: Int32, _ bytes: Int) {
+        loop.beginTurn()
+        guard state == .open else { return }
+        guard status >= 0 else { return fail(SystemError(operation: "write to a connection", code: -status)) }
+        isWriting = false
+        consumeSentBytes(bytes)
+        flushWriteQueue()
+        if queue.isEmpty, state == .open { delegate?.didDrain() }
+    }
+
+    fileprivate static func uvBuffer(_ bytes: UnsafeRawBufferPointer) -> uv_buf_t {
+        // libuv takes a mutable pointer and only reads from it.
+        uv_buf_init(
+            UnsafeMutablePointer(mutating: bytes.baseAddress?.assumingMemoryBound(to: CChar.self)), UInt32(bytes.count))
+    }
+
+    // MARK: - The end
+
+    private func fail(_ error: SystemError) {
+        guard state != .closed else { return }
+        let delegate = delegate
+        close()
+        delegate?.didFail(error)
+    }
+
+    /// At once; what waits here is lost. No call comes after it. Harmless when repeated.
+    public func close() {
+        loop.assertCurrent()
+        guard state != .closed else { return }
+        state = .closed
+        delegate = nil
+        queue = []
+        queuedBytes = 0
+        guard let tcp else { return }
+        self.tcp = nil
+        loop.removeShutdownHook(shutdownHookID)
+        closeAndRelease(tcp)
+    }
+}
+
+/// Every stream of libuv begins with the fields of `uv_stream_t`.
+func uvStream(_ tcp: UnsafeMutablePointer<uv_tcp_t>) -> UnsafeMutablePointer<uv_stream_t> {
+    UnsafeMutableRawPointer(tcp).assumingMemoryBound(to: uv_stream_t.self)
+}
+
+private final class ConnectRequest {
+    let stream: TCPStream
+    let address: Address
+
+    init(_ stream: TCPStream, _ address: Address) {
+        self.stream = stream
+        self.address = address
+    }
+}
+
+/// Bytes that libuv holds, by the request, until the system takes them or the stream is closed.
+private final class PendingWrite {
+    private let bytes: UnsafeMutableRawBufferPointer
+    private let request = UnsafeMutablePointer<uv_write_t>.allocate(capacity: 1)
+    private let owner: TCPStream
+
+    init(_ source: ArraySlice<UInt8>, stream: TCPStream) {
+        bytes = .allocate(byteCount: source.count, alignment: 1)
+        bytes.copyBytes(from: source)
+        owner = stream
+    }
+
+    deinit {
+        bytes.deallocate()
+        request.deallocate()
+    }
+
+    func start(on tcp: UnsafeMutablePointer<uv_tcp_t>) -> Int32 {
+        let retained = Unmanaged.passRetained(self)
+        request.pointee.data = retained.toOpaque()
+        var part = TCPStream.uvBuffer(UnsafeRawBufferPointer(bytes))
+        let result = uv_write(request, uvStream(tcp), &part, 1) { request, status in
+            guard let data = request?.pointee.data else { return }
+            let part = Unmanaged<PendingWrite>.fromOpaque(data).takeRetainedValue()
+            part.owner.handleWriteCompletion(status, part.bytes.count)
+        }
+        if result < 0 { retained.release() }
+        return result
+    }
+}

@@ -1,0 +1,18 @@
+/// `journal-` and the segment's number in 16 hexadecimal digits, so that names sort as numbers do.
+enum SegmentName {
+    static let prefix = "journal-"
+
+    static func fileName(for segment: UInt64) -> String {
+        let digits = String(segment, radix: 16)
+        return prefix + String(repeating: "0", count: 16 - digits.count) + digits  // Holds: 64 bits have 16 digits.
+    }
+
+    /// The number; nil if the file is not a segment. The first one is 1, and there is always a next one.
+    static func segmentNumber(of name: String) -> UInt64? {
+        guard name.hasPrefix(prefix), let number = UInt64(name.dropFirst(prefix.count), radix: 16),
+            fileName(for: number) == name,
+            (1..<UInt64.max).contains(number)
+        else { return nil }
+        return number
+    }
+}

@@ -1,0 +1,94 @@
+import ApusEventLoop
+import ApusPrimitives
+import Glibc
+
+extension JournalInspection {
+    /// For people: a table of the segments, and what a start would make of them.
+    ///
+    /// - Parameter unreadable: what of it a start could not read.
+    public func text(unreadable: [String] = []) -> String {
+        guard !segments.isEmpty else { return "No journal found. The node will create an empty one when it starts.\n" }
+        var lines: [String] = []
+        if let owner { lines += ["Journal of \(owner.name), store \(owner.store)", ""] }
+        lines += table
+        lines.append("")
+        for segment in segments {
+            guard let flaw = segment.flaw, segment.role != .superseded else { continue }
+            let next = segment.intactAfterFlaw.map { "; the next intact record group is at offset \($0)" } ?? ""
+            lines.append("\(segment.file) offset \(segment.intactBytes): \(flaw)\(next)")
+        }
+        if let snapshot {
+            lines.append("Snapshot \(snapshot.number): from \(snapshot.begin) to \(snapshot.end)")
+        } else {
+            lines.append("No complete snapshot: the journal contains every record since it was created")
+        }
+        if let highestWatermark { lines.append("Synced to disk at least up to \(highestWatermark)") }
+        if let rejection {
+            lines.append("The node will refuse to start: \(rejection)")
+        } else if let tornTail {
+            lines.append("The node will discard an incomplete write when it starts: \(tornTail)")
+        } else {
+            lines.append(
+                unreadable.isEmpty ? "Intact: the node can start from this journal" : "All checksums are valid")
+        }
+        lines += unreadable
+        return lines.joined(separator: "\n") + "\n"
+    }
+
+    private var table: [String] {
+        let head = ["segment", "bytes", "groups", "records", "record bytes", "first written", "last written", ""]
+        let rows = segments.map { segment in
+            [
+                segment.file, String(segment.bytes), String(segment.groups), String(segment.records),
+                String(segment.recordBytes), segment.writtenAt.map { WallTime($0.lowerBound).text } ?? "-",
+                segment.writtenAt.map { WallTime($0.upperBound).text } ?? "-", Self.statusLabel(segment),
+            ]
+        }
+        let numbers = 1...4
+        let widths = head.indices.map { column in ([head] + rows).map { $0[column].utf8.count }.max() ?? 0 }
+        return ([head] + rows).map { row in
+            let cells = row.indices.map { column in
+                let padding = String(repeating: " ", count: widths[column] - row[column].utf8.count)
+                return numbers.contains(column) ? padding + row[column] : row[column] + padding
+            }
+            let line = cells.joined(separator: "  ")
+            return String(line.prefix(line.count - line.reversed().prefix { $0 == " " }.count))
+        }
+    }
+
+    private static func statusLabel(_ segment: Segment) -> String {
+        switch segment.role {
+        case .superseded: "superseded"
+        case .prepared: segment.flaw == nil ? "prepared" : "being prepared"
+        case .inUse: segment.flaw == nil ? "" : "damaged"
+        }
+    }
+}
+
+/// Microseconds since 1970, in UTC.
+struct WallTime {
+    private var parts = tm()
+    private let microseconds: UInt64
+
+    init(_ microseconds: UInt64) {
+        self.microseconds = microseconds
+        var seconds = time_t(clamping: microseconds / 1_000_000)
+        gmtime_r(&seconds, &parts)
+    }
+
+    private func zeroPadded(_ number: Int32, _ count: Int) -> String {
+        let text = String(number)
+        return String(repeating: "0", count: max(0, count - text.utf8.count)) + text
+    }
+
+    /// RFC 3339, with milliseconds.
+    var text: String {
+        let day =
+            "\(zeroPadded(parts.tm_year + 1900, 4))-\(zeroPadded(parts.tm_mon + 1, 2))-\(zeroPadded(parts.tm_mday, 2))"
+        let time = "\(zeroPadded(parts.tm_hour, 2)):\(zeroPadded(parts.tm_min, 2)):\(zeroPadded(parts.tm_sec, 2))"
+        return "\(day)T\(time).\(zeroPadded(Int32(microseconds / 1000 % 1000), 3))Z"
+    }
+
+    /// For the name of a file.
+    var compact: String { text.filter { $0 != "-" && $0 != ":" } }
+}

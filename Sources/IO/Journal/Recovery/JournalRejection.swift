@@ -1,0 +1,37 @@
+public import ApusPrimitives
+
+/// Why a journal cannot be used as it is. Nothing was changed. Its description tells the file, the offset and what to
+/// do.
+public enum JournalRejection: Error, Hashable, Sendable, CustomStringConvertible {
+    /// Bytes that were durable are not what was written.
+    case damaged(file: String, offset: Int, reason: String)
+    /// Segments that were durable are not there.
+    case missing(from: UInt64, to: UInt64)
+    /// It belongs to another node, or to another store of this one.
+    case foreign(file: String, owner: StoreHolder, expected: StoreHolder)
+    /// A later version of this program wrote it.
+    case unsupportedVersion(file: String, version: Int, known: Int)
+
+    public var description: String {
+        switch self {
+        case .damaged(let file, let offset, let reason):
+            "\(file) is damaged at offset \(offset): \(reason). The node cannot start, because the data "
+                + "after that point cannot be trusted. Run `apus journal inspect` to see the extent of the damage, "
+                + "or `apus journal repair` to move the journal aside so that the node starts empty and restores "
+                + "its data from its peers"
+        case .missing(let from, let to):
+            (from == to
+                ? "journal segment \(SegmentName.fileName(for: from)) is missing"
+                : "journal segments \(SegmentName.fileName(for: from)) to \(SegmentName.fileName(for: to)) are missing")
+                + "; restore the missing files, or run `apus journal repair` to move the journal aside so "
+                + "that the node starts empty and restores its data from its peers"
+        case .foreign(let file, let owner, let expected):
+            "\(file) belongs to node \(owner.name) (store \(owner.store)), not to \(expected.name) (store "
+                + "\(expected.store)); check the data directory, because nodes cannot share a directory or use a "
+                + "copy of another node's journal"
+        case .unsupportedVersion(let file, let version, let known):
+            "\(file) has format \(version), but this version of Apus supports only formats up to \(known); "
+                + "run the version that wrote the file, or a newer one"
+        }
+    }
+}

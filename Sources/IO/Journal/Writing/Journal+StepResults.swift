@@ -1,0 +1,128 @@
+import ApusEventLoop
+import ApusPrimitives
+import Glibc
+
+/// What a step's success or failure means.
+extension Journal {
+    func handleSuccess(_ step: Step, duration: Duration) {
+        switch step {
+        case .truncate:
+            disk.needsTruncation = false
+            disk.isPadded = false
+            disk.isReserved = false
+            recordSync(duration)
+            // A prepared segment has room of its own. Otherwise there will be some, or not.
+            if disk.prepared != nil, disk.end.offset > SegmentHeader.bytes {
+                disk.isExhausted = true
+            } else {
+                scheduleRetry(.write)
+            }
+        case .remove:
+            disk.obsolete.removeFirst()
+            deferredSteps = []  // There is more room now.
+        case .discard: disk.isNextDirty = false
+        case .prepare(let number):
+            disk.prepared = number
+            updateShortage { $0.blocksNextSegment = false }
+        case .write(let isSynced): handleGroupWritten(isSynced: isSynced, duration: duration)
+        case .sync: recordSync(duration)
+        }
+    }
+
+    private func handleGroupWritten(isSynced: Bool, duration: Duration) {
+        let group = queue.removeFirst()
+        isFirstFinalized = false
+        bufferedBytes -= group.bytes.count
+        waiters -= group.completions.count
+        if group.kind == .snapshotBegin { handleSnapshotBeginWritten(group.snapshot) }
+        disk.watermark = disk.durable
+        disk.growActiveSegment(by: group.bytes.count)
+        if group.kind != .watermark { disk.contentEnd = disk.end }
+        counters.bytes += UInt64(group.bytes.count)
+        counters.groups += group.kind == .records ? 1 : 0
+        counters.records += UInt64(group.count)
+        snapshots.bytesSinceLast += group.bytes.count
+        if isSynced {
+            recordSync(duration)
+        } else {
+            disk.isUnsynced = true
+            scheduleSync()
+        }
+        if group.kind == .snapshotEnd { handleSnapshotEndDurable(group.snapshot) }
+        updateShortage { $0.blocksNextGroup = false }
+        for completion in group.completions { completion(true) }
+    }
+
+    private func recordSync(_ duration: Duration) {
+        disk.durable = disk.end
+        disk.isUnsynced = false
+        isSyncDue = false
+        syncTimer?.cancel()
+        syncTimer = nil
+        counters.syncs += 1
+        counters.lastSync = scheduler.now
+        counters.maxSyncTime = max(counters.maxSyncTime, duration)
+        counters.averageSyncTime = counters.syncs == 1 ? duration : (counters.averageSyncTime * 7 + duration) / 8
+        counters.syncTimes.add(duration)
+    }
+
+    func handleFailure(_ step: Step, _ failure: FileFailure) {
+        let error = failure.error
+        let isOutOfSpace = error.code == ENOSPC || error.code == EDQUOT
+        // A sync that failed says nothing of what it was to write, so that has to be at hand still.
+        let isRecoverable = isOutOfSpace && (failure.index == 0 || !disk.isUnsynced)
+        switch step {
+        case .truncate:
+            guard isRecoverable else { return fail(error) }
+            scheduleRetry(.write)
+        case .remove, .discard:
+            if failure.index == 0, error.code == ENOENT { return handleSuccess(step, duration: .zero) }
+            guard isOutOfSpace else { return fail(error) }
+            scheduleRetry(step.isRemoval ? .remove : .reserve)
+        case .prepare:
+            let alreadyExists = failure.index == 0 && error.code == EEXIST
+            guard isOutOfSpace || alreadyExists else { return fail(error) }
+            disk.isNextDirty = failure.index > 0 || alreadyExists
+            scheduleRetry(.reserve)
+            if isOutOfSpace { updateShortage(error) { $0.blocksNextSegment = true } }
+        case .write:
+            guard isRecoverable else { return fail(error) }
+            isFirstFinalized = false
+            disk.needsTruncation = true
+            updateShortage(error) { $0.blocksNextGroup = true }
+        case .sync: return fail(error)
+        }
+        if isOutOfSpace { counters.outOfSpaceErrors += 1 }
+    }
+
+    private func updateShortage(_ error: SystemError? = nil, _ change: (inout Shortage) -> Void) {
+        let before = shortage.isFull
+        change(&shortage)
+        guard shortage.isFull != before else { return }
+        if shortage.isFull, let error { observe(.full(error)) } else { observe(.spaceAvailable) }
+    }
+
+    private func fail(_ error: SystemError) {
+        failure = error
+        observe(.failed(error))
+        transitionToClosed()
+    }
+
+    /// Failed or closed: nothing more is written. Who waits for a group that was not is told so.
+    func transitionToClosed() {
+        lifecycle = .closed
+        for timer in [retryTimer, syncTimer, watermarkTimer] { timer?.cancel() }
+        let isDurable = failure == nil && queue.allSatisfy { $0.kind == .watermark }
+        let waiting = queue.flatMap(\.completions) + closeCompletions
+        queue = []
+        bufferedBytes = 0
+        waiters = 0
+        closeCompletions = []
+        snapshots.current = nil
+        for completion in waiting { completion(isDurable) }
+    }
+}
+
+extension Journal.Step {
+    fileprivate var isRemoval: Bool { if case .remove = self { true } else { false } }
+}

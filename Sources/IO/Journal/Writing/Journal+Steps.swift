@@ -1,0 +1,176 @@
+import ApusEventLoop
+import ApusPrimitives
+
+/// Choosing what is done next, and doing it. What came of it is in `Journal+Outcomes`.
+extension Journal {
+    enum Step: Equatable {
+        case truncate
+        case remove(UInt64, isLast: Bool)
+        /// Removes what an attempt at preparing left behind.
+        case discard(UInt64)
+        case prepare(UInt64)
+        case write(syncing: Bool)
+        case sync
+    }
+
+    func enqueue(_ group: PendingGroup) {
+        queue.append(group)
+        bufferedBytes += group.bytes.count
+    }
+
+    /// At the end of this turn, so that what else is appended in it comes along.
+    func scheduleFlush() {
+        guard !isFlushScheduled, !isBusy else { return }
+        isFlushScheduled = true
+        scheduler.execute(in: .write) { [self] in flush() }
+    }
+
+    func flush() {
+        isFlushScheduled = false
+        guard !isBusy, failure == nil, lifecycle != .closed else { return }
+        if let step = nextStep() {
+            perform(step)
+        } else if queue.isEmpty {
+            handleEmptyQueue()
+        } else if lifecycle == .closing {
+            transitionToClosed()  // There is no room, and no time to wait for it.
+        }
+    }
+
+    // MARK: - Choosing
+
+    private func nextStep() -> Step? {
+        if disk.needsTruncation, !deferredSteps.contains(.write) { return .truncate }
+        if !wasLastStepRemoval || queue.isEmpty, let step = nextRemovalStep() { return step }
+        if isPreparationDue, !deferredSteps.contains(.reserve) {
+            return disk.isNextDirty ? .discard(disk.nextNumber) : .prepare(disk.nextNumber)
+        }
+        guard !disk.needsTruncation else { return nil }
+        if let group = queue.first {
+            guard !deferredSteps.contains(.write) else { return nil }
+            if needsNextSegment(group) {
+                guard disk.prepared != nil else { return nil }
+                if disk.isUnsynced { return .sync }
+                if disk.isPadded { return .truncate }
+                disk.rotate()
+            }
+            return .write(syncing: requiresSync(group))
+        }
+        if disk.isUnsynced, isSyncDue || lifecycle == .closing { return .sync }
+        return nil
+    }
+
+    private func nextRemovalStep() -> Step? {
+        guard let oldest = disk.obsolete.first, !deferredSteps.contains(.remove) else { return nil }
+        return .remove(oldest.number, isLast: disk.obsolete.count == 1)
+    }
+
+    private var isPreparationDue: Bool {
+        guard disk.prepared == nil else { return false }
+        if queue.first.map(needsNextSegment) ?? false { return true }
+        guard lifecycle == .open else { return false }
+        guard let activeSegment = disk.activeSegment, disk.isReserved else { return true }
+        return activeSegment.bytes >= settings.segmentBytes / 2
+    }
+
+    private func needsNextSegment(_ group: PendingGroup) -> Bool {
+        guard let activeSegment = disk.activeSegment else { return true }
+        guard activeSegment.bytes > SegmentHeader.bytes else { return false }
+        return disk.isExhausted || activeSegment.bytes + group.bytes.count > settings.segmentBytes
+            || (group.kind == .snapshotBegin && disk.prepared != nil)
+    }
+
+    private func requiresSync(_ group: PendingGroup) -> Bool {
+        settings.sync == .always || isSyncDue || lifecycle == .closing || group.kind == .snapshotEnd
+    }
+
+    // MARK: - Doing
+
+    private func perform(_ step: Step) {
+        isBusy = true
+        if case .remove = step { wasLastStepRemoval = true } else { wasLastStepRemoval = false }
+        let startedAt = scheduler.now
+        volume.perform(operations(of: step)) { [self] result in
+            isBusy = false
+            switch result {
+            case .success: handleSuccess(step, duration: scheduler.now - startedAt)
+            case .failure(let failure): handleFailure(step, failure)
+            }
+            scheduleFlush()
+        }
+    }
+
+    private func operations(of step: Step) -> [FileOperation] {
+        switch step {
+        case .truncate: return [.truncate(disk.activeSegmentName, to: disk.end.offset), .sync(disk.activeSegmentName)]
+        case .remove(let number, let isLast):
+            return [.remove(SegmentName.fileName(for: number))] + (isLast ? [.syncDirectory] : [])
+        case .discard(let number): return [.remove(SegmentName.fileName(for: number)), .syncDirectory]
+        case .prepare(let number):
+            let name = SegmentName.fileName(for: number)
+            let header = SegmentHeader(
+                owner: disk.owner, number: number, createdAt: scheduler.microsecondsSince1970)
+            // A record may be longer than a segment, which then holds nothing else.
+            let reservedBytes = max(settings.segmentBytes, SegmentHeader.bytes + (queue.first?.bytes.count ?? 0))
+            return [
+                .create(name, reserving: reservedBytes), .append(name, header.encoded()), .sync(name), .syncDirectory,
+            ]
+        case .write(let isSynced):
+            isFirstFinalized = true
+            queue[0].finalize(
+                durable: disk.durable, writtenAt: timestamp(before: scheduler.now - queue[0].begunAt),
+                store: disk.owner.store, at: disk.end)
+            let name = disk.activeSegmentName
+            guard isSynced else { return [.append(name, queue[0].bytes)] }
+            let operations: [FileOperation] = [.append(name, queue[0].bytes), .sync(name)]
+            // Zeros may be what there is no room for.
+            guard settings.sync == .always, !disk.isPadded, !isFull else { return operations }
+            disk.isPadded = true
+            return operations + [.pad(name, upTo: settings.segmentBytes)]
+        case .sync: return [.sync(disk.activeSegmentName)]
+        }
+    }
+
+    // MARK: - With nothing to write
+
+    /// Something is durable, and no group on the disk says so.
+    private var needsWatermark: Bool { !disk.isUnsynced && disk.watermark < disk.contentEnd }
+
+    private func handleEmptyQueue() {
+        if lifecycle == .closing {
+            guard !needsWatermark else {
+                enqueue(PendingGroup(.watermark, begunAt: scheduler.now))
+                return flush()
+            }
+            if disk.isPadded, !deferredSteps.contains(.write) { perform(.truncate) } else { transitionToClosed() }
+        } else if needsWatermark, watermarkTimer == nil {
+            watermarkTimer = scheduler.schedule(after: Self.watermarkDelay) { [self] in
+                watermarkTimer = nil
+                guard queue.isEmpty, !isBusy, needsWatermark else { return flush() }
+                enqueue(PendingGroup(.watermark, begunAt: scheduler.now))
+                flush()
+            }
+        }
+    }
+
+    // MARK: - Timers
+
+    func scheduleRetry(_ wait: DeferredSteps) {
+        deferredSteps.insert(wait)
+        guard retryTimer == nil else { return }
+        retryTimer = scheduler.schedule(after: Self.retryDelay) { [self] in
+            retryTimer = nil
+            deferredSteps = []
+            flush()
+        }
+    }
+
+    func scheduleSync() {
+        guard case .interval(let interval) = settings.sync, syncTimer == nil else { return }
+        syncTimer = scheduler.schedule(after: interval) { [self] in
+            syncTimer = nil
+            isSyncDue = disk.isUnsynced
+            flush()
+        }
+    }
+}

@@ -1,0 +1,214 @@
+public import ApusPrimitives
+
+/// Decides how a node encrypts its traffic to each peer, and whose datagrams it accepts. Does no I/O, and is not
+/// thread-safe.
+///
+/// A node sends each datagram once for each of its keys, and the receiver uses the first copy that it can decrypt. Any
+/// shared key therefore works, and every node learns which keys its peers have. Connections use one of the shared keys.
+///
+/// In an unauthenticated cluster, a node also sends a plain copy to peers without a known shared key. Apus 1.1 logs the
+/// encrypted copies as unreadable. A cluster can thus get its key node by node, and all traffic is already encrypted
+/// when plain traffic is disabled. The view's required field `isSealed` is set only after every member has confirmed
+/// that it has the key.
+///
+/// A sender that is rejected repeatedly gets a *notice* with the IDs of this node's keys: `"AS" · 0 · ids`. Anyone can
+/// forge a notice, so it affects no decision. It only lets both sides report why they cannot communicate.
+///
+/// A node with a cluster key accepts only peers that have the key, unless its view marks the cluster as
+/// unauthenticated. The membership checks of `Strangers` and `Switchboard` are not authentication, because anyone can
+/// use a member's name.
+public final class PeerAuthPolicy {
+    public enum ReceiveResult: Equatable, Sendable {
+        case gossip(ArraySlice<UInt8>)
+        /// Another copy of what has come, or the first refusal of somebody who may yet send one that opens.
+        case ignored
+        /// It names a key of this node, and was not made with it.
+        case forged
+        /// - Parameter notice: to be sent back.
+        case mismatch(Mismatch, notice: [UInt8]?)
+    }
+
+    /// Somebody with whom this node has no key in common.
+    public struct Mismatch: Equatable, Sendable {
+        public var address: Address
+        /// Empty: he has none.
+        public var keys: [KeyID]
+    }
+
+    /// The last datagram of somebody, and in which forms it came.
+    private struct PeerKeyState {
+        var datagram: ArraySlice<UInt8>
+        /// Nil: plain.
+        var keyIDs: Set<KeyID?>  // Bound: the keys of this node.
+        var at: Instant
+        /// To be dialled with, since another key has failed after that datagram.
+        var nextKeyToTry: KeyID?
+    }
+
+    private struct RejectedPeer {
+        var keys: [KeyID]
+        var lastNoticeAt: Instant
+        var isReported = false
+    }
+
+    /// Datagrams that may fail to open in a second. Beyond that only known addresses are tried: refusing costs more than parsing.
+    static let failuresPerSecond = 2000
+    /// How long a key that was taken out of the file serves members who have no other. An orchestrator takes about a minute to bring a
+    /// file to all machines.
+    public static let removedKeyGracePeriod = Duration.seconds(120)
+    private static let noticeMagic: [UInt8] = [UInt8(ascii: "A"), UInt8(ascii: "S"), 0]
+    private static let noticeInterval = Duration.milliseconds(500)
+
+    /// Nil: this node has no key, and always speaks plainly.
+    public private(set) var ring: KeyRing?
+    /// Keys that the file has no more, and until when they serve.
+    public private(set) var removedKeys: [(key: ClusterKey, until: Instant)] = []
+    /// Whether the node takes nothing but what is sealed.
+    public var requiresKey = false
+
+    private let cipher: DatagramCipher?
+    private var peers = Table<Address, PeerKeyState>(
+        "keys_of_others", limit: 4 * Limits.members, age: .seconds(3600), whenFull: .dropOldest)
+    private var rejectedPeers = Table<Address, RejectedPeer>(
+        "key_mismatches", limit: 16, age: .seconds(30), whenFull: .dropOldest)
+    private var failures = (count: 0, since: Instant.zero)
+
+    /// Nil: there is a key, and this OpenSSL cannot seal.
+    public init?(_ ring: KeyRing?) {
+        self.ring = ring
+        cipher = ring == nil ? nil : DatagramCipher()
+        if ring != nil, cipher == nil { return nil }
+    }
+
+    public var acceptsPlain: Bool { ring == nil || !requiresKey }
+    private var keys: [ClusterKey] { (ring?.keys ?? []) + removedKeys.map(\.key) }
+
+    public func tableStats(at now: Instant) -> [TableStats] { [peers.stats(at: now), rejectedPeers.stats(at: now)] }
+
+    // MARK: Keys
+
+    /// The file has changed. What it has no more serves until `release` lets it go.
+    public func replaceKeyRing(_ new: KeyRing, at now: Instant) {
+        guard let old = ring else { return }
+        ring = new
+        removedKeys += old.keys.map { ($0, now + Self.removedKeyGracePeriod) }
+        removedKeys = removedKeys.filter { new[$0.key.id] == nil }.suffix(KeyRing.capacity)
+    }
+
+    /// Whether the node at this address is not known to have any key of the file.
+    public func lacksCurrentKeys(_ address: Address, at now: Instant) -> Bool {
+        peers.value(of: address, at: now)?.keyIDs.isDisjoint(with: (ring?.ids ?? []).map { Optional($0) }) ?? true
+    }
+
+    /// Lets go of removed keys that none of the members needs, or whose time is up.
+    public func discardUnneededKeys(for members: [Address], at now: Instant) {
+        let needed = members.filter { lacksCurrentKeys($0, at: now) }.compactMap {
+            peers.value(of: $0, at: now)?.keyIDs
+        }
+        removedKeys.removeAll { key, until in now >= until || !needed.contains { $0.contains(key.id) } }
+    }
+
+    // MARK: Links
+
+    public func key(accepting id: KeyID) -> ClusterKey? { keys.first { $0.id == id } }
+
+    /// Nil: plainly.
+    public func key(toDial address: Address, at now: Instant) -> ClusterKey? {
+        let nextKeyToTry = peers.value(of: address, at: now)?.nextKeyToTry.flatMap { key(accepting: $0) }
+        return nextKeyToTry ?? commonKey(with: address, at: now) ?? (acceptsPlain ? nil : ring?.first)
+    }
+
+    /// The other side may have given that key up since it was last heard: the next dial tries another way.
+    public func handleDialFailure(_ address: Address, at now: Instant) {
+        guard !acceptsPlain, let tried = key(toDial: address, at: now), let index = keys.firstIndex(of: tried) else {
+            peers.remove(address)
+            return
+        }
+        var known = peers.value(of: address, at: now) ?? PeerKeyState(datagram: [], keyIDs: [], at: now)
+        known.nextKeyToTry = keys[(index + 1) % keys.count].id
+        peers.set(address, to: known, at: now)
+    }
+
+    /// What came from `source` is of a member that is reached at other addresses, too.
+    public func recordAliases(_ addresses: [Address], of source: Address, at now: Instant) {
+        guard let known = peers.value(of: source, at: now) else { return }
+        for address in addresses where address != source { peers.set(address, to: known, at: now) }
+    }
+
+    private func commonKey(with address: Address, at now: Instant) -> ClusterKey? {
+        peers.value(of: address, at: now).flatMap { known in keys.first { known.keyIDs.contains($0.id) } }
+    }
+
+    // MARK: Datagrams
+
+    /// What is to leave for one datagram of gossip.
+    public func outgoingCopies(of datagram: [UInt8], to address: Address, at now: Instant) -> [[UInt8]] {
+        guard let cipher else { return [datagram] }
+        let encrypted = keys.compactMap { cipher.encrypt(datagram, with: $0) }
+        return acceptsPlain && commonKey(with: address, at: now) == nil ? encrypted + [datagram] : encrypted
+    }
+
+    public func receive(_ bytes: ArraySlice<UInt8>, from address: Address, at now: Instant) -> ReceiveResult {
+        if bytes.starts(with: Self.noticeMagic) {
+            let ids = Array(bytes.dropFirst(Self.noticeMagic.count).prefix(4 * KeyRing.capacity))
+            let offeredKeys = (0..<ids.count / 4).map { KeyID(ids[4 * $0..<4 * $0 + 4]) }
+            return reject(address, peerKeys: offeredKeys, maxNoticeBytes: 0, at: now)
+        }
+        guard let id = DatagramCipher.keyID(of: bytes) else {
+            return acceptsPlain
+                ? accept(bytes, as: nil, from: address, at: now)
+                : reject(address, peerKeys: [], maxNoticeBytes: bytes.count, at: now)
+        }
+        guard let cipher, let key = key(accepting: id) else {
+            return reject(address, peerKeys: [id], maxNoticeBytes: bytes.count, at: now)
+        }
+        if now - failures.since >= .seconds(1) { failures = (0, now) }
+        guard failures.count < Self.failuresPerSecond || peers.value(of: address, at: now) != nil else {
+            return .forged
+        }
+        guard bytes.count <= Limits.datagramBytes, let datagram = cipher.decrypt(bytes, with: key) else {
+            failures.count += 1
+            return .forged
+        }
+        return accept(datagram[...], as: id, from: address, at: now)
+    }
+
+    /// Those that have lasted, the oldest first.
+    public func mismatches(at now: Instant) -> [Mismatch] {
+        rejectedPeers.unexpiredEntries(at: now).filter(\.value.isReported).map {
+            Mismatch(address: $0.key, keys: $0.value.keys)
+        }
+    }
+
+    private func accept(
+        _ datagram: ArraySlice<UInt8>, as keyID: KeyID?, from address: Address, at now: Instant
+    ) -> ReceiveResult {
+        if rejectedPeers.count > 0 { rejectedPeers.remove(address) }
+        guard ring != nil else { return .gossip(datagram) }
+        // The same bytes later, or in the same form, are a new datagram: a join is repeated as it was.
+        if let last = peers.value(of: address, at: now), last.datagram == datagram, !last.keyIDs.contains(keyID),
+            now - last.at < Self.noticeInterval
+        {
+            peers.update(address) { $0.keyIDs.insert(keyID) }
+            return .ignored
+        }
+        peers.set(
+            address, to: PeerKeyState(datagram: datagram.prefix(Limits.datagramBytes), keyIDs: [keyID], at: now),
+            at: now)
+        return .gossip(datagram)
+    }
+
+    /// - Parameter room: a notice is never longer than what it answers, so nobody can have more sent to a third party than he sends.
+    private func reject(_ address: Address, peerKeys offeredKeys: [KeyID], maxNoticeBytes limit: Int, at now: Instant)
+        -> ReceiveResult
+    {
+        guard let before = rejectedPeers.value(of: address, at: now) else {
+            rejectedPeers.set(address, to: RejectedPeer(keys: offeredKeys, lastNoticeAt: now), at: now)
+            return .ignored
+        }
+        guard now - before.lastNoticeAt >= Self.noticeInterval else { return .ignored }
+        rejectedPeers.set(address, to: RejectedPeer(keys: offeredKeys, lastNoticeAt: now, isReported: true), at: now)
+        let notice = Self.noticeMagic + (ring?.ids ?? []).flatMap(\.bytes)
+        return .mismatch(Mismatch(address: address, keys: offeredKeys), notice: notice.count <= limit ? notice : nil)
+    }
+}

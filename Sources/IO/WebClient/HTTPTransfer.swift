@@ -1,0 +1,230 @@
+import ApusCCurl
+import ApusPrimitives
+import Glibc
+import HTTPTypes
+
+/// One question on its way, as libcurl has it: its handle, and what that points to.
+final class HTTPTransfer {
+    let easy: UnsafeMutableRawPointer
+    let completion: (Result<OutboundResponse, TransferError>) -> Void
+    private let request: OutboundRequest
+    private let rule: HTTPClient.AddressFilter?
+    private var response = OutboundResponse()
+    private var headers: UnsafeMutablePointer<curl_slist>?
+    private let errorDetail = UnsafeMutablePointer<CChar>.allocate(capacity: Int(CURL_ERROR_SIZE))
+    private var sentBytes = 0
+    private var abortError: TransferError?
+    /// Header lines of the current response, including continuation lines.
+    private var headerLines = 0
+
+    init?(
+        _ request: OutboundRequest, rule: HTTPClient.AddressFilter?,
+        _ completion: @escaping (Result<OutboundResponse, TransferError>) -> Void
+    ) {
+        guard let easy = curl_easy_init() else {
+            errorDetail.deallocate()
+            return nil
+        }
+        self.easy = easy
+        self.request = request
+        self.rule = rule
+        self.completion = completion
+        errorDetail.initialize(repeating: 0, count: Int(CURL_ERROR_SIZE))
+        configureHandle(easy)
+    }
+
+    deinit {
+        curl_easy_cleanup(easy)
+        curl_slist_free_all(headers)
+        errorDetail.deallocate()
+    }
+
+    private static func fromPointer(_ pointer: UnsafeMutableRawPointer?) -> HTTPTransfer {
+        guard let pointer else { preconditionFailure("A libcurl callback has no exchange.") }
+        return Unmanaged<HTTPTransfer>.fromOpaque(pointer).takeUnretainedValue()
+    }
+
+    // MARK: The question
+
+    private func configureHandle(_ easy: UnsafeMutableRawPointer) {
+        let context = Unmanaged.passUnretained(self).toOpaque()
+        apus_curl_set_text(easy, CURLOPT_URL, request.url)
+        apus_curl_set_text(easy, CURLOPT_PROXY, "")
+        apus_curl_set_long(easy, CURLOPT_NOSIGNAL, 1)
+        // Else the end of a request waits for the thread that still looks up its name, and with it everybody's: for ten
+        // seconds if a name server is silent. The thread ends by itself.
+        apus_curl_set_long(easy, CURLOPT_QUICK_EXIT, 1)
+        apus_curl_set_long(easy, CURLOPT_TIMEOUT_MS, Int(max(1, request.timeout.milliseconds)))
+        apus_curl_set_long(
+            easy, CURLOPT_CONNECTTIMEOUT_MS,
+            Int(max(1, min(request.connectTimeout, request.timeout).milliseconds)))
+        apus_curl_set_pointer(easy, CURLOPT_ERRORBUFFER, errorDetail)
+        apus_curl_set_transfer(easy, CURLOPT_HEADERFUNCTION) { bytes, size, count, transfer in
+            // Anything but their number ends the exchange.
+            HTTPTransfer.fromPointer(transfer).handleHeaderLine(
+                UnsafeRawBufferPointer(start: bytes, count: size * count))
+                ? size * count : 0
+        }
+        apus_curl_set_pointer(easy, CURLOPT_HEADERDATA, context)
+        apus_curl_set_transfer(easy, CURLOPT_READFUNCTION) { buffer, size, count, transfer in
+            HTTPTransfer.fromPointer(transfer).readRequestBody(
+                UnsafeMutableRawBufferPointer(start: buffer, count: size * count))
+        }
+        apus_curl_set_pointer(easy, CURLOPT_READDATA, context)
+        apus_curl_set_long(easy, CURLOPT_HTTP_VERSION, apus_curl_http_1_1)
+        apus_curl_set_text(easy, CURLOPT_PROTOCOLS_STR, "http,https")
+        configureBody(easy, context)
+        var lines: [String] = request.headers.map { $0.value.isEmpty ? "\($0.name);" : "\($0.name): \($0.value)" }
+        // What libcurl would add by itself.
+        for name in ["Accept", "Content-Type", "Expect"] {
+            if !request.headers.contains(where: { $0.name.rawName == name }) { lines.append("\(name):") }
+        }
+        for line in lines { headers = curl_slist_append(headers, line) }
+        apus_curl_set_headers(easy, CURLOPT_HTTPHEADER, headers)
+        apus_curl_set_transfer(easy, CURLOPT_WRITEFUNCTION) { bytes, size, count, transfer in
+            HTTPTransfer.fromPointer(transfer).handleBodyChunk(
+                UnsafeRawBufferPointer(start: bytes, count: size * count))
+        }
+        apus_curl_set_pointer(easy, CURLOPT_WRITEDATA, context)
+        guard rule != nil else { return }
+        apus_curl_set_opener(easy) { transfer, _, address in
+            guard let address else { return CURL_SOCKET_BAD }
+            return HTTPTransfer.fromPointer(transfer).openSocket(address)
+        }
+        apus_curl_set_pointer(easy, CURLOPT_OPENSOCKETDATA, context)
+    }
+
+    /// libcurl repeats a question on a new connection when a kept one ends without an answer. It cannot repeat a body that it
+    /// has to ask for and cannot ask for twice; a question without a body gets a connection of its own if it changes something.
+    private func configureBody(_ easy: UnsafeMutableRawPointer, _ context: UnsafeMutableRawPointer) {
+        let isMutating = ![.get, .head, .options].contains(request.method)
+        if let body = request.body, !body.isEmpty {
+            apus_curl_set_long(easy, CURLOPT_POST, 1)
+            apus_curl_set_size(easy, CURLOPT_POSTFIELDSIZE_LARGE, curl_off_t(body.count))
+        } else if request.method == .head {
+            apus_curl_set_long(easy, CURLOPT_NOBODY, 1)
+        } else if isMutating {
+            if request.method == .post || request.body != nil {
+                apus_curl_set_long(easy, CURLOPT_POST, 1)
+                apus_curl_set_size(easy, CURLOPT_POSTFIELDSIZE_LARGE, 0)
+                apus_curl_set_text(easy, CURLOPT_COPYPOSTFIELDS, "")
+            }
+            apus_curl_set_long(easy, CURLOPT_FRESH_CONNECT, 1)
+        }
+        if request.method != .head { apus_curl_set_text(easy, CURLOPT_CUSTOMREQUEST, request.method.rawValue) }
+    }
+
+    private func readRequestBody(_ buffer: UnsafeMutableRawBufferPointer) -> Int {
+        guard let body = request.body else { return 0 }
+        let count = min(buffer.count, body.count - sentBytes)
+        buffer.copyBytes(from: body[sentBytes..<sentBytes + count])
+        sentBytes += count
+        return count
+    }
+
+    private func openSocket(_ target: UnsafeMutablePointer<curl_sockaddr>) -> curl_socket_t {
+        let reason = withUnsafePointer(to: target.pointee.addr) { address -> (String, String)? in
+            guard let address = SocketIP(address) else { return ("the address", "is neither IPv4 nor IPv6") }
+            return rule?(address).map { (address.description, $0) }
+        }
+        if let (address, reason) = reason {
+            abortError = .refused(address: address, reason: reason)
+            return CURL_SOCKET_BAD
+        }
+        return socket(
+            target.pointee.family, target.pointee.socktype | Int32(SOCK_CLOEXEC.rawValue), target.pointee.protocol)
+    }
+
+    // MARK: The answer
+
+    /// - Returns: false: the answer has more of them than may be.
+    private func handleHeaderLine(_ bytes: UnsafeRawBufferPointer) -> Bool {
+        let line = String(decoding: bytes, as: UTF8.self)
+        // A head of its own for each part of an exchange: `100 Continue` comes before the answer.
+        if line.hasPrefix("HTTP/") {
+            (response.headers, headerLines) = (HTTPFields(), 0)
+            return true
+        }
+        func trimmedValue(_ text: Substring) -> String { String(text.drop { $0 == " " || $0 == "\t" }).trimmedLine }
+        if line.hasPrefix(" ") || line.hasPrefix("\t"), let last = response.headers.indices.last {
+            // A folded line continues the previous field (RFC 9112, section 5.2).
+            response.headers[last].value += " " + trimmedValue(line[...])
+        } else if let colon = line.firstIndex(of: ":"), let name = HTTPField.Name(String(line[..<colon])) {
+            response.headers.append(HTTPField(name: name, value: trimmedValue(line[colon...].dropFirst())))
+        } else {
+            return true
+        }
+        headerLines += 1
+        // `HTTPFields` traps at some 65,000.
+        guard headerLines <= Limits.responseHeaderLines else {
+            abortError = .broken("the response has more than \(Limits.responseHeaderLines) header lines")
+            return false
+        }
+        return true
+    }
+
+    private func handleBodyChunk(_ bytes: UnsafeRawBufferPointer) -> Int {
+        if let onBody = request.onBody {
+            onBody(Array(bytes))
+            return bytes.count
+        }
+        let remainingBytes = request.maxResponseBytes - response.body.count
+        response.body.append(contentsOf: bytes.prefix(remainingBytes))
+        guard bytes.count > remainingBytes else { return bytes.count }
+        response.isTruncated = true
+        // Anything but their number ends the exchange.
+        return bytes.count + 1
+    }
+
+    /// Some servers compress what nobody has asked them to. Who asks for that by himself gets it as it is.
+    private func decompressBody() {
+        guard !response.body.isEmpty, !request.headers.contains(.acceptEncoding),
+            let coding = response.headers[.contentEncoding]?.lowercased(),
+            ["gzip", "x-gzip", "deflate"].contains(coding)
+        else { return }
+        var isTruncated: Int32 = 0
+        var count = -1
+        // One more, to see the end of what just fits.
+        var body = [UInt8](unsafeUninitializedCapacity: request.maxResponseBytes + 1) { buffer, initialized in
+            count = apus_unpack(response.body, response.body.count, buffer.baseAddress, buffer.count, &isTruncated)
+            initialized = max(0, count)
+        }
+        guard count >= 0 else { return }
+        if count > request.maxResponseBytes { body.removeLast() }
+        (response.body, response.isTruncated) = (
+            body, response.isTruncated || isTruncated != 0 || count > request.maxResponseBytes
+        )
+        // They tell of what came over the network.
+        response.headers[.contentEncoding] = nil
+        response.headers[.contentLength] = nil
+    }
+
+    func makeResult(_ result: CURLcode) -> Result<OutboundResponse, TransferError> {
+        if result == CURLE_OK || response.isTruncated {
+            response.status = apus_curl_long(easy, CURLINFO_RESPONSE_CODE)
+            decompressBody()
+            return .success(response)
+        }
+        if let abortError { return .failure(abortError) }
+        let errorDetail = String(cString: errorDetail)
+        let text = errorDetail.isEmpty ? String(cString: curl_easy_strerror(result)) : errorDetail
+        let isSent = apus_curl_long(easy, CURLINFO_REQUEST_SIZE) > 0
+        switch result {
+        case CURLE_COULDNT_RESOLVE_HOST: return .failure(.unknownHost)
+        case CURLE_OPERATION_TIMEDOUT: return .failure(.timedOut(sent: isSent))
+        case CURLE_COULDNT_CONNECT: return .failure(.unreachable(text))
+        case CURLE_SSL_CONNECT_ERROR, CURLE_PEER_FAILED_VERIFICATION, CURLE_SSL_CACERT_BADFILE:
+            return .failure(isSent ? .broken(text) : .insecure(text))
+        default: return .failure(isSent ? .broken(text) : .unreachable(text))
+        }
+    }
+}
+
+extension String {
+    fileprivate var trimmedLine: String { String(prefix { $0 != "\r\n" && $0 != "\r" && $0 != "\n" }) }
+}
+
+extension Limits {
+    /// Header lines of one answer.
+    static let responseHeaderLines = 1000
+}

@@ -1,0 +1,179 @@
+import ApusCCurl
+import ApusPrimitives
+import Dispatch
+import Foundation
+import Synchronization
+
+/// One mail on its way, as libcurl has it.
+///
+/// `@unchecked`: only touched on the thread that runs it, but for `cancel`.
+final class MailTransfer: @unchecked Sendable {
+    private let mail: Mail
+    private let isCancelled = Atomic(false)
+    private var sentBytes = 0
+    /// When the server last said something, or took a part of the mail.
+    private var lastProgressAt = ContinuousClock.now
+    /// The last command.
+    private var command = ""
+    /// The lines of the answer that is being read.
+    private var replyLines: [String] = []
+    private var rejection: MailReply?
+    /// Whether `MAIL FROM` was sent. Earlier replies cannot concern the mail.
+    private var hasStartedTransaction = false
+
+    init(_ mail: Mail) { self.mail = mail }
+
+    /// Noticed within a second.
+    func cancel() { isCancelled.store(true, ordering: .relaxed) }
+
+    /// - Parameter done: called once, when it is known what has become of the mail. The goodbyes come after that.
+    func run(_ completion: (Result<MailReply, TransferError>) -> Void) {
+        while MailClient.connectionSlots.wait(timeout: .now() + 0.25) == .timedOut {
+            if isCancelled.load(ordering: .relaxed) { return completion(.failure(.cancelled)) }
+        }
+        defer { MailClient.connectionSlots.signal() }
+        let errorDetail = UnsafeMutablePointer<CChar>.allocate(capacity: Int(CURL_ERROR_SIZE))
+        errorDetail.initialize(repeating: 0, count: Int(CURL_ERROR_SIZE))
+        defer { errorDetail.deallocate() }
+        var recipients: UnsafeMutablePointer<curl_slist>?
+        for recipient in mail.recipients { recipients = curl_slist_append(recipients, "<\(recipient)>") }
+        defer { curl_slist_free_all(recipients) }
+        // Its cleanup is the first one: it still says goodbye.
+        guard let easy = curl_easy_init() else { return completion(.failure(.unreachable("libcurl is out of memory"))) }
+        defer { curl_easy_cleanup(easy) }
+        apus_curl_set_pointer(easy, CURLOPT_ERRORBUFFER, errorDetail)
+        apus_curl_set_headers(easy, CURLOPT_MAIL_RCPT, recipients)
+        configureHandle(easy)
+        configureTLS(easy)
+        lastProgressAt = .now
+        var result = curl_easy_perform(easy)
+        if result == CURLE_SSL_CONNECT_ERROR, allowsPlaintext {
+            // It offers an encryption that is none here.
+            apus_curl_set_long(easy, CURLOPT_USE_SSL, apus_curl_tls_none)
+            result = curl_easy_perform(easy)
+        }
+        completion(makeResult(result, String(cString: errorDetail)))
+    }
+
+    /// Encryption is welcome, and nobody has asked for it.
+    private var allowsPlaintext: Bool { mail.user == nil && mail.certificates == nil && mail.server.hasPrefix("smtp:") }
+
+    private static func fromPointer(_ pointer: UnsafeMutableRawPointer?) -> MailTransfer {
+        guard let pointer else { preconditionFailure("A libcurl callback has no mail exchange.") }
+        return Unmanaged<MailTransfer>.fromOpaque(pointer).takeUnretainedValue()
+    }
+
+    private func configureHandle(_ easy: UnsafeMutableRawPointer) {
+        let context = Unmanaged.passUnretained(self).toOpaque()
+        apus_curl_set_text(easy, CURLOPT_URL, mail.server)
+        apus_curl_set_text(easy, CURLOPT_PROTOCOLS_STR, "smtp,smtps")
+        apus_curl_set_text(easy, CURLOPT_PROXY, "")
+        apus_curl_set_long(easy, CURLOPT_NOSIGNAL, 1)
+        apus_curl_set_long(easy, CURLOPT_CONNECTTIMEOUT_MS, Int(mail.connectTimeout.milliseconds))
+        // Ours are kept by `watch`: this one would end each answer after two minutes.
+        let longest = max(mail.replyTimeout, mail.finalReplyTimeout)
+        apus_curl_set_long(easy, CURLOPT_SERVER_RESPONSE_TIMEOUT, Int(longest.components.seconds) + 10)
+        apus_curl_set_text(easy, CURLOPT_MAIL_FROM, "<\(mail.sender)>")
+        apus_curl_set_long(easy, CURLOPT_UPLOAD, 1)
+        apus_curl_set_size(easy, CURLOPT_INFILESIZE_LARGE, curl_off_t(mail.message.count))
+        apus_curl_set_transfer(easy, CURLOPT_READFUNCTION) { buffer, size, count, transfer in
+            MailTransfer.fromPointer(transfer).readMessage(
+                UnsafeMutableRawBufferPointer(start: buffer, count: size * count))
+        }
+        apus_curl_set_pointer(easy, CURLOPT_READDATA, context)
+        apus_curl_set_transfer(easy, CURLOPT_HEADERFUNCTION) { bytes, size, count, transfer in
+            MailTransfer.fromPointer(transfer).handleReplyLine(
+                UnsafeRawBufferPointer(start: bytes, count: size * count))
+            return size * count
+        }
+        apus_curl_set_pointer(easy, CURLOPT_HEADERDATA, context)
+        apus_curl_watch_transfer(
+            easy, { transfer, _, _, _, _ in MailTransfer.fromPointer(transfer).shouldContinue() ? 0 : 1 },
+            { _, kind, bytes, count, transfer in
+                if kind == CURLINFO_HEADER_OUT {
+                    MailTransfer.fromPointer(transfer).recordCommand(UnsafeRawBufferPointer(start: bytes, count: count))
+                }
+                return 0
+            }, context)
+    }
+
+    /// A login or a CA file requires verified TLS. Otherwise STARTTLS is opportunistic, and the certificate is not checked.
+    private func configureTLS(_ easy: UnsafeMutableRawPointer) {
+        apus_curl_set_long(easy, CURLOPT_USE_SSL, allowsPlaintext ? apus_curl_tls_optional : apus_curl_tls_required)
+        if let user = mail.user { apus_curl_set_text(easy, CURLOPT_USERNAME, user) }
+        if let password = mail.password { apus_curl_set_text(easy, CURLOPT_PASSWORD, password) }
+        trustCertificates(in: mail.certificates, for: easy)
+        if allowsPlaintext {
+            apus_curl_set_long(easy, CURLOPT_SSL_VERIFYPEER, 0)
+            apus_curl_set_long(easy, CURLOPT_SSL_VERIFYHOST, 0)
+        }
+    }
+
+    // MARK: What libcurl calls
+
+    private func readMessage(_ buffer: UnsafeMutableRawBufferPointer) -> Int {
+        let count = min(buffer.count, mail.message.count - sentBytes)
+        buffer.copyBytes(from: mail.message[sentBytes..<sentBytes + count])
+        sentBytes += count
+        lastProgressAt = .now
+        return count
+    }
+
+    /// - Returns: false: it has taken too long, or nobody wants it any more.
+    private func shouldContinue() -> Bool {
+        let limit =
+            command == Self.quitCommand
+            ? Self.quitTimeout : sentBytes == mail.message.count ? mail.finalReplyTimeout : mail.replyTimeout
+        return .now - lastProgressAt <= limit && !isCancelled.load(ordering: .relaxed)
+    }
+
+    private static let quitCommand = "QUIT"
+    private static let quitTimeout = Duration.seconds(5)
+
+    private func recordCommand(_ bytes: UnsafeRawBufferPointer) {
+        command = String(decoding: bytes.prefix { $0 != 0x0D && $0 != 0x0A }, as: UTF8.self)
+        if command.hasPrefix("MAIL FROM:") { hasStartedTransaction = true }
+    }
+
+    /// A line of an answer: `550-5.1.1 There is`, and in the last one a blank after the code.
+    private func handleReplyLine(_ bytes: UnsafeRawBufferPointer) {
+        lastProgressAt = .now
+        let line = String(decoding: bytes.prefix { $0 != 0x0D && $0 != 0x0A }, as: UTF8.self)
+        replyLines.append(line)
+        guard !line.dropFirst(3).hasPrefix("-") else { return }
+        defer { replyLines = [] }
+        // What is said to the goodbye tells nothing of the mail.
+        guard command != Self.quitCommand, let code = Int(line.prefix(3)) else { return }
+        // Not each refusal ends it: after that of EHLO comes HELO.
+        rejection = nil
+        guard code >= 400 else { return }
+        var text = "\(code) " + replyLines.map { $0.dropFirst(4) }.joined(separator: " ")
+        let recipient = command.hasPrefix("RCPT TO:<") ? command.dropFirst(9).prefix { $0 != ">" } : ""
+        if !recipient.isEmpty, !text.contains(recipient) { text += " (\(recipient))" }
+        rejection = isSessionRejection(code, text) ? .sessionRejected(text) : .rejected(code: code, text: text)
+    }
+
+    /// Servers also reject a session late: with 530 if it lacks a login or TLS (RFC 4954, RFC 3207), and Postfix and Exim
+    /// report a bad EHLO name in their reply to `MAIL` or `RCPT`.
+    private func isSessionRejection(_ code: Int, _ text: String) -> Bool {
+        !hasStartedTransaction || code == 530
+            || text.lowercased().split(separator: " ").contains { ["helo", "ehlo", "helo/ehlo"].contains($0) }
+    }
+
+    // MARK: The end
+
+    private func makeResult(_ result: CURLcode, _ errorDetail: String) -> Result<MailReply, TransferError> {
+        let text = errorDetail.isEmpty ? String(cString: curl_easy_strerror(result)) : errorDetail
+        switch result {
+        case CURLE_OK: return .success(.accepted)
+        case CURLE_ABORTED_BY_CALLBACK where isCancelled.load(ordering: .relaxed): return .failure(.cancelled)
+        case CURLE_ABORTED_BY_CALLBACK, CURLE_OPERATION_TIMEDOUT:
+            return .failure(.timedOut(sent: sentBytes == mail.message.count))
+        case CURLE_COULDNT_RESOLVE_HOST: return .failure(.unknownHost)
+        case CURLE_PEER_FAILED_VERIFICATION, CURLE_SSL_CACERT_BADFILE: return .success(.untrustedCertificate(text))
+        default:
+            if let rejection { return .success(rejection) }
+            return .failure(sentBytes > 0 ? .broken(text) : .unreachable(text))
+        }
+    }
+}

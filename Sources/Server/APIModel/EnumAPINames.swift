@@ -1,0 +1,31 @@
+public import ApusPrimitives
+public import ApusTaskLedger
+
+// The words by which the API calls the cases of the ledger's enumerations.
+
+extension RetryPolicy.Backoff {
+    public var name: String {
+        switch self {
+        case .exponential: "exponential"
+        case .linear: "linear"
+        case .fixed: "fixed"
+        case .none: "none"
+        }
+    }
+}
+
+extension TaskSpec.Delivery {
+    public var name: String {
+        switch self {
+        case .atLeastOnce: "at_least_once"
+        case .atMostOnce: "at_most_once"
+        }
+    }
+}
+
+extension [WaitReason: UInt64] {
+    /// Every reason is there.
+    package var keyedByName: [String: UInt64] {
+        .init(uniqueKeysWithValues: WaitReason.allCases.map { ($0.name, self[$0] ?? 0) })
+    }
+}

@@ -1,0 +1,84 @@
+public import ApusPrimitives
+public import ApusTaskLedger
+
+extension TaskDocument {
+    /// The unique key of a task, and how many requests have given it their payloads.
+    public struct Unique: EncodedDocument {
+        public var key: String
+        /// `keep`, `replace` or `append`.
+        public var onRepeat: String
+        public var requests: Int
+
+        enum CodingKeys: String, CodingKey {
+            case key
+            case onRepeat = "on_repeat"
+            case requests
+        }
+
+        init(_ unique: Uniqueness) {
+            key = unique.key
+            onRepeat = unique.onRepeat.name
+            requests = Int(unique.count)
+        }
+    }
+}
+
+/// Answer to who completes or fails a task that waits, or sends a signal.
+public struct ExternalCompletionDocument: EncodedDocument {
+    public var id: TaskID
+    /// Of the task, which has ended.
+    public var status: String
+    /// By this answer; else it had ended before.
+    public var recorded: Bool
+
+    public init(id: TaskID, status: TaskStatus, isRecorded: Bool) {
+        self.id = id
+        self.status = status.name
+        recorded = isRecorded
+    }
+}
+
+/// Answer of `POST /api/files`.
+public struct FileDocument: EncodedDocument {
+    public var id: TaskID
+    public var bytes: Int
+    public var contentType: String
+    public var expiresAt: Timestamp
+
+    enum CodingKeys: String, CodingKey {
+        case id, bytes
+        case contentType = "content_type"
+        case expiresAt = "expires_at"
+    }
+
+    public init(id: TaskID, _ file: StoredFile, expiresAt: Timestamp) {
+        self.id = id
+        bytes = file.bytes.count
+        contentType = file.contentType
+        self.expiresAt = expiresAt
+    }
+}
+
+/// Answer of `GET /api/tasks/{id}/parents`.
+public struct ParentPageDocument: Sendable, JSONWritable {
+    private let page: ParentPage
+
+    public init(_ page: ParentPage) { self.page = page }
+
+    private enum CodingKeys: String, CodingKey {
+        case parents
+        case next = "next_cursor"
+    }
+
+    public func write(to json: inout JSONWriter) {
+        let parents = page.parents.map { parent in
+            var document = TaskDocument.Parent(parent.id, parent.outcome)
+            if !parent.ref.isEmpty { document.ref = parent.ref }
+            return document
+        }
+        json.writeObject(CodingKeys.self) { object in
+            object.put(.parents, parents)
+            object.put(.next, page.next)
+        }
+    }
+}

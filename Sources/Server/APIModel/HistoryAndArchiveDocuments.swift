@@ -1,0 +1,139 @@
+public import ApusHistory
+public import ApusPrimitives
+public import ApusService
+import ApusTaskLedger
+
+/// Answer of `GET /api/history` for a span of time.
+public struct MetricsHistoryDocument: JSONWritable, Sendable {
+    private let query: HistoryQuery
+    private let report: HistoryReport
+    private let showsErrors: Bool
+
+    /// - Parameter showsErrors: their causes are texts of users.
+    public init(_ report: HistoryReport, for query: HistoryQuery, showsErrors: Bool) {
+        self.query = query
+        self.report = report
+        self.showsErrors = showsErrors
+    }
+
+    public func write(to json: inout JSONWriter) {
+        let includesQueueStats = query.taskType == nil
+        let rows = report.sums.rows.map { row in
+            OrderedObject(
+                [("at", row.at)]
+                    + Self.statsMembers(row.stats, waiting: row.waiting, includesQueueStats: includesQueueStats))
+        }
+        let totals = report.sums.totals.sorted { $0.key < $1.key }.map { name, total in
+            let stats = Self.statsMembers(
+                total.stats, waiting: report.sums.meanWaiting(of: total),
+                includesQueueStats: includesQueueStats && query.by == .queue)
+            return OrderedObject([("name", name)] + stats + [("worst_at", total.worstAt)])
+        }
+        OrderedObject([
+            ("from", query.from), ("until", query.until), ("step", query.step.rawValue),
+            ("known_since", report.availableSince), ("rows", rows), ("totals", totals),
+            ("marks", report.annotations.map(Self.jsonObject)), ("errors", showsErrors ? errors : []),
+            ("grafana", grafanaLink),
+            ("missing", report.missing.map(\.rawValue)),
+        ]).write(to: &json)
+    }
+
+    /// - Parameter isOfQueues: what waits, and what is paused, is not known by type.
+    private static func statsMembers(_ stats: HistoryStats, waiting: Double?, includesQueueStats: Bool)
+        -> [OrderedObject.Member]
+    {
+        let hasWaited = stats.longestWait > .zero || stats.waits.total > 0
+        let counts: [OrderedObject.Member] = [
+            ("accepted", stats.accepted), ("started", stats.started), ("completed", stats.completed),
+            ("failed", stats.failed), ("cancelled", stats.cancelled), ("expired", stats.expired),
+            ("failed_attempts", stats.failedAttempts), ("timed_out", stats.timedOut), ("cut_off", stats.interrupted),
+        ]
+        let measures: [(String, Double?)] = [
+            ("waiting", includesQueueStats ? waiting.map { ($0 * 100).rounded() / 100 } : nil),
+            ("longest_wait", hasWaited ? stats.longestWait.secondsValue : nil),
+            ("wait_p50", stats.waits.quantile(0.5)?.secondsValue),
+            ("wait_p95", stats.waits.quantile(0.95)?.secondsValue),
+            ("run_p50", stats.runs.quantile(0.5)?.secondsValue),
+            ("run_p95", stats.runs.quantile(0.95)?.secondsValue),
+        ]
+        let isPaused: Bool? = includesQueueStats ? stats.isPaused : nil
+        return counts + measures.map { ($0.0, $0.1) } + [("paused", isPaused)]
+    }
+
+    private static func jsonObject(for mark: HistoryAnnotation) -> OrderedObject {
+        let version: String? = mark.kind == .deploy ? mark.key : nil
+        let types: [String]? = mark.kind == .deploy ? mark.taskTypes : nil
+        return OrderedObject([
+            ("at", mark.at), ("kind", "\(mark.kind)"), ("text", mark.text), ("version", version), ("task_types", types),
+        ])
+    }
+
+    /// Each group once, whatever its queues are.
+    private var errors: [OrderedObject] {
+        var groups = HistoryErrorCounts()
+        for var error in report.sums.errors.mostFrequent {
+            error.subject.queue = ""
+            groups.add(error)
+        }
+        return groups.mostFrequent.map { error in
+            OrderedObject([
+                ("group", ErrorGroupID(rawValue: error.group).description), ("task_type", error.subject.taskType),
+                ("cause", error.cause), ("count", error.count), ("first", error.first), ("last", error.last),
+            ])
+        }
+    }
+
+    private var grafanaLink: String? {
+        let values = [
+            "{type}": query.taskType ?? "", "{queue}": query.queue ?? "", "{from}": "\(query.from.milliseconds)",
+            "{to}": "\(query.until.milliseconds)",
+        ]
+        return report.grafana.map { values.reduce($0) { $0.replacing($1.key, with: $1.value.urlEscaped) } }
+    }
+}
+
+/// Answer of `GET /api/tasks/ended`.
+public struct ArchivePageDocument: JSONWritable, Sendable {
+    private let report: ArchiveReport
+
+    public init(_ report: ArchiveReport) { self.report = report }
+
+    public func write(to json: inout JSONWriter) {
+        let page = report.page
+        OrderedObject([
+            ("tasks", page.tasks.map(Self.jsonObject)), ("next_cursor", page.next?.description),
+            ("searched_until", page.next?.finishedAt), ("known_since", page.knownSince),
+            ("missing", report.missing.map(\.rawValue)),
+        ]).write(to: &json)
+    }
+
+    private static func jsonObject(for task: ArchiveEntry) -> OrderedObject {
+        func nilIfEmpty(_ text: String) -> String? { text.isEmpty ? nil : text }
+        let metadata = Dictionary(task.metadata.map { ($0.key, $0.value) }) { first, _ in first }
+        let error = nilIfEmpty(task.errorType).map { OrderedObject([("type", $0), ("cause", task.cause)]) }
+        return OrderedObject([
+            ("id", task.key.id), ("task_type", task.taskType), ("queue", task.queue),
+            ("status", TaskStatus(rawValue: task.status)?.name), ("workflow", task.workflow), ("metadata", metadata),
+            ("idempotency_key", nilIfEmpty(task.idempotencyKey)), ("ordering_key", nilIfEmpty(task.orderingKey)),
+            ("submitted_by", nilIfEmpty(task.submittedBy)), ("error", error), ("worker", nilIfEmpty(task.worker)),
+            ("created_at", task.key.id.createdAt), ("started_at", task.startedAt), ("finished_at", task.key.finishedAt),
+        ])
+    }
+}
+
+/// An object whose members are written in their order.
+private struct OrderedObject: JSONWritable {
+    typealias Member = (String, any JSONWritable)
+
+    private struct Value: JSONWritable {
+        let value: any JSONWritable
+
+        func write(to json: inout JSONWriter) { value.write(to: &json) }
+    }
+
+    private let members: [(key: String, value: Value)]
+
+    init(_ members: [Member]) { self.members = members.map { ($0.0, Value(value: $0.1)) } }
+
+    func write(to json: inout JSONWriter) { json.writeObject(members) }
+}

@@ -1,0 +1,82 @@
+import ApusAPIModel
+import ApusAPIReports
+import ApusPrimitives
+import ApusService
+import ApusViews
+import ApusWebServer
+
+extension Route {
+    /// The cluster key. No route takes a key, or gives one away.
+    static let clusterKey: [Route] = [
+        Route(
+            method: .get, path: "/api/cluster/key", scope: .watch,
+            operation: Operation(
+                id: "clusterKey", summary: "List the cluster keys that each node has, with the recommended next step.",
+                responses: [
+                    .init(
+                        status: 200, description: "The key IDs. The keys themselves are never returned.",
+                        schema: "ClusterKey")
+                ],
+                problems: [.unavailable]),
+            handler: { api, request in api.jsonResponse(ClusterKeyDocument(try await api.fetchKeyReport(for: request)))
+            }),
+        Route(
+            method: .post, path: "/api/cluster/key/require", scope: .admin,
+            operation: Operation(
+                id: "requireClusterKey", summary: "Reject nodes that do not have the cluster key.",
+                responses: [.init(status: 200, description: "All nodes now require the key.", schema: "ClusterKey")],
+                problems: [.wrongState, .unavailable]),
+            handler: { try await $0.setClusterKeyRequired(true, $1) }),
+        Route(
+            method: .post, path: "/api/cluster/key/relax", scope: .admin,
+            operation: Operation(
+                id: "relaxClusterKey", summary: "Accept nodes without the cluster key again.",
+                responses: [.init(status: 200, description: "The key is no longer required.", schema: "ClusterKey")],
+                problems: [.unavailable]),
+            handler: { try await $0.setClusterKeyRequired(false, $1) }),
+    ]
+}
+
+extension API {
+    fileprivate func fetchKeyReport(for request: APIRequest) async throws -> ClusterKeyReport {
+        _ = try request.parseQuery(allowing: [])
+        guard let report = await service.clusterKeyReport() else {
+            throw Problem.unavailable(
+                await service.notReadyReason() ?? "\(service.nodeName) has not joined a cluster yet")
+        }
+        return report
+    }
+
+    fileprivate func setClusterKeyRequired(_ isRequired: Bool, _ request: APIRequest) async throws -> Response {
+        var report = try await fetchKeyReport(for: request)
+        if isRequired, !report.isRequired, let blocker = report.requirementBlocker {
+            throw Problem(
+                .wrongState, "\(blocker); nothing was changed", title: "Cluster key cannot be required yet")
+        }
+        // Members that know no keys could not read the change, and a cluster with such members requires none.
+        if isRequired || report.isRequired || report.members.allSatisfy({ $0.keys != nil }) {
+            report.isRequired = try await changeSettings(.requireClusterKey(isRequired)).requiresClusterKey
+        } else if await service.currentSettings()?.requiresClusterKey != false {
+            throw Problem.changeNotApplied(
+                "\(service.nodeName) could not verify that its cluster settings are up to date; try again")
+        }
+        return jsonResponse(ClusterKeyDocument(report))
+    }
+}
+
+extension Schemas {
+    static let clusterKeySchemas: [String: JSONValue] = [
+        "ClusterKey": object([
+            "required": described(boolean, "Whether nodes without the cluster key are rejected."),
+            "members": array(
+                object([
+                    "name": string,
+                    "keys": described(
+                        nullable(array(string)),
+                        "The node's key IDs. Null if it did not respond or its version does not support cluster keys."),
+                ])),
+            "common": described(array(string), "IDs of the keys that every node has."),
+            "advice": described(string, "The recommended next step."),
+        ])
+    ]
+}

@@ -1,0 +1,264 @@
+import ApusAPIModel
+import ApusAPIReports
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWebServer
+import HTTPTypes
+
+extension Route {
+    static let deadLetters: [Route] = [
+        Route(
+            method: .get, path: "/api/dead-letters", scope: .read, patternCheck: .filter,
+            operation: Operation(
+                id: "listDeadLetters",
+                summary: "List dead letters (permanently failed tasks), newest first, without payloads.",
+                parameters: deadLetterFilters + Operation.Parameter.pagination(of: "Tasks"),
+                responses: [.init(status: 200, description: "A page of dead letters.", schema: "TaskList")],
+                problems: [.invalidInput]),
+            handler: { try await $0.handleListDeadLetters($1) }),
+        Route(
+            method: .get, path: "/api/dead-letters/groups", scope: .read, patternCheck: .filter,
+            operation: Operation(
+                id: "groupDeadLetters",
+                summary:
+                    "Group dead letters by error type and message, ignoring variable parts such as numbers and IDs.",
+                parameters: deadLetterFilters,
+                responses: [.init(status: 200, description: "The groups, largest first.", schema: "LetterGroups")],
+                problems: [.invalidInput]),
+            handler: { try await $0.handleGroupDeadLetters($1) }),
+        bulkChangeRoute("retry", id: "retryDeadLetters", "Retry all dead letters that match a filter.") {
+            try await $0.handleRetryDeadLetters($1)
+        },
+        bulkChangeRoute("purge", id: "purgeDeadLetters", "Delete all dead letters that match a filter.") {
+            try await $0.handlePurgeDeadLetters($1)
+        },
+        Route(
+            method: .get, path: "/api/dead-letters/{id}", scope: .read, patternCheck: .task,
+            operation: Operation(
+                id: "getDeadLetter", summary: "Get a dead letter.", parameters: [.id],
+                responses: [.init(status: 200, description: "The task.", schema: "Task")],
+                problems: [.notFound, .invalidInput, .unavailable]),
+            handler: { try await $0.handleGetDeadLetter($1) }),
+        Route(
+            method: .post, path: "/api/dead-letters/{id}/retry", scope: .admin,
+            operation: Operation(
+                id: "retryDeadLetter", summary: "Retry a dead letter.", parameters: [.id],
+                responses: [
+                    .init(status: 200, description: "The retried task, which is pending again.", schema: "Task")
+                ],
+                problems: [.notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed]),
+            handler: { try await $0.handleRetryDeadLetter($1) }),
+        Route(
+            method: .post, path: "/api/dead-letters/{id}/purge", scope: .admin,
+            operation: Operation(
+                id: "purgeDeadLetter", summary: "Delete a dead letter.", parameters: [.id],
+                responses: [.init(status: 200, description: "The dead letter was deleted.", schema: "Purged")],
+                problems: [.notFound, .wrongState, .invalidInput, .unavailable, .unconfirmed]),
+            handler: { try await $0.handlePurgeDeadLetter($1) }),
+    ]
+
+    fileprivate static let deadLetterFilters: [Operation.Parameter] =
+        [
+            .query("queue", ["type": "string"], "Only dead letters in this queue."),
+            .query("task_type", ["type": "string"], "Only dead letters of this task type."),
+            .query(
+                "age", ["type": "number", "minimum": 0, "maximum": .integer(Int64(Limits.horizonSeconds))],
+                "Only dead letters that failed at least this many seconds ago."),
+            .query(
+                "error", ["type": "string"],
+                "Only dead letters whose error has this type, contains this text, or belongs to the group with this `message`."
+            ),
+            .group, .text,
+        ] + Operation.Parameter.timeRange(of: "dead letters that failed")
+
+    private static func bulkChangeRoute(
+        _ action: String, id: String, _ summary: String,
+        _ handler: @escaping @Sendable (API, APIRequest) async throws -> Response
+    ) -> Route {
+        Route(
+            method: .post, path: "/api/dead-letters/\(action)", scope: .admin,
+            operation: Operation(
+                id: id, summary: summary, body: "LetterFilter", isBodyOptional: true,
+                responses: [
+                    .init(
+                        status: 200, description: "The number of dead letters that were retried or deleted.",
+                        schema: "Sweep")
+                ],
+                problems: [.malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput]),
+            handler: handler)
+    }
+}
+
+/// The dead letters: tasks that have failed for good.
+extension API {
+    /// `GET /api/dead-letters`
+    func handleListDeadLetters(_ request: APIRequest) async throws -> Response {
+        let parameters = try request.parseQuery(allowing: Route.deadLetterFilters.map(\.name) + ["limit", "cursor"])
+        var query = try parseDeadLetterQuery(parameters)
+        try readPagination(parameters, into: &query)
+        let page = await service.tasks(matching: query)
+        return jsonResponse(TaskListDocument(page), reserving: 256 + 1024 * page.tasks.count)
+    }
+
+    /// `GET /api/dead-letters/groups`
+    func handleGroupDeadLetters(_ request: APIRequest) async throws -> Response {
+        let query = try parseDeadLetterQuery(try request.parseQuery(allowing: Route.deadLetterFilters.map(\.name)))
+        let document = DeadLetterGroupsDocument(await service.deadLetterGroups(matching: query))
+        return jsonResponse(document, reserving: 256 + 512 * document.groups.count)
+    }
+
+    /// `GET /api/dead-letters/{id}`
+    func handleGetDeadLetter(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(from: request)
+        _ = try request.parseQuery(allowing: [])
+        let task = try await mapLookupErrors(forTask: id, gone: deadLetterGoneProblem(id)) {
+            try await service.task(id, wait: nil).get()
+        }
+        guard task.status == .failed else {
+            throw Problem(.notFound, "task \(id) is not a dead letter (status \(task.status.name))", id: id)
+        }
+        return jsonResponse(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
+    }
+
+    func deadLetterGoneProblem(_ id: TaskID) -> Problem {
+        Problem(.notFound, "task \(id) is no longer in the dead-letter queue", id: id)
+    }
+
+    /// `POST /api/dead-letters/{id}/retry`
+    func handleRetryDeadLetter(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(from: request)
+        _ = try request.parseQuery(allowing: [])
+        // What ended otherwise is no dead letter, though it could be run again.
+        if case .found(let task) = await service.task(id, wait: nil), task.status.isFinal, task.status != .failed {
+            throw Problem(.wrongState, "task \(id) is not a dead letter (status \(task.status.name))", id: id)
+        }
+
+        return try await applyChange(.retry, toTask: id)
+    }
+
+    /// `POST /api/dead-letters/{id}/purge`
+    func handlePurgeDeadLetter(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(from: request)
+        _ = try request.parseQuery(allowing: [])
+        return try await applyChange(.purge, toTask: id)
+    }
+
+    /// `POST /api/dead-letters/retry`
+    func handleRetryDeadLetters(_ request: APIRequest) async throws -> Response {
+        try await handleBulkDeadLetterChange(request, isPurge: false)
+    }
+
+    /// `POST /api/dead-letters/purge`
+    func handlePurgeDeadLetters(_ request: APIRequest) async throws -> Response {
+        try await handleBulkDeadLetterChange(request, isPurge: true)
+    }
+
+    private func handleBulkDeadLetterChange(_ request: APIRequest, isPurge: Bool) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
+        switch try DeadLetterFilterParser.parse(request.body, isPurge: isPurge) {
+        case .matching(let bulkChange):
+            return jsonResponse(DeadLetterChangeDocument(await service.changeDeadLetters(bulkChange), isPurge: isPurge))
+        case .ids(let ids): return jsonResponse(await applyChange(isPurge ? .purge : .retry, toDeadLetters: ids))
+        }
+    }
+
+    private func applyChange(_ change: TaskChange, toDeadLetters ids: [TaskID]) async -> DeadLetterChangeDocument {
+        var document = DeadLetterChangeDocument(
+            DeadLetterChangeOutcome(changed: 0, remaining: 0, missing: []), isPurge: change == .purge)
+        // The retry of one step restarts the other failed steps of its workflow, so all are looked up first.
+        var workflows: [TaskID: TaskID] = [:]
+        var notDeadLetters: Set<TaskID> = []
+        for id in change == .retry ? ids : [] {
+            guard case .found(let task) = await service.task(id, wait: nil) else { continue }
+            // What ended otherwise is no dead letter, though it could be run again.
+            if task.status != .failed { notDeadLetters.insert(id) }
+            if let part = task.spec.workflow, part.isStep { workflows[id] = part.workflow }
+        }
+        var retried: Set<TaskID> = []
+        var changed: [TaskID] = []
+        for id in ids {
+            // Dropped: the client is told that it was skipped.
+            switch notDeadLetters.contains(id) ? nil : try? await service.applyChange(change, to: id) {
+            case .applied:
+                changed.append(id)
+                if let workflow = workflows[id] { retried.insert(workflow) }
+            case .rejected(.full, _): document.left += 1
+            case .rejected(.inWorkflow, _) where workflows[id].map(retried.contains) == true: changed.append(id)
+            case .rejected, nil: document.skipped?.append(id)
+            }
+        }
+        document.count = changed.count
+        if change == .retry, !changed.isEmpty { document.id = await service.trackRetry(of: changed)?.description }
+        return document
+    }
+}
+
+extension Schemas {
+    static let deadLetterSchemas: [String: JSONValue] = [
+        "LetterFilter": deadLetterFilter, "LetterGroups": deadLetterGroups, "Sweep": bulkChangeResult,
+        "Purged": object(["id": uuid, "action": stringEnum(["purged"])]),
+    ]
+
+    static let deadLetterFilter: JSONValue = [
+        "type": "object", "additionalProperties": false,
+        "description":
+            "Selects dead letters by `ids`, or by filters that must all match. An empty object or `all` selects every dead letter.",
+        "properties": [
+            "ids": ["type": "array", "items": uuid, "maxItems": .integer(Int64(Limits.pageTasks))],
+            "all": nullable(["type": "boolean", "const": true]),
+            "queue": nullable(["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"]),
+            "task_type": nullable(["type": "string", "minLength": 1]),
+            "age": seconds(
+                "Only dead letters that failed at least this many seconds ago.", upTo: Limits.horizonSeconds),
+            "since": described(time, "Only dead letters that failed at or after this time."),
+            "until": described(time, "Only dead letters that failed before this time."),
+            "group": described(errorGroup, "The ID of an error group from /api/errors."),
+            "error": described(
+                nullable(string),
+                "Only dead letters whose error has this type, contains this text, or belongs to the group with this `message`."
+            ),
+        ],
+    ]
+
+    static let bulkChangeResult = object([
+        "action": stringEnum(["retried", "purged"]), "count": count,
+        "left": described(
+            count,
+            "Matching dead letters that were not processed because the cluster lacks capacity. Repeat the request later."
+        ),
+        "rejected": described(
+            count,
+            "Matching dead letters whose state does not allow the action. A request for one of them would return 409."),
+        "missing": described(
+            array(string),
+            "Nodes that did not respond or whose tasks moved during the request. If not empty, repeat the request."
+        ),
+        "id": described(
+            nullable(retryID),
+            "The retry ID, for GET /api/dead-letters/retries/{retry}. Null for a purge, or if the retry cannot be tracked."
+        ),
+        "skipped": described(
+            array(uuid), "Entries of `ids` that are not dead letters, cannot be changed, or are currently unreachable."),
+    ])
+
+    static let deadLetterGroups = object([
+        "groups": described(
+            array(
+                object([
+                    "error": described(nullable(string), "The error type. Null if the group has several types."),
+                    "message": described(
+                        nullable(string),
+                        "The message, with * for each number, time, ID and quoted string. "
+                            + "Null if the messages differ. Pass it as `error` to select this group."
+                    ), "count": count,
+                    "queues": described(array(string), "Up to \(Limits.namesPerGroup) of the affected queues."),
+                    "task_types": described(array(string), "Up to \(Limits.namesPerGroup) of the affected task types."),
+                    "newest": described(time, "The time of the most recent failure."), "oldest": time,
+                    "sample": described(uuid, "The ID of the newest task in the group."),
+                ])), "The \(Limits.reportedDeadLetterGroups) largest groups, largest first."),
+        "searched": described(count, "The number of dead letters examined, including those that did not match."),
+        "missing": missing,
+    ])
+}

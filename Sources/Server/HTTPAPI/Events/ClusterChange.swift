@@ -1,0 +1,48 @@
+import ApusPrimitives
+import ApusService
+
+/// What has happened in the cluster between two looks at it.
+enum ClusterChange: Hashable, Sendable {
+    /// `was` is nil if nothing was known of it.
+    case member(ClusterLiveStats.Member, was: ClusterReport.MemberState?)
+    case view(ClusterLiveStats)
+    case failover(Failover)
+    /// The first task of a takeover has begun, or more of them have ended.
+    case recovery(Failover)
+
+    /// Ascending by how one follows from the other.
+    static func changesBetween(_ last: ClusterLiveStats, and stats: ClusterLiveStats) -> [ClusterChange] {
+        var changes: [ClusterChange] = []
+        for member in stats.members {
+            let previous = last.members.first { $0.name == member.name }
+            guard previous?.state != member.state || previous?.generation != member.generation else { continue }
+            changes.append(.member(member, was: previous?.state))
+        }
+        if stats.viewNumber != last.viewNumber { changes.append(.view(stats)) }
+        let known = Dictionary(last.failovers.map { (Key($0), $0) }, uniquingKeysWith: { first, _ in first })
+        for failover in stats.failovers {
+            guard let previous = known[Key(failover)] else {
+                changes.append(.failover(failover))
+                continue
+            }
+            if previous.progress != failover.progress, failover.progress?.firstStart != nil {
+                changes.append(.recovery(failover))
+            }
+        }
+        return changes
+    }
+
+    private struct Key: Hashable {
+        let ledger: LedgerID
+        let term: Term
+
+        init(_ failover: Failover) { (ledger, term) = (failover.ledger, failover.term) }
+    }
+}
+
+extension ClusterLiveStats {
+    /// Ascending by time.
+    var failovers: [Failover] {
+        nodes.values.flatMap(\.failovers).sorted { ($0.at, $0.ledger, $0.term) < ($1.at, $1.ledger, $1.term) }
+    }
+}

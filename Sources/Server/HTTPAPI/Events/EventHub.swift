@@ -1,0 +1,249 @@
+import ApusAPIModel
+import ApusAPIReports
+import ApusEventLoop
+import ApusPrimitives
+import ApusService
+import ApusWebServer
+import DequeModule
+
+/// Looks at the cluster while somebody listens, however many do, and tells all of them.
+///
+/// `@unchecked`: only on the loop.
+final class EventHub: @unchecked Sendable {
+    private let service: any ClusterService
+    private let isReadOnly: Bool
+    /// Of the addresses of members.
+    private let scheme: String
+    private let keepAliveInterval: Duration
+    private let scheduler: any Scheduler
+    private var clients: [ObjectIdentifier: EventClient] = [:]  // Bound: connections.
+    private var stats: ClusterLiveStats?
+    private var statsReceivedAt = Instant.zero
+    private var isFetchingStats = false
+    private var timer: (any ScheduledAction)?
+    /// When the last one left.
+    private var idleSince = Instant.zero
+    private var isReportDue = true
+    private var isReporting = false
+    private var reportedAt = Instant.zero
+    private var warnings: [String] = []
+    private var lastEventNumber: UInt64 = 0
+    /// What happened lately, for those who come back; no samples.
+    private var replayBuffer: Deque<(at: Instant, event: StreamEvent)> = []
+    private var replayBytes = 0
+    /// The last one that is not remembered any more.
+    private var lastEvictedNumber: UInt64 = 0
+    /// The newest of each kind of state, for those who come.
+    private var latestStates: [StreamEvent.Kind: StreamEvent] = [:]  // Bound: kinds.
+    private lazy var follower = TaskFollower(service, on: scheduler) { [weak self] id, document in
+        self?.makeEvent(.task, of: id) { object in
+            object.put(.taskID, id)
+            object.put(.task, document)
+        }
+    }
+    /// Who waits for the first look.
+    private var pendingClients: [(ResponseStream, EventRequest)] = []
+
+    /// - Parameter quietTime: after so long without an event each client gets a sign that somebody is there.
+    init(
+        _ service: any ClusterService, isReadOnly: Bool = false, isSecure: Bool = false,
+        keepAliveInterval: Duration = ServerSettings().keepAliveInterval,
+        on scheduler: any Scheduler
+    ) {
+        self.keepAliveInterval = keepAliveInterval
+        self.service = service
+        self.isReadOnly = isReadOnly
+        scheme = isSecure ? "https" : "http"
+        self.scheduler = scheduler
+    }
+
+    /// From any thread.
+    func isFull() async -> Bool {
+        await withCheckedContinuation { continuation in
+            scheduler.execute { [self] in
+                continuation.resume(returning: clients.count + pendingClients.count >= Limits.eventClients)
+            }
+        }
+    }
+
+    // MARK: Clients
+
+    func addClient(_ stream: ResponseStream, _ request: EventRequest) {
+        let isFresh = stats != nil && scheduler.now - statsReceivedAt < Limits.eventPollInterval * 4
+        pendingClients.append((stream, request))
+        stream.onEnd = { [self] in
+            pendingClients.removeAll { $0.0 === stream }
+            if let client = clients.removeValue(forKey: ObjectIdentifier(stream)) { follower.removeClient(client) }
+            if clients.isEmpty { idleSince = scheduler.now }
+        }
+        if isFresh { admitPendingClients() } else { fetchStats() }
+    }
+
+    private func admitPendingClients() {
+        guard let stats else { return }
+        for (stream, request) in pendingClients {
+            let client = EventClient(
+                stream, request, on: scheduler,
+                makeLaggingEvent: { [self] skipped in
+                    // What it has missed of the rest stands in the next report.
+                    isReportDue = true
+                    return makeEvent(.lagging) { object in
+                        object.put(.skipped) { json in
+                            json.writeObject(
+                                skipped.map { (key: $0.key.rawValue, value: $0.value) }.sorted { $0.key < $1.key })
+                        }
+                    }
+                })
+            stream.onCaughtUp = { client.flushBacklog() }
+            stream.onServerShutdown = { [self] in client.send(byeEvent) }
+            let last = request.after.flatMap { EventID($0, of: stats.respondingNode) }
+            let missed = last.flatMap { self.missedEvents(since: $0.number) }
+            client.send(
+                makeEvent(.hello) {
+                    $0.putHelloFields(stats, interval: interval, isResumed: missed != nil, scheme: scheme)
+                    $0.put(.readOnly, isReadOnly)
+                })
+            if let missed { for event in missed { client.send(event) } }
+            if missed == nil, isReportFresh, let report = latestStates[.cluster] { client.send(report) }
+            if let sample = latestStates[.sample] { client.send(sample) }
+            clients[ObjectIdentifier(stream)] = client
+            follower.follow(request.tasks, for: client)
+        }
+        pendingClients = []
+        if !isReportFresh { isReportDue = true }
+        scheduleNextPoll()
+    }
+
+    private var isReportFresh: Bool {
+        scheduler.now - reportedAt <= Limits.fullReportInterval && latestStates[.cluster] != nil
+    }
+
+    /// Nil: more has happened than is remembered.
+    private func missedEvents(since number: UInt64) -> [StreamEvent]? {
+        guard (lastEvictedNumber...self.lastEventNumber).contains(number) else { return nil }
+        return replayBuffer.lazy.map(\.event).filter { $0.number > number }
+    }
+
+    private var byeEvent: StreamEvent {
+        makeEvent(.bye) { object in
+            object.put(.reason, "the node is shutting down")
+            let others = (stats?.members ?? []).filter { $0.state == .alive && $0.name != self.service.nodeName }
+            object.put(.tryOthers, others.map { "\(self.scheme)://\($0.http)" })
+        }
+    }
+
+    // MARK: Looking
+
+    private var interval: Duration {
+        max(Limits.eventPollInterval, Limits.eventPollIntervalPerMember * (stats?.members.count ?? 0))
+    }
+
+    private func scheduleNextPoll() {
+        guard timer == nil else { return }
+        timer = scheduler.schedule(after: interval) { [self] in
+            timer = nil
+            // Somebody who reloads a page is back at once.
+            guard !clients.isEmpty || scheduler.now - idleSince < Limits.eventIdleTimeout else { return }
+            for client in clients.values { client.sendKeepAliveIfIdle(for: keepAliveInterval) }
+            fetchStats()
+            scheduleNextPoll()
+        }
+    }
+
+    private func fetchStats() {
+        guard !isFetchingStats else { return }
+        isFetchingStats = true
+        Task(executorPreference: scheduler.taskExecutor) { [self] in
+            let stats = await service.liveStats()
+            scheduler.execute { self.handleStats(stats) }
+        }
+    }
+
+    private func handleStats(_ next: ClusterLiveStats) {
+        isFetchingStats = false
+        let last = stats
+        (stats, statsReceivedAt) = (next, scheduler.now)
+        if let last {
+            let changes = ClusterChange.changesBetween(last, and: next)
+            for change in changes { broadcast(change.kind) { $0.putChangeFields(change) } }
+            isReportDue = isReportDue || changes.contains { $0.kind != .recovery }
+        }
+        broadcast(.sample) { $0.putSampleFields(next) }
+        admitPendingClients()
+        if isReportDue || scheduler.now - reportedAt > Limits.fullReportInterval { broadcastClusterReport() }
+    }
+
+    /// The whole document: it takes a question to each node that may wait, so the samples do not wait for it.
+    private func broadcastClusterReport() {
+        guard !isReporting else { return }
+        (isReporting, isReportDue, reportedAt) = (true, false, scheduler.now)
+        Task { [self] in
+            let document = ClusterDocument(await service.clusterReport())
+            scheduler.execute { [self] in
+                isReporting = false
+                broadcast(.cluster) { $0.put(.cluster, document) }
+                guard document.warnings != warnings else { return }
+                warnings = document.warnings
+                broadcast(.warning) { $0.put(.warnings, document.warnings) }
+            }
+        }
+    }
+
+    // MARK: Telling
+
+    private func makeEvent(
+        _ kind: StreamEvent.Kind, of task: TaskID? = nil,
+        _ put: (inout JSONObjectWriter<StreamEvent.Field>) -> Void
+    ) -> StreamEvent {
+        lastEventNumber += 1
+        let node = stats?.respondingNode ?? NodeID(name: service.nodeName, generation: Generation(0))
+        return StreamEvent(kind, of: task, lastEventNumber, from: node, at: scheduler.timestamp, put)
+    }
+
+    private func broadcast(_ kind: StreamEvent.Kind, _ put: (inout JSONObjectWriter<StreamEvent.Field>) -> Void) {
+        let event = makeEvent(kind, put)
+        if kind.isState { latestStates[kind] = event }
+        if kind != .sample { storeForReplay(event) }
+        for client in clients.values { client.send(event) }
+    }
+
+    private func storeForReplay(_ event: StreamEvent) {
+        let now = scheduler.now
+        replayBuffer.append((now, event))
+        replayBytes += event.bytes.count
+        while let first = replayBuffer.first,
+            now - first.at > Limits.eventReplayWindow || replayBytes > Limits.eventReplayBytes
+        {
+            replayBytes -= first.event.bytes.count
+            lastEvictedNumber = first.event.number
+            replayBuffer.removeFirst()
+        }
+    }
+}
+
+extension ClusterChange {
+    var kind: StreamEvent.Kind {
+        switch self {
+        case .member: .member
+        case .view: .view
+        case .failover: .failover
+        case .recovery: .recovery
+        }
+    }
+}
+
+extension Limits {
+    /// Those who listen at one node.
+    static let eventClients = 100
+    /// How often the cluster is looked at.
+    static let eventPollInterval = Duration.milliseconds(250)
+    /// The same, for each member: hundreds of answers are work.
+    static let eventPollIntervalPerMember = Duration.milliseconds(10)
+    /// How often the whole report is told, without any reason.
+    static let fullReportInterval = Duration.seconds(10)
+    /// How long it is looked on after the last one has left.
+    static let eventIdleTimeout = Duration.seconds(10)
+    /// How long what has happened is remembered, for those who come back.
+    static let eventReplayWindow = Duration.seconds(60)
+    static let eventReplayBytes = 4 << 20
+}

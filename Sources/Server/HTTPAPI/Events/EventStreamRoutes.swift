@@ -1,0 +1,213 @@
+import ApusAPIModel
+import ApusAPIReports
+import ApusPrimitives
+import ApusViews
+import ApusWebServer
+import HTTPTypes
+import Synchronization
+
+/// What a client of the event stream wants to hear.
+struct EventRequest: Sendable {
+    var wantsSamples = true
+    var wantsChanges = true
+    /// Those that it follows.
+    var tasks: [TaskID] = []
+    /// The last event that it has, of this node or another.
+    var after: String?
+    var transport = StreamEvent.Transport.eventStream
+    /// Whether its token still holds: asked before each event.
+    var isAllowed: @Sendable () -> Bool = { true }
+}
+
+extension Route {
+    static let eventsAndHistory: [Route] = [
+        Route(
+            method: .get, path: "/api/events", scope: .watch,
+            operation: Operation(
+                id: "watch",
+                summary:
+                    "Stream cluster events as Server-Sent Events or over a WebSocket.",
+                parameters: [
+                    .query(
+                        "topics", ["type": "string", "default": "cluster,samples"],
+                        "Comma-separated event topics: `cluster` for state changes, and `samples` for statistics several times per second."
+                    ),
+                    .query(
+                        "task", ["type": "string"],
+                        "Up to \(Limits.followedTasks) comma-separated task IDs to follow. "
+                            + "Unless `topics` is also set, only changes to these tasks are sent."),
+                    .query("after", ["type": "string"], "Resume after the event with this ID."),
+                    .lastEventID,
+                ],
+                responses: [
+                    .init(
+                        status: 200, description: "An event stream that stays open until the client disconnects.",
+                        schema: nil, mediaType: "text/event-stream"),
+                    .init(status: 101, description: "A WebSocket with one text message per event.", schema: nil),
+                ],
+                problems: [.invalidInput, .notFound, .upgradeRequired, .unavailable]),
+            handler: { try await $0.handleEventStream($1) }),
+        Route(
+            method: .get, path: "/api/history", scope: .watch,
+            operation: Operation(
+                id: "getHistory",
+                summary:
+                    "Get task statistics for a time range in the last week, or recent per-second statistics for each node.",
+                parameters: [
+                    .query(
+                        "seconds",
+                        [
+                            "type": "integer", "minimum": 1, "maximum": .integer(Int64(Limits.statsSamples)),
+                            "default": 600,
+                        ],
+                        "Return per-second statistics for this many recent seconds. Cannot be combined with other parameters."
+                    )
+                ] + Operation.Parameter.historyRange,
+                responses: [
+                    .init(
+                        status: 200,
+                        description:
+                            "Task statistics with one row per interval, or per-second statistics if the request has `seconds` or no parameters.",
+                        schema: "HistoryAnswer")
+                ],
+                problems: [.invalidInput]),
+            handler: { try await $0.handleGetHistory($1) }),
+    ]
+}
+
+extension Operation.Parameter {
+    fileprivate static let lastEventID = Self(
+        name: "Last-Event-ID", location: "header", schema: ["type": "string"],
+        description: "Equivalent to `after`. Browsers send it when they reconnect.")
+}
+
+extension API {
+    /// `GET /api/events`
+    func handleEventStream(_ request: APIRequest) async throws -> Response {
+        let parameters = try request.parseQuery(allowing: ["topics", "task", "after"])
+        var eventRequest = EventRequest(after: parameters["after"] ?? request.headers[.lastEventID])
+        if let list = parameters["task"] {
+            eventRequest.tasks = try await parseFollowedTasks(list)
+            (eventRequest.wantsSamples, eventRequest.wantsChanges) = (false, false)
+        }
+        eventRequest.isAllowed = { [authenticator, caller, scope = eventRequest.tasks.isEmpty ? Scope.watch : .task] in
+            authenticator?.authorizationProblem(for: caller, scope) == nil
+        }
+        if let topics = parameters["topics"] {
+            let named = Set(topics.split(separator: ",").map(String.init))
+            guard !named.isEmpty, named.isSubset(of: ["cluster", "samples"]) else {
+                throw Problem.invalid("?topics", "must be cluster, samples or both, got \(quoted(topics))")
+            }
+            eventRequest.wantsSamples = named.contains("samples")
+            eventRequest.wantsChanges = named.contains("cluster")
+        }
+        guard let events else {
+            throw Problem.unavailable("the event stream is only available over a network connection")
+        }
+        guard await !events.isFull() else {
+            throw Problem.unavailable(
+                "this node has reached its limit of \(Limits.eventClients) event stream clients; try another node",
+                retryAfter: 10)
+        }
+        if let key = try WebSocketUpgrade.handshakeKey(of: request.request.head) {
+            eventRequest.transport = .webSocket
+            var response = WebSocketUpgrade.handshakeResponse(to: key) { [eventRequest] stream in
+                Self.handleControlFrames(of: stream)
+                events.addClient(stream, eventRequest)
+            }
+            // Browsers give up unless one of the protocols that they offer is taken.
+            if Caller.webSocketProtocols(in: request.headers).contains(Caller.webSocketProtocol[...]) {
+                response.headers[.secWebSocketProtocol] = Caller.webSocketProtocol
+            }
+            return response
+        }
+        return Response(
+            status: .ok,
+            headers: [
+                .contentType: "text/event-stream", .accelBuffering: "no",
+            ], stream: { [eventRequest] in events.addClient($0, eventRequest) })
+    }
+
+    private func parseFollowedTasks(_ list: String) async throws -> [TaskID] {
+        if let token = caller?.token, token.scopes.implied.isDisjoint(with: Scope.task.grantingScopes) {
+            throw Problem.missingScope(token, .task)
+        }
+        let names = list.split(separator: ",", omittingEmptySubsequences: false)
+        guard names.count <= Limits.followedTasks else {
+            throw Problem.invalid("?task", "must list at most \(Limits.followedTasks) tasks, got \(names.count)")
+        }
+        var ids: [TaskID] = []
+        for name in names {
+            guard let id = TaskID(String(name)) else {
+                throw Problem.invalid("?task", "must be comma-separated task IDs (UUIDs), got \(quoted(name))")
+            }
+            if case .unknown = await service.task(id, wait: nil) { throw taskNotFoundProblem(id) }
+            try await requireWithinPatterns(id)
+            if !ids.contains(id) { ids.append(id) }
+        }
+        return ids
+    }
+
+    /// Of what a client sends over a WebSocket, only what the protocol wants is answered.
+    private static func handleControlFrames(of stream: ResponseStream) {
+        let parser = Mutex(WebSocketParser())
+        stream.onReceive = { bytes in
+            do throws(WebSocketParser.Violation) {
+                for message in try parser.withLock({ parser throws(WebSocketParser.Violation) in try parser.parse(bytes)
+                }) {
+                    switch message {
+                    case .text: break
+                    case .ping(let payload): stream.write(WebSocketFrame.pong(payload))
+                    case .close(let code):
+                        stream.write(WebSocketFrame.close(code ?? 1000))
+                        return stream.end()
+                    }
+                }
+            } catch {
+                stream.write(WebSocketFrame.close(error.code))
+                stream.end()
+            }
+        }
+    }
+
+    /// `GET /api/history`
+    func handleGetHistory(_ request: APIRequest) async throws -> Response {
+        let parameters = try request.parseQuery(allowing: ["seconds"] + Operation.Parameter.historyRange.map(\.name))
+        if parameters.keys.contains(where: { $0 != "seconds" }) { return try await handleGetMetricsHistory(parameters) }
+        let text = parameters["seconds"] ?? "\(Limits.statsSamples)"
+        guard let seconds = Int(text), (1...Limits.statsSamples).contains(seconds) else {
+            throw Problem.invalid(
+                "?seconds", "must be an integer from 1 to \(Limits.statsSamples), got \(quoted(text))")
+        }
+        let history = await service.recentSamples(seconds: seconds)
+        return jsonResponse(SampleHistoryDocument(history, seconds: seconds, until: clock()), reserving: 32 << 10)
+    }
+}
+
+extension HTTPField.Name {
+    static let lastEventID = constant("Last-Event-ID")
+}
+
+extension Schemas {
+    static let eventSchemas: [String: JSONValue] = ["History": history]
+
+    /// What each event of a stream consists of. Its data is JSON, whose fields depend on the type.
+    static let serverSentEvent = object([
+        "id": string, "event": string,
+        "data": described(string, "A JSON object whose fields depend on the event type."),
+    ])
+
+    private static let numbers: JSONValue = array(nullable(number))
+
+    static let history: JSONValue = object([
+        "from": described(time, "The time of the first sample."), "step": described(count, "Seconds between samples."),
+        "nodes": [
+            "type": "object",
+            "additionalProperties": object([
+                "done": numbers, "failed": numbers, "accepted": numbers, "ready": numbers, "running": numbers,
+                "oldest": described(numbers, "How long the oldest ready task had been waiting, in seconds."),
+            ]),
+        ],
+        "missing": array(string),
+    ])
+}

@@ -1,0 +1,125 @@
+import ApusAPIModel
+import ApusEventLoop
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import Foundation
+
+/// Looks at the tasks that somebody follows, and tells when one has changed, until it has ended.
+///
+/// `@unchecked`: only on the loop.
+final class TaskFollower: @unchecked Sendable {
+    private struct Followed {
+        var clients: [ObjectIdentifier: EventClient] = [:]  // Bound: connections.
+        var state: State?
+        var last: StreamEvent?
+        var isFinished = false
+        /// Which chain of looks is its own: an earlier one may still wait for an answer.
+        var pollID = 0
+    }
+
+    /// What makes a task another one for those who follow it. Not its times: owners compute them anew.
+    private struct State: Hashable {
+        let status: TaskStatus
+        let run: UInt32
+        let attempt: UInt32
+        let interruptions: UInt32
+        let worker: NodeName?
+        let priority: Priority
+        let isCancelRequested: Bool
+        let progress: TaskProgress?
+
+        init(_ task: TaskSnapshot) {
+            (status, run, attempt, interruptions) = (task.status, task.run, task.attempt, task.interruptions)
+            (worker, priority, progress) = (task.worker, task.spec.priority, task.progress)
+            isCancelRequested = task.isCancelRequested
+        }
+    }
+
+    private let service: any ClusterService
+    private let scheduler: any Scheduler
+    private let event: (TaskID, TaskDocument?) -> StreamEvent?
+    private var followed: [TaskID: Followed] = [:]  // Bound: `Limits.followedTasks` of each client.
+    private var lastPollID = 0
+
+    /// - Parameter event: makes one of a task's document; nil: nobody has the task any more.
+    init(
+        _ service: any ClusterService, on scheduler: any Scheduler,
+        event: @escaping (TaskID, TaskDocument?) -> StreamEvent?
+    ) {
+        self.service = service
+        self.scheduler = scheduler
+        self.event = event
+    }
+
+    func follow(_ ids: [TaskID], for client: EventClient) {
+        for id in ids {
+            let isNew = followed[id].map(\.isFinished) ?? true
+            if isNew {
+                lastPollID += 1
+                followed[id, default: Followed()].pollID = lastPollID
+                followed[id]?.isFinished = false
+            }
+            followed[id]?.clients[ObjectIdentifier(client)] = client
+            if let last = followed[id]?.last { client.send(last) }
+            if isNew { pollTask(id, lastPollID) }
+        }
+    }
+
+    func removeClient(_ client: EventClient) {
+        for id in followed.keys {
+            followed[id]?.clients[ObjectIdentifier(client)] = nil
+            if followed[id]?.clients.isEmpty == true { followed[id] = nil }
+        }
+    }
+
+    private func pollTask(_ id: TaskID, _ pollID: Int) {
+        Task(executorPreference: scheduler.taskExecutor) { [self] in
+            let lookup = await service.task(id, wait: nil)
+            scheduler.execute { self.handleLookup(lookup, of: id, pollID) }
+        }
+    }
+
+    private func handleLookup(_ lookup: TaskLookup, of id: TaskID, _ pollID: Int) {
+        guard let known = followed[id], known.pollID == pollID else { return }
+        // Many who follow many tasks leave their owners time for the work.
+        var delay = max(Limits.eventPollInterval, .milliseconds(followed.count))
+        switch lookup {
+        case .found(let task):
+            let state = State(task)
+            if state != known.state {
+                followed[id]?.state = state
+                notifyFollowers(id, TaskDocument(task, isSummary: true))
+            }
+            followed[id]?.isFinished = task.status.isFinal
+            // Each look brings the whole task here.
+            delay += .nanoseconds(100 * Int64(task.spec.payload.count))
+        case .archived(let document):
+            followed[id]?.isFinished = true
+            // Events are kept for those who are slow, so they have no payloads and results, which may be large.
+            // Dropped: followers hear of the end without the document.
+            var summary = try? JSONDecoder().decode(TaskDocument.self, from: Data(document))
+            summary?.payload = nil
+            summary?.checkpoint = nil
+            summary?.result = nil
+            notifyFollowers(id, summary)
+        case .unknown, .expired:
+            followed[id]?.isFinished = true
+            notifyFollowers(id, nil)
+        case .unavailable: break
+        }
+        guard followed[id]?.isFinished == false else { return }
+        _ = scheduler.schedule(after: delay) { [self] in if followed[id]?.pollID == pollID { pollTask(id, pollID) } }
+    }
+
+    private func notifyFollowers(_ id: TaskID, _ document: TaskDocument?) {
+        guard let event = event(id, document) else { return }
+        followed[id]?.last = event
+        for client in followed[id]?.clients.values ?? [:].values { client.send(event) }
+    }
+}
+
+extension Limits {
+    /// Tasks that one client may follow.
+    static let followedTasks = 20
+}

@@ -1,0 +1,43 @@
+import ApusDigests
+import ApusWebServer
+import Foundation
+import HTTPTypes
+
+/// A request that wants to go on as a WebSocket (RFC 6455). Browsers allow six event streams to a host, and many of these.
+enum WebSocketUpgrade {
+    /// Nil: it is an ordinary request.
+    static func handshakeKey(of request: RequestHead) throws(Problem) -> String? {
+        let headers = request.headers
+        // `HEAD` asks for the header of the event stream.
+        guard request.method == .get else { return nil }
+        guard headers[.upgrade]?.lowercased() == "websocket" else {
+            guard headers[.secWebSocketKey] != nil || headers[.secWebSocketVersion] != nil else { return nil }
+            // The stream would be no answer to it, and never end.
+            throw Problem(
+                .upgradeRequired,
+                "the WebSocket request has no Upgrade: websocket header; configure the proxy "
+                    + "to forward the Upgrade and Connection headers, or use Server-Sent Events",
+                headers: [.upgrade: "websocket"])
+        }
+        guard headers[.secWebSocketVersion] == "13" else {
+            throw Problem(
+                .invalidInput, "Sec-WebSocket-Version: must be 13", headers: [.secWebSocketVersion: "13"])
+        }
+        guard let key = headers[.secWebSocketKey], Data(base64Encoded: key)?.count == 16 else {
+            throw Problem.invalid("Sec-WebSocket-Key", "must be 16 bytes encoded in Base64")
+        }
+        return key
+    }
+
+    static func handshakeResponse(to key: String, _ startStream: @escaping @Sendable (ResponseStream) -> Void)
+        -> Response
+    {
+        let digest = SHA1.digest(of: Array((key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11").utf8))
+        return Response(
+            status: .switchingProtocols,
+            headers: [
+                .upgrade: "websocket", .connection: "Upgrade",
+                .secWebSocketAccept: Data(digest).base64EncodedString(),
+            ], stream: startStream)
+    }
+}

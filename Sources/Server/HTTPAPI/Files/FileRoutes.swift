@@ -1,0 +1,91 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWebServer
+import Foundation
+import HTTPTypes
+
+extension Route {
+    static let files: [Route] = [
+        Route(
+            method: .post, path: "/api/files", scope: .contribute,
+            operation: Operation(
+                id: "storeFile",
+                summary: "Upload a file of up to \(Limits.fileBytes) bytes. It can then be downloaded from any node.",
+                parameters: [
+                    .query("name", ["type": "string", "minLength": 1], "The file name to use for downloads."),
+                    .ttl(default: "a day"),
+                ], acceptsRawBytes: true,
+                responses: [
+                    .init(
+                        status: 201, description: "The file was stored. The Location header has its URL.",
+                        schema: "File")
+                ],
+                problems: [
+                    .contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .full, .unavailable,
+                    .diskFull,
+                ]),
+            handler: { try await $0.handleUploadFile($1) }),
+        Route(
+            method: .get, path: "/api/files/{id}", scope: .task, patternCheck: .task,
+            operation: Operation(
+                id: "getFile", summary: "Download a file.", parameters: [.id],
+                responses: [.init(status: 200, description: "The file's contents.", schema: nil, mediaType: "*/*")],
+                problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
+            handler: { try await $0.handleDownloadFile($1) }),
+    ]
+}
+
+extension API {
+    /// `POST /api/files`
+    func handleUploadFile(_ request: APIRequest) async throws -> Response {
+        let query = try request.parseQuery(allowing: ["name", "ttl"])
+        let lifetime = try parseTTL(query, default: 86_400_000)
+        if let name = query["name"], !(1...Limits.keyBytes).contains(name.utf8.count) {
+            throw Problem.invalid("?name", "must be 1 to \(Limits.keyBytes) bytes long, got \(name.utf8.count)")
+        }
+        if let coding = request.headers[.contentEncoding], coding.lowercased() != "identity" {
+            throw Problem(
+                .unsupportedMediaType, "Content-Encoding \(quoted(coding)) is not supported; send the file without it")
+        }
+        guard request.body.count <= Limits.fileBytes else { throw Problem.contentTooLarge(limit: Limits.fileBytes) }
+        var file = StoredFile(request.body, name: query["name"])
+        // What curl says of any body unless it is told better.
+        if let type = request.headers[.contentType], type != "application/x-www-form-urlencoded" {
+            guard Self.isMediaType(type) else {
+                throw Problem.invalid("Content-Type", "must be a media type such as image/png, got \(quoted(type))")
+            }
+            file.contentType = type
+        }
+
+        let (id, _) = try requireStored(await service.storeFile(file, for: lifetime, submittedBy: caller?.token.name))
+        return jsonResponse(
+            FileDocument(id: id, file, expiresAt: Timestamp(milliseconds: clock().milliseconds + Int64(lifetime))),
+            status: .created, headers: [.location: "/api/files/\(id)"])
+    }
+
+    private static func isMediaType(_ text: String) -> Bool {
+        text.utf8.count <= Limits.keyBytes && text.contains("/") && text.utf8.allSatisfy { (0x20..<0x7F).contains($0) }
+    }
+
+    /// `GET /api/files/{id}`. A browser saves it and shows nothing: a page in it would run with the dashboard's rights.
+    func handleDownloadFile(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(from: request)
+        _ = try request.parseQuery(allowing: [])
+        let unknown = Problem(.notFound, "file \(id) not found; the ID is wrong, or the file has expired", id: id)
+        let gone = Problem(.resultExpired, "file \(id) is no longer stored", id: id)
+        let file = try await mapLookupErrors(forTask: id, unknown: unknown, gone: gone) {
+            try await service.storedFile(id) { [client = request.client] bytes in
+                await client.reserveResponseBytes(2 * bytes)
+            }
+        }
+        let name = file.name.map { "; filename*=UTF-8''\($0.urlEscaped)" }
+        let headers: HTTPFields = [
+            .contentType: Self.isMediaType(file.contentType) ? file.contentType : StoredFile([]).contentType,
+            .contentDisposition: "attachment" + (name ?? ""), .contentSecurityPolicy: "sandbox",
+            .xContentTypeOptions: "nosniff",
+        ]
+        return Response(status: .ok, headers: headers, body: file.bytes)
+    }
+}

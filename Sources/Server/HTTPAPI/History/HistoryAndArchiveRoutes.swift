@@ -1,0 +1,160 @@
+import ApusAPIModel
+import ApusHistory
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWebServer
+
+extension Route {
+    static let archive: [Route] = [
+        archiveRoute(at: "/api/archive", id: "listArchive"),
+        archiveRoute(at: "/api/tasks/ended", id: "listEndedTasks", replacedBy: "/api/archive"),
+    ]
+
+    private static func archiveRoute(at path: String, id: String, replacedBy successor: String? = nil) -> Route {
+        let filters: [Operation.Parameter] = [
+            .query(
+                "text", ["type": "string", "maxLength": .integer(Int64(Limits.archiveSearchTextBytes))],
+                "Only tasks whose type, queue, metadata, keys, worker, submitter or error contain this string "
+                    + "(case-insensitive), or whose task ID or workflow ID starts with it or has it as its last 8 characters."
+            ),
+            .query(
+                "status", ["type": "array", "items": Schemas.finalStatus, "minItems": 1],
+                "Only tasks with one of these comma-separated statuses."),
+            .query("queue", ["type": "string"], "Only tasks in this queue."),
+            .query("task_type", ["type": "string"], "Only tasks of this type."),
+            .query("metadata.KEY", ["type": "string"], "Only tasks whose metadata has this value for KEY."),
+        ]
+        let paging: [Operation.Parameter] = [
+            Operation.Parameter.pagination(of: "Tasks")[0],
+            .query(
+                "cursor", ["type": "string", "pattern": "^[0-9]{1,14}_[0-9a-f-]{36}$"],
+                "The `next_cursor` of the previous page."),
+        ]
+        return Route(
+            method: .get, path: path, scope: .read, patternCheck: .filter, replacedBy: successor,
+            operation: Operation(
+                id: id,
+                summary:
+                    "Search the archive of finished tasks, most recently finished first. It includes tasks whose results have expired.",
+                parameters: filters + Operation.Parameter.timeRange(of: "tasks that finished") + paging,
+                responses: [.init(status: 200, description: "A page of archived tasks.", schema: "EndedTasks")],
+                problems: [.invalidInput]),
+            handler: { try await $0.handleListArchive($1) })
+    }
+}
+
+extension Operation.Parameter {
+    /// Those of `GET /api/history` that ask for rows.
+    static let historyRange: [Self] = [
+        .query("from", Schemas.time, "Start of the time range. Defaults to one hour before `until`."),
+        .query("until", Schemas.time, "End of the time range, exclusive. Defaults to now."),
+        .query(
+            "step", ["type": "integer", "enum": .array(HistoryStep.allCases.map { .integer($0.rawValue) })],
+            "Seconds per row. Defaults to 60 for ranges up to 25 hours, otherwise "
+                + "900. One-minute rows are kept for a day, and longer rows for a week."),
+        .query("task_type", ["type": "string"], "Only tasks of this type."),
+        .query("queue", ["type": "string"], "Only tasks in this queue."),
+        .query(
+            "by", Schemas.stringEnum(HistoryQuery.Dimension.allCases.map(\.rawValue)),
+            "Group `totals` by task type or by queue."),
+    ]
+}
+
+extension API {
+    /// `GET /api/history` with any of `ofSpan`.
+    func handleGetMetricsHistory(_ parameters: [String: String]) async throws -> Response {
+        let query = try parseHistoryQuery(parameters)
+        try requireWithinPatterns(filter: parameters)
+        var report = await service.metricsHistory(matching: query)
+        if let token = restrictedToken {
+            report.annotations = report.annotations.map { mark in
+                HistoryAnnotation(
+                    mark.kind, key: mark.key, text: mark.text, at: mark.at,
+                    taskTypes: mark.taskTypes.filter(token.covers(type:)))
+            }
+        }
+        let mayRead = caller.map { !$0.token.scopes.implied.isDisjoint(with: Scope.read.grantingScopes) } ?? true
+        return jsonResponse(MetricsHistoryDocument(report, for: query, showsErrors: mayRead), reserving: 64 << 10)
+    }
+
+    private func parseHistoryQuery(_ parameters: [String: String]) throws(Problem) -> HistoryQuery {
+        guard parameters["seconds"] == nil else {
+            throw Problem.invalid(
+                "?seconds", "cannot be combined with other parameters; use from and until for a time range")
+        }
+        let until = try parseTimestamp("until", parameters) ?? clock() + .milliseconds(1)
+        let from = try parseTimestamp("from", parameters) ?? until - .seconds(3600)
+        guard from < until else { throw Problem.invalid("?from", "must be earlier than until (\(until.rfc3339))") }
+        var step: HistoryStep = until - from <= .seconds(25 * 3600) ? .minute : .quarter
+        if let text = parameters["step"] {
+            guard let requestedStep = Int64(text).flatMap({ HistoryStep(rawValue: $0) }) else {
+                throw Problem.invalid("?step", "must be 60, 900 or 3600 seconds, got \(quoted(text))")
+            }
+            step = requestedStep
+        }
+        var query = HistoryQuery(
+            from: from, until: until, step: step, taskType: try parseNameFilter("task_type", parameters),
+            queue: try parseNameFilter("queue", parameters))
+        if let text = parameters["by"] {
+            query.by = HistoryQuery.Dimension(rawValue: text)
+            if query.by == nil { throw Problem.invalid("?by", "must be task_type or queue, got \(quoted(text))") }
+        }
+        guard query.steps <= Limits.historyQuerySteps else {
+            throw Problem.invalid(
+                "?from",
+                "would produce \(query.steps) rows, but the limit is \(Limits.historyQuerySteps); use a shorter range or a larger step"
+            )
+        }
+        return query
+    }
+
+    /// `GET /api/archive`
+    func handleListArchive(_ request: APIRequest) async throws -> Response {
+        var parameters = try request.parseQuery(
+            allowing: ["text", "status", "queue", "task_type", "since", "until", "limit", "cursor"],
+            orPrefix: Self.metadataPrefix)
+        let range = try parseTimeRange(parameters)
+        // `taskQuery` would read these as submission times.
+        parameters["since"] = nil
+        parameters["until"] = nil
+        let (text, cursor) = (parameters.removeValue(forKey: "text"), parameters.removeValue(forKey: "cursor"))
+        guard text?.utf8.count ?? 0 <= Limits.archiveSearchTextBytes else {
+            throw Problem.invalid("?text", "must be at most \(Limits.archiveSearchTextBytes) bytes")
+        }
+        let filter = try parseTaskQuery(parameters)
+        guard filter.statuses.allSatisfy(\.isFinal) else {
+            throw Problem.invalid(
+                "?status",
+                "must be one or more of completed, failed, cancelled, expired; the archive contains only finished tasks"
+            )
+        }
+        var query = ArchiveQuery(text: text, limit: filter.limit)
+        query.statuses = filter.statuses.reduce(0) { $0 | 1 << UInt64($1.rawValue) }
+        (query.taskType, query.queue) = (filter.taskType, filter.queue)
+        query.labels = filter.labels.map { ArchiveEntry.Label(key: $0.key, value: $0.value) }
+        if let cursor {
+            guard let key = ArchiveEntry.Key(cursor) else {
+                throw Problem.invalid("?cursor", "must be the next_cursor of a previous page, got \(quoted(cursor))")
+            }
+            query.before = key
+        }
+        if let until = range.until {
+            let end = ArchiveEntry.Key(finishedAt: until)
+            query.before = min(query.before ?? end, end)
+        }
+        var report = await service.archivedTasks(matching: query)
+        // The archive is sorted by finish time, so the range ends at the first task before `since`.
+        if let since = range.since {
+            report.page.tasks.removeAll { $0.key.finishedAt < since }
+            if let next = report.page.next, next.finishedAt < since { report.page.next = nil }
+        }
+        return jsonResponse(ArchivePageDocument(report), reserving: 32 << 10)
+    }
+}
+
+extension Limits {
+    /// What the register is searched for.
+    static let archiveSearchTextBytes = 256
+}

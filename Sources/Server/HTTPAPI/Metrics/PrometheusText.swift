@@ -1,0 +1,55 @@
+import ApusPrimitives
+import ApusService
+
+/// Metrics as Prometheus reads them: its text format, version 0.0.4.
+struct PrometheusText {
+    static let contentType = "text/plain; version=0.0.4; charset=utf-8"
+
+    private(set) var bytes: [UInt8] = []
+
+    init(_ metrics: [Metric]) {
+        bytes.reserveCapacity(64 << 10)
+        for metric in metrics { writeMetric(metric) }
+    }
+
+    private mutating func writeMetric(_ metric: Metric) {
+        append("# HELP ", metric.name, " ", metric.help, "\n# TYPE ", metric.name, " ", metric.kind.rawValue, "\n")
+        for series in metric.series {
+            // The same for all lines of a histogram.
+            let labels = series.labels.map { "\($0.name)=\"\(Self.escapeLabelValue($0.value))\"" }.joined(
+                separator: ",")
+            switch series.value {
+            case .number(let value): writeSample(metric.name, labels, value)
+            case .histogram(let histogram): writeHistogram(metric.name, labels, histogram)
+            }
+        }
+    }
+
+    private mutating func writeHistogram(_ name: String, _ labels: String, _ histogram: Histogram) {
+        let start = labels.isEmpty ? "" : labels + ","
+        var total: UInt64 = 0
+        for (count, bound) in zip(histogram.counts, histogram.bounds.map(Self.formatNumber) + ["+Inf"]) {
+            total += count
+            writeSample(name + "_bucket", "\(start)le=\"\(bound)\"", Double(total))
+        }
+        writeSample(name + "_sum", labels, histogram.sum)
+        writeSample(name + "_count", labels, Double(total))
+    }
+
+    private mutating func writeSample(_ name: String, _ labels: String, _ value: Double) {
+        append(name)
+        if !labels.isEmpty { append("{", labels, "}") }
+        append(" ", Self.formatNumber(value), "\n")
+    }
+
+    private mutating func append(_ parts: String...) { for part in parts { bytes.append(contentsOf: part.utf8) } }
+
+    private static func formatNumber(_ value: Double) -> String {
+        Int64(exactly: value).map { String($0) } ?? "\(value)"
+    }
+
+    private static func escapeLabelValue(_ text: String) -> String {
+        guard text.utf8.contains(where: { [0x0A, 0x22, 0x5C].contains($0) }) else { return text }
+        return text.replacing("\\", with: "\\\\").replacing("\"", with: "\\\"").replacing("\n", with: "\\n")
+    }
+}

@@ -1,0 +1,79 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusWebServer
+import HTTPTypes
+
+/// What all reads have in common, so that no route has to think of it: `max_age`, and the header `Server-Timing`.
+///
+/// The caller was admitted before. So an answer is repeated only for one who may have it now.
+extension API {
+    func handleCacheableRead(_ request: APIRequest, by route: Route) async throws -> Response {
+        let (strippedRequest, maxAge) = try request.extractMaxAge()
+        func buildResponse() async throws -> ResponseCache.CachedResponse {
+            let start = ContinuousClock.now
+            let response = try await route.handler(self, strippedRequest)
+            return ResponseCache.CachedResponse(response: response, buildTime: .now - start)
+        }
+        let cached: ResponseCache.CachedResponse
+        // Who waits wants what is still to come.
+        if let maxAge, !route.mayLongPoll(for: strippedRequest) {
+            let key = ResponseCache.Key(token: caller?.token.digest, target: strippedRequest.request.head.target)
+            cached = try await responseCache.cachedResponse(for: key, maxAge: maxAge, buildResponse)
+        } else {
+            cached = try await buildResponse()
+        }
+        var response = cached.response
+        response.headers[.serverTiming] =
+            "work;dur=\(Self.formatMilliseconds(cached.buildTime)), age;dur=\(Self.formatMilliseconds(cached.age))"
+        return response
+    }
+
+    /// Milliseconds, with one decimal.
+    private static func formatMilliseconds(_ duration: Duration) -> String {
+        let tenths = duration.nanoseconds / 100_000
+        return "\(tenths / 10).\(tenths % 10)"
+    }
+}
+
+extension Route {
+    /// It answers a question with JSON.
+    var isJSONRead: Bool {
+        method == .get && path.utf8.starts(with: "/api/".utf8)
+            && operation.responses.allSatisfy { $0.mediaType == "application/json" }
+    }
+
+    /// Its own, and those of all reads.
+    var parameters: [Operation.Parameter] { operation.parameters + (isJSONRead ? [.maxAge] : []) }
+}
+
+extension Operation.Parameter {
+    fileprivate static let maxAge = query(
+        "max_age", ["type": "number", "minimum": 0, "maximum": .integer(Int64(APILimits.maxAgeSeconds))],
+        "Allows the node to return a cached response to the same request, up to this many seconds old.")
+}
+
+extension APIRequest {
+    /// The request as its route gets it.
+    fileprivate func extractMaxAge() throws(Problem) -> (APIRequest, maxAge: Duration?) {
+        guard let parts = request.head.query?.split(separator: "&") else { return (self, nil) }
+        func isMaxAge(_ part: Substring) -> Bool { part.hasPrefix("max_age=") || part == "max_age" }
+        let given = parts.filter(isMaxAge)
+        guard let text = given.first?.dropFirst("max_age=".count) else { return (self, nil) }
+        guard given.count == 1 else { throw Problem.invalid("?max_age", "must not appear more than once") }
+        guard let seconds = Double(text), (0...Double(APILimits.maxAgeSeconds)).contains(seconds) else {
+            throw Problem.invalid(
+                "?max_age", "must be from 0 to \(APILimits.maxAgeSeconds) seconds, got \(quoted(text))")
+        }
+        var head = request.head
+        let otherParts = parts.filter { !isMaxAge($0) }
+        head.target = head.path + (otherParts.isEmpty ? "" : "?" + otherParts.joined(separator: "&"))
+        let strippedRequest = APIRequest(
+            request: Request(head, body: body, client: client), pathParameter: pathParameter,
+            requestOrigin: requestOrigin)
+        return (strippedRequest, .seconds(seconds))
+    }
+}
+
+extension HTTPField.Name {
+    static let serverTiming = constant("Server-Timing")
+}

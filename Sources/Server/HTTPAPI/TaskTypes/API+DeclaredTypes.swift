@@ -1,0 +1,61 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import HTTPTypes
+
+extension HTTPField.Name {
+    static let apusDeclared = constant("Apus-Declared")
+}
+
+extension API {
+    /// Has the cluster take tasks of the types that `Apus-Declared: resize, "3d view"` names, though no worker has served them yet.
+    ///
+    /// To be called when all else of the request is right: what is refused leaves no types behind.
+    func declareTypes(of request: APIRequest) async throws {
+        let types = try Self.declaredTypes(request.headers)
+        try requireWithinPatterns(types: types)
+        guard !types.isEmpty, await !service.declareTaskTypes(types) else { return }
+        throw Problem.tooManyTypes
+    }
+
+    private static func declaredTypes(_ headers: HTTPFields) throws(Problem) -> [String] {
+        var types: [String] = []
+        for value in try StructuredField.parseList(.apusDeclared, of: headers) ?? [] {
+            guard case .text(let type) = value, (1...Limits.nameBytes).contains(type.utf8.count),
+                !type.hasPrefix(TaskSpec.reservedTypePrefix)
+            else {
+                throw .malformedHeader(
+                    .apusDeclared,
+                    "must list task types of 1 to \(Limits.nameBytes) bytes that do not "
+                        + "start with \"\(TaskSpec.reservedTypePrefix)\", as in resize, \"3d view\""
+                )
+            }
+            types.append(type)
+        }
+        guard types.count <= Limits.workerTypes else {
+            throw .malformedHeader(
+                .apusDeclared, "must list at most \(Limits.workerTypes) task types, got \(types.count)")
+        }
+        return types
+    }
+}
+
+extension Problem {
+    static let tooManyTypes = Problem(
+        .tooManyTaskTypes,
+        "the cluster has reached its limit of \(Limits.workerTypes) task types; remove one with "
+            + "DELETE /api/task-types/NAME (types are also removed after 30 days without a worker)")
+
+    /// Keep "Apus-Declared" in this message: without it, released Python clients assume an older node and append
+    /// different advice.
+    static func unknownTypesMessage(_ types: [String], nearest: String?) -> String {
+        guard !types.contains(TaskSpec.backupType) else {
+            return
+                "task type \(TaskSpec.backupType) is only allowed in a schedule; to create a backup now, use GET /api/export"
+        }
+        let names = types.map { quoted($0) }.joined(separator: ", ")
+        let advice = "a new type, start a worker for it first or list it in the Apus-Declared header"
+        return "unknown task \(types.count == 1 ? "type" : "types") \(names); "
+            + (nearest.map { "did you mean \"\($0)\"? To submit \(advice)" } ?? "to submit \(advice)")
+    }
+}

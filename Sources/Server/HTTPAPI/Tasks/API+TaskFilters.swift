@@ -1,0 +1,179 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// Reads the filters that lists of tasks take in their query.
+extension API {
+    static let metadataPrefix = "metadata."
+    static let taskFilters = [
+        "status", "queue", "task_type", "schedule", "since", "until", "created_after", "created_before", "text",
+        "waiting", "workflow", "group",
+    ]
+
+    func parseTaskQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
+        var query = TaskQuery(
+            queue: try parseNameFilter("queue", parameters), taskType: try parseNameFilter("task_type", parameters))
+        if let name = parameters["schedule"] {
+            guard NodeName.isValid(name) else {
+                throw Problem.invalid("?schedule", "\(nameRule), got \(quoted(name))")
+            }
+            query.schedule = name
+        }
+        for name in parameters["status"]?.split(separator: ",", omittingEmptySubsequences: false) ?? [] {
+            guard let status = name == "running" ? TaskStatus.processing : TaskStatus(name: name) else {
+                let names = TaskStatus.filterNames(of: TaskStatus.allCases).joined(separator: ", ")
+                throw Problem.invalid("?status", "must be one or more of \(names), got \(quoted(name))")
+            }
+            query.statuses.insert(status)
+        }
+        try readPagination(parameters, into: &query)
+        try readSubmissionTimeRange(parameters, into: &query)
+        try readMetadataFilters(parameters, into: &query)
+        try readSearchFilters(parameters, into: &query)
+        query.scanLimit = Limits.searchScanLimit
+        return query
+    }
+
+    /// `text`, `in`, `ids`, `waiting`, `workflow` and `group`.
+    func readSearchFilters(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
+        func parseParameter<Value>(_ name: String, _ expected: String, _ read: (String) -> Value?) throws(Problem)
+            -> Value?
+        {
+            guard let text = parameters[name] else { return nil }
+            guard let value = read(text) else {
+                throw Problem.invalid("?\(name)", "must be \(expected), got \(quoted(text))")
+            }
+            return value
+        }
+        let text = try parseParameter("text", "at most \(Limits.searchedTextBytes) bytes") {
+            $0.utf8.count <= Limits.searchedTextBytes ? $0 : nil
+        }
+        query.text = text == "" ? nil : text
+        query.searchesPayloads =
+            try parseParameter("in", "payload") { $0 == "payload" ? query.text != nil : nil } ?? false
+        query.ids =
+            try parseParameter("ids", "at most \(Limits.listedIDs) comma-separated task IDs") { text -> [TaskID]? in
+                let parts = text.split(separator: ",", omittingEmptySubsequences: false)
+                let ids = parts.compactMap { TaskID($0) }
+                return ids.count == parts.count && ids.count <= Limits.listedIDs ? ids : nil
+            } ?? []
+        let reasons = WaitReason.allCases.map(\.name).joined(separator: ", ")
+        query.waiting = try parseParameter("waiting", "one of \(reasons)") { WaitReason(name: $0) }
+        query.workflow = try parseParameter("workflow", "a workflow ID (a UUID)") { TaskID($0) }
+        query.group = try parseParameter("group", "an error group ID (8 hexadecimal digits)") { ErrorGroupID($0) }
+    }
+
+    /// Of a queue, or of a type. One that no task can have is a mistake.
+    func parseNameFilter(_ parameter: String, _ parameters: [String: String]) throws(Problem) -> String? {
+        guard let name = parameters[parameter], name.utf8.count > Limits.nameBytes else { return parameters[parameter] }
+        throw Problem.invalid("?\(parameter)", "must be at most \(Limits.nameBytes) bytes, got \(quoted(name))")
+    }
+
+    /// `metadata.KEY=VALUE`, as often as there are keys.
+    func readMetadataFilters(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
+        for (name, value) in parameters.sorted(by: { $0.key < $1.key }) where name.hasPrefix(Self.metadataPrefix) {
+            let key = String(name.dropFirst(Self.metadataPrefix.count))
+            guard (1...Limits.metadataKeyBytes).contains(key.utf8.count) else {
+                throw Problem.invalid(
+                    "?" + Self.metadataPrefix,
+                    "must be followed by a key of 1 to \(Limits.metadataKeyBytes) bytes, as in metadata.customer=7")
+            }
+            guard value.utf8.count <= Limits.metadataValueBytes else {
+                throw Problem.invalid("?\(name)", "must be at most \(Limits.metadataValueBytes) bytes")
+            }
+            query.labels.append(TaskSpec.Label(key: key, value: value))
+        }
+        guard query.labels.count <= Limits.metadataEntries else {
+            throw Problem.invalid(
+                "?" + Self.metadataPrefix, "must not appear more than \(Limits.metadataEntries) times")
+        }
+    }
+
+    /// The range of submission times.
+    func readSubmissionTimeRange(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
+        func usedParameterName(_ name: String, alias: String) throws(Problem) -> String {
+            guard parameters[alias] != nil else { return name }
+            guard parameters[name] == nil else {
+                throw Problem.invalid("?\(alias)", "is an alias of \(name); set only one of them")
+            }
+            return alias
+        }
+        let range = try parseTimeRange(
+            parameters, since: try usedParameterName("since", alias: "created_after"),
+            until: try usedParameterName("until", alias: "created_before"))
+        query.since = range.since
+        guard let end = range.until else { return }
+        let first = TaskID(firstAt: end)
+        query.before = min(query.before ?? first, first)
+    }
+
+    /// Reads a range that includes its start and excludes its end. Either bound can be absent.
+    func parseTimeRange(
+        _ parameters: [String: String], since startName: String = "since", until endName: String = "until"
+    ) throws(Problem) -> (since: Timestamp?, until: Timestamp?) {
+        let start = try parseTimestamp(startName, parameters)
+        let end = try parseTimestamp(endName, parameters)
+        if let start, let end, end <= start {
+            throw Problem.invalid("?\(endName)", "must be later than \(startName) (\(start.rfc3339))")
+        }
+        return (start, end)
+    }
+
+    func parseTimestamp(_ name: String, _ parameters: [String: String]) throws(Problem) -> Timestamp? {
+        guard let text = parameters[name] else { return nil }
+        // A plus sign that was not escaped may have become a space.
+        guard let time = Timestamp(rfc3339: text) ?? Timestamp(rfc3339: text.replacing(" ", with: "+")) else {
+            throw Problem.invalid(
+                "?\(name)", "must be an RFC 3339 timestamp such as \(clock().rfc3339), got \(quoted(text))")
+        }
+        return time
+    }
+
+    /// `queue`, `task_type`, `age`, `since`, `until`, `error`, `group` and `text`.
+    func parseDeadLetterQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
+        var query = TaskQuery(
+            statuses: [.failed], queue: try parseNameFilter("queue", parameters),
+            taskType: try parseNameFilter("task_type", parameters))
+        if let age = parameters["age"] {
+            guard let seconds = Double(age), (0...Double(Limits.horizonSeconds)).contains(seconds) else {
+                throw Problem.invalid("?age", "must be from 0 to \(Limits.horizonSeconds) seconds, got \(quoted(age))")
+            }
+            query.age = .milliseconds(Int64((seconds * 1000).rounded()))
+        }
+        let range = try parseTimeRange(parameters)
+        query.endedSince = range.since
+        query.endedBefore = range.until
+        if let error = parameters["error"] {
+            guard error.utf8.count <= Limits.errorFilterBytes else {
+                throw Problem.invalid("?error", "must be at most \(Limits.errorFilterBytes) bytes")
+            }
+            query.error = error
+        }
+        try readSearchFilters(parameters, into: &query)
+        return query
+    }
+}
+
+extension TaskStatus {
+    /// The values that a `status` filter accepts for these statuses.
+    static func filterNames(of statuses: [TaskStatus]) -> [String] {
+        statuses.flatMap { $0 == .processing ? ["running", $0.name] : [$0.name] }
+    }
+}
+
+extension Operation.Parameter {
+    /// `since` and `until`. `subject` completes "Only ... at or after this time", as in "tasks that finished".
+    static func timeRange(of subject: String) -> [Self] {
+        [
+            .query("since", Schemas.time, "Only \(subject) at or after this time."),
+            .query("until", Schemas.time, "Only \(subject) before this time."),
+        ]
+    }
+
+    static func submissionTimeRange(of items: String) -> [Self] {
+        timeRange(of: "\(items) submitted") + [
+            .query("created_after", Schemas.time, "Alias of `since`."),
+            .query("created_before", Schemas.time, "Alias of `until`."),
+        ]
+    }
+}

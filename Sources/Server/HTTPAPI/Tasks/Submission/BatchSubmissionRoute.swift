@@ -1,0 +1,94 @@
+import ApusAPIModel
+import ApusService
+import ApusTaskLedger
+import ApusWebServer
+import HTTPTypes
+
+extension API {
+    private static let multiStatus = HTTPResponse.Status(code: 207, reasonPhrase: "Multi-Status")
+
+    /// `POST /api/tasks/batch`: 202 if every task was accepted, else 207.
+    func handleSubmitBatch(_ request: APIRequest) async throws -> Response {
+        _ = try request.parseQuery(allowing: [])
+        try rejectIdempotencyKeyHeader(in: request)
+        let format = try BodyFormat.validate(request.headers, allowsNDJSON: true)
+        // The media type decides; `application/json` may be one of the many clients that send NDJSON by that name.
+        var items = try BatchParser.parse(
+            request.body, isNDJSON: format == .ndjson ? true : nil, now: clock(), settings: service.settings)
+        for index in restrictedToken == nil ? 0..<0 : items.indices {
+            guard case .task(.spec(let spec)) = items[index], let problem = await patternViolation(in: spec) else {
+                continue
+            }
+            items[index] = .rejected(problem)
+        }
+        try await declareTypes(of: request)
+        return try await submitBatchItems(items, TraceParent(of: request.headers), request.body)
+    }
+
+    private func submitBatchItems(_ items: [BatchParser.Item], _ trace: TraceParent?, _ body: [UInt8]) async throws
+        -> Response
+    {
+        var specs: [TaskSpec] = []
+        specs.reserveCapacity(items.count)
+        for case .task(.spec(var spec)) in items {
+            trace?.addToMetadata(of: &spec)
+            caller?.applyIdentity(to: &spec)
+            specs.append(spec)
+        }
+        let outcomes = specs.isEmpty ? [] : await submitTasks(specs, requestBody: body)
+        guard outcomes.count == specs.count else {
+            throw Problem(
+                .internalError,
+                "an internal error occurred, and some tasks in the batch may have been accepted; check the task list before resubmitting"
+            )
+        }
+        let document = batchDocument(for: items, specs, outcomes)
+        return jsonResponse(
+            document, status: document.rejected == 0 ? .accepted : Self.multiStatus,
+            headers: retryAfterHeader(for: outcomes),
+            reserving: 64 + 48 * items.count)
+    }
+
+    /// When what was refused for lack of room, or of a majority, is worth sending again.
+    private func retryAfterHeader(for outcomes: [SubmissionOutcome]) -> HTTPFields {
+        for case .rejected(let rejection) in outcomes {
+            if let wait = submissionProblem(for: rejection, taskType: "").headers[.retryAfter] {
+                return [.retryAfter: wait]
+            }
+        }
+        return [:]
+    }
+
+    private func batchDocument(
+        for items: [BatchParser.Item], _ specs: [TaskSpec], _ outcomes: [SubmissionOutcome]
+    ) -> BatchDocument {
+        var results: [BatchDocument.Result] = []
+        results.reserveCapacity(items.count)
+        var weakest: AcceptedTask.Durability?
+        var next = 0
+        for item in items {
+            switch item {
+            case .malformed(let error): results.append(.rejected(Problem.malformed(error).document))
+            case .rejected(let problem): results.append(.rejected(problem.document))
+            case .task(.invalid(let errors)): results.append(.rejected(Problem.invalid(errors).document))
+            case .task(.spec):
+                switch outcomes[next] {
+                case .accepted(let task):
+                    weakest = weakerDurability(weakest, task.durability)
+                    results.append(.accepted(task.id))
+                case .rejected(let rejection):
+                    results.append(.rejected(submissionProblem(for: rejection, taskType: specs[next].type).document))
+                }
+                next += 1
+            }
+        }
+        return BatchDocument(results: results, durability: weakest?.rawValue)
+    }
+
+    private func weakerDurability(_ a: AcceptedTask.Durability?, _ b: AcceptedTask.Durability)
+        -> AcceptedTask.Durability
+    {
+        let ascending: [AcceptedTask.Durability] = [.local, .degraded, .replicated]
+        return ascending.first { $0 == a || $0 == b } ?? b
+    }
+}

@@ -1,0 +1,97 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusTaskLedger
+
+/// The tasks that a submitted one waits for.
+extension SubmissionParser {
+    mutating func readDependsOn(_ pointer: String) throws(JSONError) {
+        guard try reader.expectValue(of: .array, pointer, "an array of task IDs") else { return }
+        try reader.parser.beginArray()
+        var isFirst = true
+        var position = 0
+        while try reader.parser.nextElement(isFirst: &isFirst) {
+            let entry = "\(pointer)/\(position)"
+            position += 1
+            // Past the bound nothing is kept, so that a long array costs no more than its bytes.
+            guard position <= Limits.dependencies else {
+                try reader.parser.skipValue()
+                if position == Limits.dependencies + 1 {
+                    reader.reportError(pointer, "must list at most \(Limits.dependencies) tasks")
+                }
+                continue
+            }
+            guard try reader.parser.peek() != .null else {
+                try reader.parser.skipValue()
+                reader.reportError(entry, "must be a task ID, got null")
+                continue
+            }
+            if try reader.parser.peek() == .object {
+                guard let name = try reader.readSignalDependency(entry) else { continue }
+                if spec.signals.contains(where: { $0.name == name }) {
+                    reader.reportError(entry, "must not appear more than once")
+                } else {
+                    spec.depend(onSignal: name)
+                }
+                continue
+            }
+            guard let text = try reader.readString(entry, "a task ID") else { continue }
+            if let id = TaskID(text) {
+                if spec.dependencies.parents.contains(id) {
+                    reader.reportError(entry, "must not appear more than once")
+                } else {
+                    spec.dependencies.parents.append(id)
+                }
+            } else {
+                reader.reportError(entry, "must be a task ID (a UUID), got \(quoted(text))")
+            }
+        }
+    }
+
+    /// A policy for nothing is a mistake of its client.
+    mutating func checkDependencies(policyGiven: Bool) {
+        guard spec.dependencies.isEmpty else { return }
+        let hasDependencyError = reader.errors.contains { $0.pointer.hasPrefix("/depends_on") }
+        if policyGiven, !hasDependencyError {
+            reader.reportError("/on_dependency_failure", "requires at least one task in \"depends_on\"")
+        }
+        spec.dependencies = .none
+    }
+}
+
+extension FieldReader {
+    /// `{"signal": NAME}`, which comes next.
+    mutating func readSignalDependency(_ pointer: String) throws(JSONError) -> String? {
+        try parser.beginObject()
+        var members = Members(of: ["signal"], at: pointer)
+        var name: String?
+        while let (_, fieldPointer) = try nextMember(&members) { name = try readSignalName(fieldPointer) }
+        if !members.seen.contains("signal") { reportError(pointer + "/signal", "is required") }
+        return name
+    }
+
+    /// The name of a signal.
+    mutating func readSignalName(_ pointer: String) throws(JSONError) -> String? {
+        guard let name = try readString(pointer, "a signal name", orNull: false) else { return nil }
+        guard Self.isValidSignalName(name) else {
+            reportError(pointer, "\(Self.signalRule), got \(quoted(name))")
+            return nil
+        }
+        return name
+    }
+
+    static let signalRule = "must be 1 to \(Limits.signalBytes) bytes long, without control characters"
+
+    static func isValidSignalName(_ name: String) -> Bool {
+        (1...Limits.signalBytes).contains(name.utf8.count) && !name.utf8.contains { $0 < 0x20 || $0 == 0x7F }
+    }
+}
+
+extension Schemas {
+    static let signalName: JSONValue = [
+        "type": "string", "minLength": 1, "maxLength": .integer(Int64(Limits.signalBytes)),
+        "pattern": "^[^\\u0000-\\u001f\\u007f]+$",
+    ]
+    static let signalDependency: JSONValue = [
+        "type": "object", "additionalProperties": false, "required": ["signal"], "properties": ["signal": signalName],
+    ]
+}

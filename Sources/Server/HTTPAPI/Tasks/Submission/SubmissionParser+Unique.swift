@@ -1,0 +1,166 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// The member `unique` of a task, before the other fields are known.
+struct UniqueFields {
+    /// Its key may still have places for values of the payload.
+    var value = Uniqueness(key: "", onRepeat: .keep)
+    /// Milliseconds of its tumbling windows.
+    var align: UInt64?
+}
+
+extension FieldReader {
+    /// An object, or only a key.
+    mutating func readUnique(_ pointer: String) throws(JSONError) -> UniqueFields? {
+        var fields = UniqueFields()
+        if try parser.peek() == .string {
+            guard let key = try readBoundedString(pointer, upTo: Limits.keyBytes) else { return nil }
+            fields.value.key = key
+            return fields
+        }
+        guard try expectValue(of: .object, pointer, "a string or an object with \"key\"") else { return nil }
+        let errorsBefore = errors.count
+        try parser.beginObject()
+        var members = Members(of: ["key", "on_repeat", "until", "at_most", "size", "align"], at: pointer)
+        while let (name, fieldPointer) = try nextMember(&members) {
+            switch name {
+            case "key": fields.value.key = try readBoundedString(fieldPointer, upTo: Limits.keyBytes) ?? ""
+            case "on_repeat": fields.value.onRepeat = try readEnumCase(fieldPointer, \.name) ?? .keep
+            case "until": fields.value.until = try readUntil(fieldPointer)
+            case "at_most":
+                fields.value.maxDelayMilliseconds = try readDuration(fieldPointer, upTo: Limits.horizonSeconds)
+            case "size":
+                fields.value.size = try readInteger(fieldPointer, in: 2...Limits.appendedPayloads).map { UInt32($0) }
+            default: fields.align = try readDuration(fieldPointer, upTo: Limits.timeoutSeconds, allowsZero: false)
+            }
+        }
+        guard errors.count == errorsBefore else { return nil }
+        if fields.value.key.isEmpty { reportError(pointer + "/key", "is required") }
+        let given: [(isGiven: Bool, name: String, mode: Uniqueness.Repeat)] = [
+            (fields.value.until != .start, "until", .keep),
+            (fields.value.maxDelayMilliseconds != nil, "at_most", .replace),
+            (fields.value.size != nil, "size", .append), (fields.align != nil, "align", .append),
+        ]
+        for member in given where member.isGiven && member.mode != fields.value.onRepeat {
+            reportError("\(pointer)/\(member.name)", "requires \"on_repeat\": \"\(member.mode.name)\"")
+        }
+        return errors.count == errorsBefore ? fields : nil
+    }
+
+    private mutating func readUntil(_ pointer: String) throws(JSONError) -> Uniqueness.Until {
+        guard try parser.peek() == .number else {
+            return try readKeyword(pointer, of: ["start", "end"]) == "end" ? .end : .start
+        }
+        return try readDuration(pointer, upTo: Limits.horizonSeconds, allowsZero: false).map { .period($0) } ?? .start
+    }
+}
+
+extension SubmissionParser {
+    /// Makes the task's lane of its queue, its type and its key.
+    mutating func applyUniqueFields(_ fields: UniqueFields) {
+        for field in [TaskField.orderingKey, .dependsOn] where hasNonNullValue(field) {
+            reader.reportError("/unique", "cannot be combined with \"\(field.rawValue)\"")
+        }
+        var unique = fields.value
+        guard let key = expandPlaceholders(in: unique.key) else { return }
+        unique.key = key
+        if let align = fields.align {
+            if hasNonNullValue(.delay) || hasNonNullValue(.runAt) {
+                reader.reportError(
+                    "/unique/align", "cannot be combined with \"delay\" or \"run_at\", because it sets the start time")
+            }
+            let time = UInt64(clamping: now.milliseconds)
+            spec.delay = align - time % align
+            unique.window = time + spec.delay
+            if let expiry = spec.expiry, expiry > 0, expiry <= spec.delay {
+                reader.reportError(
+                    expiresAt == nil ? "/expires_in" : "/expires_at",
+                    "must be later than the end of the \"align\" window")
+            }
+        }
+        if let limit = unique.maxDelayMilliseconds { spec.delay = min(spec.delay, limit) }
+        if unique.onRepeat == .append {
+            guard spec.payload.count + 2 <= Limits.payloadBytes else {
+                return reader.reportError(
+                    "/payload", "must be at most \(Limits.payloadBytes - 2) bytes with \"on_repeat\": \"append\"")
+            }
+            spec.payload = [UInt8(ascii: "[")] + spec.payload + [UInt8(ascii: "]")]
+        }
+        spec.unique = unique
+        // No queue and no type has a line break.
+        spec.orderingKey = Uniqueness.orderingKey(
+            for: Fingerprint.digest(ofBytes: Array("\(spec.queue)\n\(spec.type)\n\(key)".utf8)))
+    }
+
+    /// The key with the values of the payload that it names; nil: that was reported.
+    private mutating func expandPlaceholders(in key: String) -> String? {
+        guard key.utf8.contains(UInt8(ascii: "{")) else { return key }
+        var missing: String?
+        let payload = spec.payload
+        // The space keeps a text that is nothing but one place from becoming the value itself.
+        let json = PayloadTemplate(JSONWriter.bytes(of: " " + key)).rendered(upTo: 8 * Limits.keyBytes) { path in
+            let steps = path.split(separator: ".")
+            let value = steps.first == "payload" ? JSONPullParser.value(at: steps.dropFirst(), in: payload) : nil
+            if value == nil { missing = missing ?? path }
+            return value
+        }
+        if let missing {
+            reader.reportError("/unique/key", "refers to \(quoted(missing)), which is not a field of the payload")
+            return nil
+        }
+        var parser = JSONPullParser(json ?? [])
+        // Dropped: the template gives JSON, or nothing when it is too long.
+        guard let text = try? parser.readString(), (2...Limits.keyBytes + 1).contains(text.utf8.count) else {
+            reader.reportError(
+                "/unique/key", "must be 1 to \(Limits.keyBytes) bytes long after payload values are substituted")
+            return nil
+        }
+        return String(decoding: text.utf8.dropFirst(), as: UTF8.self)
+    }
+}
+
+extension Schemas {
+    private static let uniqueKey: JSONValue = [
+        "type": "string", "minLength": 1, "maxLength": .integer(Int64(Limits.keyBytes)),
+        "description":
+            "The deduplication key, scoped to the queue and task type. {{payload.NAME}} is replaced by that field of the payload.",
+    ]
+
+    static let unique: JSONValue = [
+        "description":
+            "Deduplication. If a task with the same key has not started yet, this submission is merged into it.",
+        "anyOf": [
+            uniqueKey, ["type": "null"],
+            [
+                "type": "object", "additionalProperties": false, "required": ["key"],
+                "properties": [
+                    "key": uniqueKey,
+                    "on_repeat": described(
+                        nullable(stringEnum(Uniqueness.Repeat.allCases.map(\.name))),
+                        "How a duplicate is merged. `keep` (default) keeps the first submission. `replace` "
+                            + "uses the latest payload and delay. `append` collects the payloads in an array."),
+                    "until": [
+                        "description":
+                            "With `keep`: deduplicate until the task starts (`start`), until it finishes (`end`), or for a number of seconds.",
+                        "anyOf": [
+                            stringEnum(["start", "end"]),
+                            seconds("The deduplication period in seconds.", upTo: Limits.horizonSeconds),
+                        ],
+                    ],
+                    "at_most": seconds(
+                        "With `replace`: the maximum number of seconds by which duplicates can postpone the task.",
+                        upTo: Limits.horizonSeconds),
+                    "size": [
+                        "type": ["integer", "null"], "minimum": 2, "maximum": .integer(Int64(Limits.appendedPayloads)),
+                        "description": "With `append`: start the task as soon as it has this many payloads.",
+                    ],
+                    "align": seconds(
+                        "With `append`: collect payloads in tumbling windows of this many seconds.",
+                        upTo: Limits.timeoutSeconds),
+                ],
+            ],
+        ],
+    ]
+}

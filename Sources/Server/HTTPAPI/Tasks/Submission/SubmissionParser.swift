@@ -1,0 +1,284 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+
+/// Reads one submitted task: JSON in, a valid `TaskSpec` or all that is wrong with it out.
+///
+/// Stricter than most: unknown fields, a field given twice (also under two of its names), and fields of a later version
+/// are errors, since each of them would be a task that is not the one its client meant.
+struct SubmissionParser {
+    enum Outcome: Hashable {
+        case spec(TaskSpec)
+        case invalid([ProblemDocument.Item])
+    }
+
+    var reader: FieldReader
+    let now: Timestamp
+    private let settings: ClusterSettings?
+    var spec = TaskSpec(type: "")
+    var runAt: Timestamp?
+    var expiresAt: Timestamp?
+    var idempotencyFields: IdempotencyFields
+    var unique: UniqueFields?
+    private var isScheduled = false
+    /// Fields that were met, and under which name.
+    private var seenFields: [(field: TaskField, name: String)] = []
+    /// Fields that the task has from the declaration of its type.
+    var defaultedFields: Set<TaskField> = []  // Bound: the fields.
+    /// Where their values stand.
+    private var values: [(field: TaskField, range: Range<Int>)] = []
+
+    init(
+        _ parser: JSONPullParser, now: Timestamp, key: String?, settings: ClusterSettings?, errorLimit: Int
+    ) {
+        reader = FieldReader(parser, limit: errorLimit)
+        self.now = now
+        self.settings = settings
+        idempotencyFields = IdempotencyFields(header: key)
+    }
+
+    /// Reads the next value of `parser` as a task. Throws only if it is not JSON.
+    ///
+    /// - Parameters:
+    ///   - key: the header `Idempotency-Key`.
+    ///   - settings: what the task's queue says where the task does not.
+    static func parse(
+        _ parser: inout JSONPullParser, now: Timestamp, key: String? = nil, settings: ClusterSettings? = nil,
+        errorLimit: Int = APILimits.reportedErrors
+    ) throws(JSONError) -> Outcome {
+        var submission = SubmissionParser(parser, now: now, key: key, settings: settings, errorLimit: errorLimit)
+        let outcome = try submission.parse()
+        parser = submission.reader.parser
+        return outcome
+    }
+
+    /// Reads the task of a schedule: it has no keys, time or dependencies of its own.
+    ///
+    /// - Returns: also what its queue says when it fires.
+    static func parse(
+        scheduled parser: inout JSONPullParser, now: Timestamp, settings: ClusterSettings?
+    ) throws(JSONError) -> (outcome: Outcome, inherited: ScheduleSettings.Inherited) {
+        var submission = SubmissionParser(
+            parser, now: now, key: nil, settings: settings, errorLimit: APILimits.reportedErrors)
+        submission.isScheduled = true
+        let outcome = try submission.parse()
+        parser = submission.reader.parser
+        var inherited: ScheduleSettings.Inherited = []
+        if !submission.isSetOrDefaulted(.retry) { inherited.insert(.retry) }
+        if !submission.isSetOrDefaulted(.maxRetries) { inherited.insert(.maxRetries) }
+        if !submission.isSetOrDefaulted(.timeout) { inherited.insert(.timeout) }
+        return (outcome, inherited)
+    }
+
+    private func isSetOrDefaulted(_ field: TaskField) -> Bool {
+        hasNonNullValue(field) || defaultedFields.contains(field)
+    }
+
+    /// Given, and not as null.
+    func hasNonNullValue(_ field: TaskField) -> Bool {
+        values.contains { value in
+            value.field == field && reader.parser.bytes[value.range].last != UInt8(ascii: "l")
+        }
+    }
+
+    private mutating func parse() throws(JSONError) -> Outcome {
+        let kind = try reader.parser.peek()
+        guard kind == .object else {
+            try reader.parser.skipValue()
+            reader.reportError("", "must be an object with \"task_type\", got \(kind.name)")
+            return .invalid(reader.errors)
+        }
+        try reader.parser.beginObject()
+        var isFirst = true
+        while let key = try reader.parser.nextKey(isFirst: &isFirst) { try readField(key) }
+        applyDefaults()
+        validateFieldCombinations()
+        if let unique { applyUniqueFields(unique) }
+        if spec.type.hasPrefix(TaskSpec.reservedTypePrefix) { validateReservedType() }
+        resolveIdempotency()
+        return reader.errors.isEmpty ? .spec(spec) : .invalid(reader.errors)
+    }
+
+    private mutating func readField(_ key: String) throws(JSONError) {
+        let pointer = pointerSegment(for: key)
+        guard let field = TaskField(key) else {
+            try reader.parser.skipValue()
+            return reader.reportUnknownField(key, pointer, among: TaskField.allCases.flatMap(\.names))
+        }
+        if let earlier = seenFields.first(where: { $0.field == field }) {
+            try reader.parser.skipValue()
+            return reader.reportError(
+                pointer,
+                earlier.name == key
+                    ? "must not appear more than once" : "is an alias of \"\(earlier.name)\"; set only one of them")
+        }
+        seenFields.append((field, key))
+        if isScheduled, !field.isAllowed(in: .schedule) {
+            let kind = try reader.parser.peek()
+            try reader.parser.skipValue()
+            if kind != .null {
+                reader.reportError(
+                    pointer, "is not allowed in a schedule's task")
+            }
+            return
+        }
+        let start = reader.parser.position
+        try readValue(of: field, pointer)
+        values.append((field, start..<reader.parser.position))
+    }
+
+    private mutating func resolveIdempotency() {
+        if let problem = idempotencyFields.problem { return reader.reportError(problem.pointer, problem.detail) }
+        spec.idempotency = idempotencyFields.idempotency(
+            of: Fingerprint.digest(ofFields: values, in: reader.parser.bytes))
+    }
+
+    mutating func readTaskType(_ pointer: String) throws(JSONError) {
+        guard let type = try reader.readString(pointer) else { return }
+        // C0 and C1 controls, and the characters that reorder text.
+        let hasControls = type.unicodeScalars.contains { scalar in
+            switch scalar.value {
+            case ..<0x20, 0x7F...0x9F, 0x202A...0x202E, 0x2066...0x2069: true
+            default: false
+            }
+        }
+        guard (1...Limits.nameBytes).contains(type.utf8.count), !hasControls else {
+            return reader.reportError(
+                pointer, "must be 1 to \(Limits.nameBytes) bytes long, without control characters, got \(quoted(type))")
+        }
+        guard
+            !type.hasPrefix(TaskSpec.reservedTypePrefix) || TaskSpec.submittableTypes.contains(type)
+                || type == TaskSpec.backupType
+        else {
+            return reader.reportError(
+                pointer,
+                "must not start with the reserved prefix \"\(TaskSpec.reservedTypePrefix)\", got \(quoted(type))")
+        }
+        spec.type = type
+    }
+
+    mutating func readMetadata(_ pointer: String) throws(JSONError) {
+        guard try reader.expectValue(of: .object, pointer) else { return }
+        try reader.parser.beginObject()
+        var isFirst = true
+        var count = 0
+        while let key = try reader.parser.nextKey(isFirst: &isFirst) {
+            let entry = pointer + ApusHTTPAPI.pointerSegment(for: key)
+            count += 1
+            // Past the bound nothing is kept, so that a long object costs no more than its bytes.
+            guard count <= Limits.metadataEntries else {
+                try reader.parser.skipValue()
+                if count == Limits.metadataEntries + 1 {
+                    reader.reportError(pointer, "must have at most \(Limits.metadataEntries) entries")
+                }
+                continue
+            }
+            if try reader.parser.peek() == .null {
+                try reader.parser.skipValue()
+                reader.reportError(entry, "must be a string, got null")
+                continue
+            }
+            guard let value = try reader.readString(entry) else { continue }
+            if !(1...Limits.metadataKeyBytes).contains(key.utf8.count) {
+                reader.reportError(
+                    entry, "must have a key of 1 to \(Limits.metadataKeyBytes) bytes, got \(key.utf8.count)")
+            } else if value.utf8.count > Limits.metadataValueBytes {
+                reader.reportError(entry, "must be at most \(Limits.metadataValueBytes) bytes, got \(value.utf8.count)")
+            } else if spec.metadata.contains(where: { $0.key == key }) {
+                reader.reportError(entry, "must not appear more than once")
+            } else {
+                spec.metadata.append(TaskSpec.Label(key: key, value: value))
+            }
+        }
+        spec.metadata.sort { $0.key < $1.key }
+    }
+
+    static func notInFutureMessage(at now: Timestamp) -> String {
+        "must be in the future; the current time is \(now.rfc3339)"
+    }
+
+    // MARK: Fields that depend on each other
+
+    func isPresent(_ field: TaskField) -> Bool { seenFields.contains { $0.field == field } }
+
+    private mutating func applyDefaults() {
+        guard let settings else { return }
+        if let defaults = settings.defaults(ofType: spec.type) { applyTypeDefaults(defaults) }
+        // The queue of a schedule's task says it when the task is submitted.
+        guard !isScheduled, !settings.queues.isEmpty else { return }
+        func isUnset(_ field: TaskField) -> Bool { !isPresent(field) && !defaultedFields.contains(field) }
+        let queue = settings.queue(spec.queue)
+        if let retry = queue.retry, isUnset(.retry) {
+            let retries = spec.retry.maxRetries
+            spec.retry = retry
+            spec.retry.maxRetries = retries
+        }
+        if let retries = queue.maxRetries, isUnset(.maxRetries) { spec.retry.maxRetries = retries }
+        if let timeout = queue.timeout, isUnset(.timeout) { spec.timeout = timeout }
+    }
+
+    /// What the cluster's own types need, and cannot have.
+    private mutating func validateReservedType() {
+        if spec.isExternalWait {
+            if isScheduled { reader.reportError("/task_type", "cannot be \(TaskSpec.waitType) in a schedule") }
+            for field in [TaskField.delay, .runAt, .orderingKey, .unique] where hasNonNullValue(field) {
+                reader.reportError("/\(field.rawValue)", "is not allowed for a task of type \(TaskSpec.waitType)")
+            }
+            if hasNonNullValue(.expiresAt), !spec.dependencies.isEmpty {
+                reader.reportError(
+                    "/expires_at",
+                    "is not allowed for an \(TaskSpec.waitType) task with dependencies; use expires_in, which counts from when they finish"
+                )
+            }
+        } else if spec.type == TaskSpec.nestedType {
+            if spec.delivery == .atMostOnce {
+                reader.reportError(
+                    "/delivery",
+                    "cannot be at_most_once for a nested workflow, whose task runs once to start it and again to collect the results"
+                )
+            }
+            for error in WorkflowParser.errors(inNested: spec.payload, now: now, settings: settings) {
+                reader.reportError("/payload" + error.pointer, error.detail)
+            }
+        }
+    }
+
+    private mutating func validateFieldCombinations() {
+        let typePointers = TaskField.taskType.names.map { "/" + $0 }
+        if spec.type.isEmpty, !reader.errors.contains(where: { typePointers.contains($0.pointer) }) {
+            reader.reportError("/task_type", "is required")
+        }
+        checkDependencies(policyGiven: isPresent(.onDependencyFailure))
+        if isPresent(.delay), runAt != nil { reader.reportError("/run_at", "cannot be combined with \"delay\"") }
+        if isPresent(.expiresIn), expiresAt != nil {
+            reader.reportError("/expires_at", "cannot be combined with \"expires_in\"")
+        }
+        let horizon = now.milliseconds + Int64(Limits.horizonSeconds) * 1000
+        if let runAt {
+            if runAt.milliseconds > horizon {
+                reader.reportError("/run_at", "must be at most \(Limits.horizonSeconds) seconds in the future")
+            } else {
+                spec.delay = UInt64(max(0, runAt.milliseconds - now.milliseconds))
+            }
+        }
+        if let expiresAt {
+            if expiresAt <= now, idempotencyFields.hasKey, !isScheduled {
+                // It may be a request of before that is sent again: the home of its key knows.
+                spec.expiry = 0
+                return
+            } else if expiresAt <= now {
+                reader.reportError("/expires_at", Self.notInFutureMessage(at: now))
+            } else if expiresAt.milliseconds > horizon {
+                reader.reportError("/expires_at", "must be at most \(Limits.horizonSeconds) seconds in the future")
+            } else {
+                spec.expiry = UInt64(expiresAt.milliseconds - now.milliseconds)
+            }
+        }
+        if let expiry = spec.expiry, expiry <= spec.delay {
+            reader.reportError(
+                expiresAt == nil ? "/expires_in" : "/expires_at", "must be later than the task's start time")
+        }
+    }
+}

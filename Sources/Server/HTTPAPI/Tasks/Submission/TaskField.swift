@@ -1,0 +1,208 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusTaskLedger
+
+/// The fields of a submitted task. This file declares each of them once: its names, which tasks may have it, its schema, and
+/// how it is read. `TaskSpec` keeps it, `TaskDocument` and `SubmissionDocument` show it.
+///
+/// `Fingerprint` takes them in this order, so fields that clients know do not change places.
+enum TaskField: String, CaseIterable {
+    case taskType = "task_type"
+    case payload, priority, queue
+    case maxRetries = "max_retries"
+    case retry, timeout, delay
+    case runAt = "run_at"
+    case expiresIn = "expires_in"
+    case expiresAt = "expires_at"
+    case delivery
+    case resultTTL = "result_ttl"
+    case metadata
+    case idempotencyWindow = "idempotency_window"
+    case idempotencyKey = "idempotency_key"
+    case orderingKey = "ordering_key"
+    case fairnessKey = "fairness_key"
+    case dependsOn = "depends_on"
+    case onDependencyFailure = "on_dependency_failure"
+    case callbackURL = "callback_url"
+    case submittedBy = "submitted_by"
+    case unique
+
+    /// What nearly every task has is compared first: that costs less than the search among all names.
+    init?(_ name: String) {
+        switch name {
+        case "task_type", "name", "type": self = .taskType
+        case "payload", "data": self = .payload
+        default: self.init(rawValue: name)
+        }
+    }
+
+    /// The names that clients may use, the canonical one first.
+    var names: [String] {
+        switch self {
+        case .taskType: TaskSpec.typeFieldNames
+        case .payload: [rawValue, "data"]
+        default: [rawValue]
+        }
+    }
+
+    /// Where a task is described that is submitted later, or with others. An follow-up is a callback or a compensation of a
+    /// workflow.
+    enum Context { case schedule, subscription, workflow, followUp }
+
+    func isAllowed(in context: Context) -> Bool {
+        switch self {
+        case .taskType, .payload, .priority, .queue, .maxRetries, .retry, .timeout, .fairnessKey, .callbackURL: true
+        case .expiresIn, .delivery, .resultTTL, .metadata, .submittedBy: context != .followUp
+        case .delay: context == .subscription || context == .workflow
+        case .runAt, .expiresAt, .dependsOn, .onDependencyFailure: context == .workflow
+        case .idempotencyKey, .idempotencyWindow, .orderingKey, .unique: false
+        }
+    }
+}
+
+extension Schemas {
+    /// What a task has for which its client says nothing else.
+    private static let defaultSpec = TaskSpec(type: "")
+
+    /// As clients send it.
+    static func requestSchema(for field: TaskField) -> JSONValue {
+        switch field {
+        case .taskType: described(name, "The task type, which selects the handler. Aliases: `name`, `type`.")
+        case .payload: ["description": "Any JSON value up to 1 MiB, stored byte for byte. Alias: `data`."]
+        case .priority: priority.with("default", .integer(Int64(defaultSpec.priority.rawValue)))
+        case .queue:
+            [
+                "type": ["string", "null"], "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$",
+                "default": .string(defaultSpec.queue),
+                "description": "The task's queue, which is created on first use.",
+            ]
+        case .maxRetries:
+            [
+                "type": ["integer", "null"], "minimum": 0, "maximum": .integer(Int64(Limits.retries)),
+                "default": .integer(Int64(defaultSpec.retry.maxRetries)),
+                "description":
+                    "Maximum number of retries after the first attempt. The queue or the declared task type can set a different default.",
+            ]
+        case .retry: retry
+        case .timeout: seconds("Time limit for each attempt, in seconds. Defaults to 300.", upTo: Limits.timeoutSeconds)
+        case .delay: seconds("Seconds to wait before the task can start.", upTo: Limits.horizonSeconds)
+        case .runAt:
+            described(nullable(time), "The earliest time at which the task can start. An alternative to `delay`.")
+        case .expiresIn:
+            seconds(
+                "Seconds after which the task expires instead of starting another attempt, such as a retry or a resumed wait.",
+                upTo: Limits.horizonSeconds)
+        case .expiresAt:
+            described(
+                nullable(time),
+                "The time after which no attempt starts, and the task expires. An alternative to `expires_in`.")
+        case .delivery:
+            described(
+                nullable(stringEnum(TaskSpec.Delivery.allCases.map(\.name))),
+                "With `at_least_once` (default), an interrupted task runs again. With `at_most_once`, a task that may have started is "
+                    + "never retried automatically.")
+        case .resultTTL:
+            seconds(
+                "Seconds to keep the task and its result after it finishes. Defaults to one day. Dead letters are kept longer.",
+                upTo: Limits.horizonSeconds)
+        case .metadata:
+            [
+                "type": ["object", "null"], "additionalProperties": string,
+                "maxProperties": .integer(Int64(Limits.metadataEntries)),
+                "description": .string(
+                    "Searchable labels that the handler can read: up to \(Limits.metadataEntries) strings of \(Limits.metadataValueBytes) bytes, "
+                        + "with keys of up to \(Limits.metadataKeyBytes) bytes."),
+            ]
+        case .idempotencyKey:
+            described(
+                key,
+                "Makes the submission safe to repeat. The same request with this "
+                    + "key returns the original task; a different request is rejected.")
+        case .idempotencyWindow:
+            seconds(
+                "Seconds to remember the idempotency key, counted from the task's earliest start time. Defaults to one day.",
+                upTo: Limits.horizonSeconds)
+        case .orderingKey:
+            described(
+                key, "Tasks with the same ordering key run one at a time, in the order in which they were accepted.")
+        case .fairnessKey:
+            boundedString(
+                "Tasks with the same queue and priority are started round-robin across fairness keys.",
+                upTo: Limits.fairnessKeyBytes)
+        case .dependsOn:
+            [
+                "type": ["array", "null"], "items": ["anyOf": [uuid, signalDependency]],
+                "maxItems": .integer(Int64(Limits.dependencies)), "uniqueItems": true,
+                "description":
+                    "Task IDs and signals to wait for. The task is blocked until those tasks have finished and those signals have been sent.",
+            ]
+        case .onDependencyFailure:
+            described(
+                nullable(stringEnum(TaskDependencies.FailurePolicy.allCases.map(\.name))),
+                "What happens to this task if a dependency does not complete. `fail` (default) and "
+                    + "`cancel` apply immediately; `run` starts it once all dependencies have finished."
+            )
+        case .callbackURL: callbackURL
+        case .submittedBy:
+            boundedString("Who submitted the task. Defaults to the name of the API token.", upTo: Limits.submitterBytes)
+        case .unique: unique
+        }
+    }
+
+    /// What a task and a schedule tell as it was set.
+    static let echoedFields: [String: JSONValue] = [
+        "task_type": string, "queue": string, "priority": count, "max_retries": count, "retry": retryPolicy,
+        "timeout": number, "delivery": stringEnum(TaskSpec.Delivery.allCases.map(\.name)), "result_ttl": number,
+        "metadata": ["type": "object", "additionalProperties": string], "fairness_key": nullable(string),
+        "submitted_by": nullable(string),
+    ]
+}
+
+extension SubmissionParser {
+    mutating func readValue(of field: TaskField, _ pointer: String) throws(JSONError) {
+        switch field {
+        case .taskType: try readTaskType(pointer)
+        case .payload:
+            let range = try reader.parser.skipValue()
+            guard range.count <= Limits.payloadBytes else {
+                return reader.reportError(pointer, "must be at most \(Limits.payloadBytes) bytes, got \(range.count)")
+            }
+            spec.payload = Array(reader.parser.bytes[range])
+        case .priority: spec.priority = try reader.readPriority(pointer) ?? spec.priority
+        case .queue:
+            guard let queue = try reader.readString(pointer) else { return }
+            guard NodeName.isValid(queue) else {
+                return reader.reportError(pointer, "\(nameRule), got \(quoted(queue))")
+            }
+            spec.queue = queue
+        case .maxRetries:
+            if let retries = try reader.readInteger(pointer, in: 0...Limits.retries) {
+                spec.retry.maxRetries = UInt16(retries)
+            }
+        case .retry: spec.retry = try reader.readRetryPolicy(pointer, spec.retry)
+        case .timeout:
+            let timeout = try reader.readDuration(pointer, upTo: Limits.timeoutSeconds, allowsZero: false)
+            if let timeout { spec.timeout = UInt32(timeout) }
+        case .delay: spec.delay = try reader.readDuration(pointer, upTo: Limits.horizonSeconds) ?? spec.delay
+        case .runAt: runAt = try reader.readTimestamp(pointer)
+        case .expiresIn:
+            spec.expiry = try reader.readDuration(pointer, upTo: Limits.horizonSeconds, allowsZero: false)
+        case .expiresAt: expiresAt = try reader.readTimestamp(pointer)
+        case .delivery: spec.delivery = try reader.readEnumCase(pointer, \.name) ?? spec.delivery
+        case .resultTTL:
+            let ttl = try reader.readDuration(pointer, upTo: Limits.horizonSeconds, allowsZero: false)
+            spec.resultTTL = ttl ?? spec.resultTTL
+        case .metadata: try readMetadata(pointer)
+        case .dependsOn: try readDependsOn(pointer)
+        case .onDependencyFailure:
+            spec.dependencies.onFailure = try reader.readEnumCase(pointer, \.name) ?? spec.dependencies.onFailure
+        case .idempotencyKey: try idempotencyFields.readKey(pointer, &reader)
+        case .idempotencyWindow: try idempotencyFields.readWindow(pointer, &reader)
+        case .orderingKey: spec.orderingKey = try reader.readTaskKey(pointer)
+        case .fairnessKey: spec.fairnessKey = try reader.readBoundedString(pointer, upTo: Limits.fairnessKeyBytes)
+        case .callbackURL: spec.callbackURL = try reader.readURL(pointer)
+        case .submittedBy: spec.submittedBy = try reader.readBoundedString(pointer, upTo: Limits.submitterBytes)
+        case .unique: unique = try reader.readUnique(pointer)
+        }
+    }
+}

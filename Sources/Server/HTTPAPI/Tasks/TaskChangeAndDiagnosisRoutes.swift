@@ -1,0 +1,251 @@
+import ApusAPIModel
+import ApusAPIReports
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWebServer
+import HTTPTypes
+
+extension Route {
+    static let taskChanges: [Route] = [
+        Route(
+            method: .patch, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"], scope: .submit, patternCheck: .task,
+            operation: Operation(
+                id: "changeTask", summary: "Change the priority or start time of a waiting task.",
+                parameters: [.id], body: "Change",
+                responses: [.init(status: 200, description: "The updated task.", schema: "Task")],
+                problems: [
+                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .wrongState,
+                    .alreadyFinished, .unavailable, .unconfirmed,
+                ]),
+            handler: { try await $0.handleChangeTask($1) }),
+        Route(
+            method: .post, path: "/api/tasks/{id}/retry", aliases: ["/tasks/{id}/retry"], scope: .submit,
+            patternCheck: .task,
+            operation: Operation(
+                id: "retryTask",
+                summary:
+                    "Retry a failed, cancelled or expired task. Retrying a step also resumes its workflow.",
+                parameters: [.id], body: "TaskRetry", isBodyOptional: true,
+                responses: [
+                    .init(status: 200, description: "The retried task, which is pending again.", schema: "Task")
+                ],
+                problems: [
+                    .notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed,
+                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .olderMember,
+                ]),
+            handler: { try await $0.handleRetryTask($1) }),
+        Route(
+            method: .get, path: "/api/tasks/{id}/events", aliases: ["/tasks/{id}/events"], scope: .task,
+            patternCheck: .task,
+            operation: Operation(
+                id: "getTaskEvents", summary: "List a task's state transitions, with the time and node of each.",
+                parameters: [.id],
+                responses: [.init(status: 200, description: "The transitions, oldest first.", schema: "Events")],
+                problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
+            handler: { try await $0.handleGetTaskEvents($1) }),
+        Route(
+            method: .get, path: "/api/tasks/{id}/why", aliases: ["/tasks/{id}/why"], scope: .task, patternCheck: .task,
+            operation: Operation(
+                id: "explainTask", summary: "Explain why a task is not running.", parameters: [.id],
+                responses: [
+                    .init(
+                        status: 200, description: "The reason, and the tasks, signals or limits that block the task.",
+                        schema: "Why")
+                ],
+                problems: [.notFound, .invalidInput]),
+            handler: { try await $0.handleExplainTask($1) }),
+    ]
+}
+
+extension API {
+    /// `PATCH /api/tasks/{id}`: `priority` and `run_at` of a task that waits.
+    func handleChangeTask(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(from: request)
+        _ = try request.parseQuery(allowing: [])
+        _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
+        let change = try TaskChangeParser.parse(request.body, now: clock())
+        return try await applyChange(change, toTask: id)
+    }
+
+    /// `POST /api/tasks/{id}/retry`: a new run of a task that ended without success.
+    func handleRetryTask(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(from: request)
+        _ = try request.parseQuery(allowing: [])
+        let payload = try RetryRequestParser.parseTaskPayload(of: request)
+        try await requireWorkflowWithinPatterns(of: id)
+        guard let payload else { return try await applyChange(.retry, toTask: id) }
+        try await requireReplaceablePayload(of: id)
+        try await requireCurrentFeatureLevel()
+        return try await applyChange(.retryWithPayloads([NewPayload(ref: "", payload: payload)]), toTask: id)
+    }
+
+    /// Who may only submit could else have a backup sent anywhere, or anything signed as a callback. And a token with
+    /// patterns could start any workflow.
+    private func requireReplaceablePayload(of id: TaskID) async throws(Problem) {
+        switch await service.task(id, wait: nil) {
+        case .found(let task) where task.spec.isDelivery || task.spec.type == TaskSpec.backupType:
+            throw Problem.invalid(
+                "/payload", "cannot be changed for a task of type \(task.spec.type); retry without a payload")
+        case .found(let task) where task.spec.isWorkflow:
+            throw Problem.invalid(
+                "/payload",
+                "cannot be changed because \(id) is a workflow; set the payloads of its steps with POST /api/workflows/\(id)/retry"
+            )
+        case .found(let task): if let problem = await patternViolation(in: task.spec) { throw problem }
+        case .unavailable(let reason): throw Problem.unavailable(reason)
+        case .archived, .unknown, .expired: break
+        }
+    }
+
+    func applyChange(_ change: TaskChange, toTask id: TaskID) async throws -> Response {
+        let ended = "task \(id) has finished and is no longer stored on any node; submit it again"
+        let gone = change == .purge ? deadLetterGoneProblem(id) : Problem(.alreadyFinished, ended, id: id)
+        switch try await mapLookupErrors(forTask: id, gone: gone, { try await service.applyChange(change, to: id) }) {
+        case .applied(let task?): return jsonResponse(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
+        case .applied(nil): return jsonResponse(PurgedDocument(id: id))
+        case .rejected(let decision, let task): throw taskChangeProblem(for: decision, task, id)
+        }
+    }
+
+    private func taskChangeProblem(for decision: TaskChangeDecision, _ task: TaskSnapshot?, _ id: TaskID) -> Problem {
+        let status = task?.status.name ?? "unknown"
+        switch decision {
+        case .running:
+            return Problem(.wrongState, "task \(id) is running; only a waiting task can be changed", id: id)
+        case .ended:
+            return Problem(
+                .alreadyFinished, "task \(id) has status \(status); only a waiting task can be changed", id: id)
+        case .notEnded:
+            return Problem(
+                .wrongState, "task \(id) has not finished (status \(status)); to start it sooner, change its run_at",
+                id: id)
+        case .completed:
+            return Problem(
+                .alreadyFinished, "task \(id) has completed; to run it again, submit a new task", id: id)
+        case .notDeadLetter: return Problem(.wrongState, "task \(id) is not a dead letter (status \(status))", id: id)
+        case .inWorkflow:
+            return Problem(
+                .wrongState,
+                "task \(id) is a workflow, or a step that cannot be changed on its own; retry or cancel the workflow instead",
+                id: id)
+        case .wouldExpire:
+            return Problem(
+                .invalidInput, "/run_at: must be before the expiration time of task \(id)",
+                errors: [
+                    ProblemDocument.Item(pointer: "/run_at", detail: "must be before the expiration time of task \(id)")
+                ],
+                id: id)
+        case .full:
+            return Problem(
+                .full, "the node that owns task \(id) has no capacity for another unfinished task; try again later",
+                id: id,
+                headers: [.retryAfter: "1"])
+        case .compensated:
+            let remedy = task?.spec.saga == .outerWorkflow ? "retry the outer workflow" : "submit the workflow again"
+            return Problem(
+                .wrongState,
+                "task \(id) cannot be retried on its own, because compensations may have undone earlier steps; \(remedy)",
+                id: id)
+        case .superseded:
+            let successor =
+                task?.spec.isSignal == true
+                ? "a newer task for the same signal replaced it"
+                : task?.spec.unique != nil
+                    ? "a newer submission with the same deduplication key replaced it"
+                    : "its workflow has since been retried"
+            return Problem(.wrongState, "task \(id) is obsolete: \(successor)", id: id)
+        case .done, .unknown, .unsettled, .notExternallyCompletable, .dependenciesPending, .notRetryable,
+            .noSuchFailedStep, .storageFull:
+            return Problem.unavailable("task \(id) is changing state; try again")
+        }
+    }
+
+    // MARK: Histories
+
+    /// `GET /api/tasks/{id}?at=`
+    func handleGetTaskAtTime(_ id: TaskID, at text: String, omitsWait: Bool) async throws -> Response {
+        guard omitsWait else { throw Problem.invalid("?wait", "cannot be combined with the \"at\" parameter") }
+        // A plus sign that was not escaped has become a space.
+        guard let time = Timestamp(rfc3339: text) ?? Timestamp(rfc3339: text.replacing(" ", with: "+")) else {
+            throw Problem.invalid(
+                "?at", "must be an RFC 3339 timestamp such as \(clock().rfc3339), got \(quoted(text))")
+        }
+        guard time <= clock() else {
+            throw Problem.invalid("?at", "must not be in the future; the current time is \(clock().rfc3339)")
+        }
+        switch try await mapLookupErrors(
+            forTask: id, gone: historyGoneProblem(id), { try await service.task(id, at: time) })
+        {
+        case .found(let task): return jsonResponse(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
+        case .notAccepted(let first):
+            throw Problem(
+                .notFound, "task \(id) did not exist at that time; it was accepted at \(first.rfc3339)", id: id)
+        case .notRetained(let since):
+            throw Problem(
+                .resultExpired, "the history of task \(id) only goes back to \(since.rfc3339)", id: id)
+        }
+    }
+
+    /// `GET /api/tasks/{id}/events`
+    func handleGetTaskEvents(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(from: request)
+        _ = try request.parseQuery(allowing: [])
+        let diagnosis = try await mapLookupErrors(forTask: id, gone: historyGoneProblem(id)) {
+            try await service.diagnosis(of: id)
+        }
+        return jsonResponse(TaskEventsDocument(diagnosis), reserving: 256 + 256 * diagnosis.transitions.count)
+    }
+
+    private func historyGoneProblem(_ id: TaskID) -> Problem {
+        Problem(
+            .resultExpired,
+            "the history of task \(id) is no longer stored; see /api/tasks/\(id) for its final state",
+            id: id)
+    }
+
+    /// `GET /api/tasks/{id}/why`
+    func handleExplainTask(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(from: request)
+        _ = try request.parseQuery(allowing: [])
+        do {
+            var diagnosis = try await service.diagnosis(of: id)
+            // A caller that can read a workflow can also list its steps.
+            let mayList = diagnosis.task.spec.isWorkflow || caller?.token.scopes.implied.contains(.read) ?? true
+            if let token = caller?.token, token.hasPatterns || !mayList {
+                diagnosis.explanation = diagnosis.explanation.restricted(mayList: mayList) { task in
+                    guard token.hasPatterns else { return true }
+                    return task.type != WorkflowDraft.taskType && token.covers(queue: task.queue)
+                        && token.covers(type: task.type)
+                }
+            }
+            return jsonResponse(TaskExplanationDocument(diagnosis))
+        } catch {
+            switch error {
+            case .archived, .expired:
+                let detail = "The task has finished. See /api/tasks/\(id) for its final state."
+                return jsonResponse(TaskExplanationDocument(id, Explanation(reason: .ended, detail: detail)))
+            case .unknown: throw taskNotFoundProblem(id)
+            // The very thing that is asked for.
+            case .unavailable(let reason), .unconfirmed(let reason):
+                let detail = "The task's state is unknown: \(reason)."
+                return jsonResponse(TaskExplanationDocument(id, Explanation(reason: .ownerUnreachable, detail: detail)))
+            }
+        }
+    }
+}
+
+/// A dead letter was forgotten.
+struct PurgedDocument: JSONWritable {
+    var id: TaskID
+
+    private enum CodingKeys: String, CodingKey { case id, action }
+
+    func write(to json: inout JSONWriter) {
+        json.writeObject(CodingKeys.self) { object in
+            object.put(.id, id)
+            object.put(.action, "purged")
+        }
+    }
+}

@@ -1,0 +1,77 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// Reads the body of a PATCH: `priority` and `run_at` (null: at once), at least one of them.
+struct TaskChangeParser {
+    private var reader: FieldReader
+    private var priority: Priority?
+    private var delay: UInt64?
+
+    static func parse(_ body: [UInt8], now: Timestamp) throws(Problem) -> TaskChange {
+        var parser = TaskChangeParser(reader: FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors))
+        do {
+            try parser.readBody(at: now)
+            try parser.reader.parser.finish()
+        } catch {
+            throw Problem.malformed(error)
+        }
+        guard parser.reader.errors.isEmpty else { throw Problem.invalid(parser.reader.errors, in: "change") }
+        return .change(priority: parser.priority, delay: parser.delay)
+    }
+
+    private mutating func readBody(at now: Timestamp) throws(JSONError) {
+        guard try reader.expectRootObject(describedAs: "an object with \"priority\" or \"run_at\"") else { return }
+        try reader.parser.beginObject()
+        var members = FieldReader.Members(of: ["priority", "run_at"])
+        while let (key, fieldPointer) = try reader.nextMember(&members) {
+            if key == "priority" {
+                priority = try reader.readPriority(fieldPointer)
+            } else {
+                try readRunAt(fieldPointer, now)
+            }
+        }
+        if priority == nil, delay == nil, reader.errors.isEmpty {
+            reader.reportError("", "must set \"priority\", \"run_at\" or both")
+        }
+    }
+
+    private mutating func readRunAt(_ fieldPointer: String, _ now: Timestamp) throws(JSONError) {
+        if try reader.parser.peek() == .null {
+            try reader.parser.skipValue()
+            delay = 0
+            return
+        }
+        guard let time = try reader.readTimestamp(fieldPointer) else { return }
+        guard time.milliseconds <= now.milliseconds + Int64(Limits.horizonSeconds) * 1000 else {
+            return reader.reportError(fieldPointer, "must be at most \(Limits.horizonSeconds) seconds in the future")
+        }
+        delay = UInt64(max(0, time.milliseconds - now.milliseconds))
+    }
+}
+
+extension FieldReader {
+    /// Whether an object comes next; anything else, null too, is skipped and reported for the whole body.
+    mutating func expectRootObject(describedAs expected: String) throws(JSONError) -> Bool {
+        let kind = try parser.peek()
+        if kind == .object { return true }
+        try parser.skipValue()
+        reportError("", "must be \(expected), got \(kind.name)")
+        return false
+    }
+
+    /// 1...10, or a word for one of them.
+    mutating func readPriority(_ pointer: String) throws(JSONError) -> Priority? {
+        guard try parser.peek() == .string else {
+            return try readInteger(pointer, in: 1...10).flatMap { Priority($0) }
+        }
+        switch try readKeyword(pointer, of: ["low", "normal", "high", "critical"]) {
+        case "low": return .low
+        case "normal": return .normal
+        case "high": return .high
+        case "critical": return .critical
+        default: return nil
+        }
+    }
+}

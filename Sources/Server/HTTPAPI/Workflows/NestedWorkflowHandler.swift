@@ -1,0 +1,150 @@
+import ApusAPIModel
+import ApusPrimitives
+public import ApusTaskExecution
+import ApusTaskLedger
+import Foundation
+import Synchronization
+
+/// `apus.workflow`: a task whose payload is a workflow. So steps, schedules and subscriptions can start one.
+///
+/// The first attempt submits the workflow and waits for its end. The next one returns `{"workflow": ID, "results": {REF: ...}}`
+/// with the results of the last steps, or fails if the workflow has.
+///
+/// The link between the two is durable in both directions. The task's checkpoint names the workflow, so that a new run retries
+/// it. The workflow's idempotency key names the task (`TaskSpec.startingTask`), so that it is cancelled when the task ends.
+public final class NestedWorkflowHandler: TaskHandler {
+    public let taskType = TaskSpec.nestedType
+    private let api = Mutex<DirectAPI?>(nil)
+
+    public init() {}
+
+    /// A node needs its handlers before it has a service: this is called before it starts.
+    public func attach(to api: DirectAPI) { self.api.withLock { $0 = api } }
+
+    /// Breaks the reference cycle between a node and this handler.
+    package func detachFromAPI() { api.withLock { $0 = nil } }
+
+    /// The checkpoint, which a new run keeps unless the task has completed.
+    private struct Link: Codable {
+        /// A retry with another payload starts another workflow.
+        var payloadDigest: String
+        /// The run in the workflow's idempotency key.
+        var keyRun: UInt32
+        /// The latest run that has submitted or retried the workflow.
+        var run: UInt32
+        var workflow: TaskID?
+
+        var bytes: [UInt8] {
+            get throws {
+                let encoder = JSONEncoder()
+                encoder.outputFormatting = .sortedKeys
+                return Array(try encoder.encode(self))
+            }
+        }
+    }
+
+    public func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
+        let digest = Fingerprint.digest(ofBytes: attempt.payload)
+        let fresh = Link(
+            payloadDigest: "\(digest.high).\(digest.low)", keyRun: attempt.token.run, run: attempt.token.run)
+        // Dropped: a checkpoint that is not a link is the same as none.
+        let saved = try? JSONDecoder().decode(Link.self, from: Data(attempt.checkpoint))
+        var link = saved?.payloadDigest == fresh.payloadDigest ? saved ?? fresh : fresh
+        // Apus 1.2 saved no link.
+        if saved == nil, let awaited = attempt.awaited.last,
+            awaited.outcome?.end != .completed || attempt.token.run == 1
+        {
+            link.workflow = awaited.id
+        }
+
+        let id = if let known = link.workflow { known } else { try await submitWorkflow(attempt, link) }
+        link.workflow = id
+        let outcome = attempt.awaited.last { $0.id == id }?.outcome
+        if outcome?.end == .completed { return try await collectResults(of: id) }
+        if link.run < attempt.token.run {
+            switch try await sendRequest("POST", "/api/workflows/\(id)/retry").status {
+            case 202: link.run = attempt.token.run
+            // It is still running, or has completed: its end decides.
+            case 409 where outcome == nil: break
+            default:
+                link = fresh
+                link.workflow = try await submitWorkflow(attempt, link)
+            }
+        } else if let outcome {
+            let cause = outcome.failure.map { ": \($0.message)" } ?? ""
+            throw HandlerError(
+                type: "workflow_failed", message: "workflow \(id) finished with status \(outcome.end.name)\(cause)",
+                isRetryable: false)
+        }
+        throw AttemptSuspended(Suspension(tasks: [link.workflow ?? id], checkpoint: try link.bytes))
+    }
+
+    /// Saves the link first, so that a later run finds the workflow even if this attempt ends right after submitting it.
+    private func submitWorkflow(_ attempt: TaskAttempt, _ link: Link) async throws -> TaskID {
+        try await attempt.saveCheckpoint(try link.bytes)
+        var headers = ["Idempotency-Key": TaskSpec.nestedWorkflowKey(of: attempt.id, run: link.keyRun)]
+        headers["traceparent"] = attempt.spec.labels["traceparent"]
+        let response = try await fetchSuccessBody(
+            "POST", "/api/workflows", attempt.payload, headers, isInSaga: attempt.spec.saga != nil)
+        let id = JSONPullParser.value(at: ["id"], in: response).flatMap {
+            TaskID(String(decoding: $0.dropFirst().dropLast(), as: UTF8.self))
+        }
+        guard let id else { throw Self.handlerError(500, response) }
+        return id
+    }
+
+    private func collectResults(of id: TaskID) async throws -> [UInt8] {
+        let document = Data(try await fetchSuccessBody("GET", "/api/workflows/\(id)"))
+        let workflow = try JSONDecoder().decode(WorkflowDocument.self, from: document)
+        let parents = Set(workflow.edges.map(\.from))
+        let last = workflow.tasks.filter {
+            $0.role == "step" && $0.group == nil && $0.status == "completed" && !parents.contains($0.ref)
+        }
+        var json = Array("{\"workflow\":\"\(id)\",\"results\":{".utf8)
+        for step in last {
+            let task = try await fetchSuccessBody("GET", "/api/tasks/\(step.id)")
+            let result = JSONPullParser.value(at: ["result"], in: task) ?? Array("null".utf8)[...]
+            if json.last != UInt8(ascii: "{") { json.append(UInt8(ascii: ",")) }
+            json += JSONWriter.bytes(of: step.ref) + [UInt8(ascii: ":")] + result
+            // A thousand steps may have gigabytes.
+            guard json.count <= Limits.resultBytes else {
+                throw HandlerError(
+                    type: "result_too_large",
+                    message:
+                        "the results of the final steps of workflow \(id) exceed the limit of \(Limits.resultBytes) bytes",
+                    isRetryable: false)
+            }
+        }
+        return json + "}}".utf8
+    }
+
+    private func fetchSuccessBody(
+        _ method: String, _ path: String, _ body: [UInt8] = [], _ headers: [String: String] = [:],
+        isInSaga: Bool = false
+    ) async throws -> [UInt8] {
+        let response = try await sendRequest(method, path, body, headers, isInSaga: isInSaga)
+        guard response.status == 200 || response.status == 202 else {
+            throw Self.handlerError(response.status, response.body)
+        }
+        return response.body
+    }
+
+    /// A cluster that changes costs no retry: the attempt waits, and the next one sends the request again.
+    private func sendRequest(
+        _ method: String, _ path: String, _ body: [UInt8] = [], _ headers: [String: String] = [:],
+        isInSaga: Bool = false
+    ) async throws -> (status: Int, body: [UInt8]) {
+        let api = api.withLock { isInSaga ? $0?.inSaga : $0 }
+        guard let response = await api?.sendRequest(method, path, body, headers: headers), response.status != 503,
+            response.status != 504
+        else { throw AttemptSuspended(Suspension(delay: 1000)) }
+        return response
+    }
+
+    private static func handlerError(_ status: Int, _ body: [UInt8]) -> HandlerError {
+        let detail =
+            // Dropped: what is no problem's document has no detail.
+            (try? JSONDecoder().decode(ProblemDocument.self, from: Data(body)))?.detail ?? "HTTP status \(status)"
+        return HandlerError(type: "workflow_refused", message: detail, isRetryable: status != 422 && status != 410)
+    }
+}

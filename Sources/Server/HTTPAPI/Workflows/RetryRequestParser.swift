@@ -1,0 +1,90 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusTaskLedger
+
+/// Reads the bodies of retries, which may give tasks other payloads.
+enum RetryRequestParser {
+    /// Of a task; nil: it keeps its own. A body that is no object of JSON was never read, and still is not.
+    static func parseTaskPayload(of request: APIRequest) throws(Problem) -> [UInt8]? {
+        guard request.body.first(where: { $0 > 0x20 }) == UInt8(ascii: "{") else { return nil }
+        return try parseBody(request) { reader throws(JSONError) in try readPayload("", &reader) }
+    }
+
+    /// Of a workflow.
+    static func parseStepPayloads(of request: APIRequest) throws(Problem) -> [NewPayload] {
+        guard !request.body.isEmpty else { return [] }
+        return try parseBody(request) { reader throws(JSONError) in
+            guard try reader.expectRootObject(describedAs: "an object with \"tasks\"") else { return [] }
+            try reader.parser.beginObject()
+            var members = FieldReader.Members(of: ["tasks"])
+            var payloads: [NewPayload] = []
+            while let (_, fieldPointer) = try reader.nextMember(&members) {
+                payloads = try readStepPayloads(fieldPointer, &reader)
+            }
+            return payloads
+        }
+    }
+
+    private static func readStepPayloads(_ pointer: String, _ reader: inout FieldReader) throws(JSONError)
+        -> [NewPayload]
+    {
+        guard try reader.expectValue(of: .object, pointer, "an object keyed by step ref") else { return [] }
+        try reader.parser.beginObject()
+        var payloads: [NewPayload] = []
+        var isFirst = true
+        while let ref = try reader.parser.nextKey(isFirst: &isFirst) {
+            let fieldPointer = pointer + ApusHTTPAPI.pointerSegment(for: ref)
+            guard let payload = try readPayload(fieldPointer, &reader), payloads.count <= Limits.newPayloads else {
+                continue
+            }
+            if payloads.contains(where: { $0.ref == ref }) {
+                reader.reportError(fieldPointer, "must not appear more than once")
+            }
+            if !(1...Limits.nameBytes).contains(ref.utf8.count) {
+                reader.reportError(fieldPointer, "is not a valid step ref")
+            }
+            payloads.append(NewPayload(ref: ref, payload: payload))
+        }
+        if payloads.count > Limits.newPayloads {
+            reader.reportError(pointer, "must list at most \(Limits.newPayloads) steps")
+        }
+        if payloads.reduce(0, { $0 + $1.payload.count }) > Limits.workflowBytes {
+            reader.reportError(pointer, "must have at most \(Limits.workflowBytes) bytes of payloads in total")
+        }
+        return payloads
+    }
+
+    private static func readPayload(_ pointer: String, _ reader: inout FieldReader) throws(JSONError) -> [UInt8]? {
+        guard try reader.expectValue(of: .object, pointer, "an object with \"payload\"", orNull: false) else {
+            return nil
+        }
+        try reader.parser.beginObject()
+        var members = FieldReader.Members(of: ["payload"], at: pointer)
+        var payload: [UInt8]?
+        while let (_, fieldPointer) = try reader.nextMember(&members) {
+            let range = try reader.parser.skipValue()
+            if range.count > Limits.payloadBytes {
+                reader.reportError(fieldPointer, "must be at most \(Limits.payloadBytes) bytes, got \(range.count)")
+            }
+            payload = Array(reader.parser.bytes[range])
+        }
+        return payload
+    }
+
+    private static func parseBody<Value>(
+        _ request: APIRequest, _ body: (inout FieldReader) throws(JSONError) -> Value
+    ) throws(Problem) -> Value {
+        // Scripts send an empty object with whatever type their tool chooses.
+        if request.body.count > 4 { _ = try BodyFormat.validate(request.headers, allowsNDJSON: false) }
+        var reader = FieldReader(JSONPullParser(request.body), limit: APILimits.reportedErrors)
+        let value: Value
+        do {
+            value = try body(&reader)
+            try reader.parser.finish()
+        } catch {
+            throw Problem.malformed(error)
+        }
+        guard reader.errors.isEmpty else { throw Problem.invalid(reader.errors, in: "retry request") }
+        return value
+    }
+}

@@ -1,0 +1,89 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWebServer
+
+/// A workflow's own record is `blocked` for as long as it runs.
+private let workflowStatuses: KeyValuePairs<String, TaskStatus> = [
+    "running": .blocked, "paused": .blocked, "completed": .completed, "failed": .failed, "cancelled": .cancelled,
+]
+
+extension Operation.Parameter {
+    static let workflowFilters: [Self] =
+        [
+            .query(
+                "status", Schemas.array(Schemas.stringEnum(workflowStatuses.map(\.key))),
+                "Only workflows with one of these comma-separated statuses. `running` matches every unfinished workflow."
+            ),
+            .query(
+                "text", ["type": "string", "maxLength": .integer(Int64(Limits.errorFilterBytes))],
+                "Only workflows whose name, ID, error or idempotency key contains this string (case-insensitive)."),
+            .query(
+                "messages", Schemas.boolean,
+                "If true, list only pub/sub messages. If false, exclude them. By default, list both."),
+        ] + submissionTimeRange(of: "workflows")
+}
+
+extension API {
+    /// `GET /api/workflows`
+    func handleListWorkflows(_ request: APIRequest) async throws -> Response {
+        let parameters = try request.parseQuery(
+            allowing: Operation.Parameter.workflowFilters.map(\.name) + ["limit", "cursor"])
+        let query = try parseWorkflowQuery(parameters)
+        let statuses = parameters["status"]?.split(separator: ",") ?? []
+        let document: WorkflowListDocument
+        if statuses.contains("paused"), !statuses.contains("running") {
+            document = await pausedOrFinishedWorkflows(query)
+        } else {
+            let page = await service.tasks(matching: query)
+            document = WorkflowListDocument(page, progressByID: await service.workflowProgress(of: page.tasks))
+        }
+        return jsonResponse(document, reserving: 256 + 512 * document.workflows.count)
+    }
+
+    /// Being paused is not stored. It follows from the step counts, so owners cannot filter by it.
+    private func pausedOrFinishedWorkflows(_ query: TaskQuery) async -> WorkflowListDocument {
+        var progressByID: [TaskID: WorkflowProgress] = [:]  // Bound: the workflows that one request scans.
+        var unresponsiveOwners: [NodeName] = []
+        var found = await fetchFilteredPage(of: query) { roots in
+            let candidates = roots.filter { $0.status.isFinal || $0.spec.plan?.pausesOnFailure == true }
+            let reported = await service.workflowProgress(of: candidates)
+            progressByID.merge(reported) { $1 }
+            unresponsiveOwners += candidates.filter { !$0.status.isFinal && reported[$0.id] == nil }.compactMap(\.owner)
+            return candidates.filter {
+                $0.status.isFinal || $0.unfinishedWorkflowStatus(reported[$0.id]?.steps) == "paused"
+            }
+        }
+        found.missing = Set(found.missing + unresponsiveOwners).sorted()
+        return WorkflowListDocument(found, progressByID: progressByID)
+    }
+
+    /// It has no budget: a workflow that runs is found behind any number of newer tasks.
+    private func parseWorkflowQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
+        var query = TaskQuery()
+        query.listsWorkflows = true
+        for name in parameters["status"]?.split(separator: ",", omittingEmptySubsequences: false) ?? [] {
+            guard let status = workflowStatuses.first(where: { $0.key == name })?.value else {
+                let names = workflowStatuses.map(\.key).joined(separator: ", ")
+                throw Problem.invalid("?status", "must be one or more of \(names), got \(quoted(name))")
+            }
+            query.statuses.insert(status)
+        }
+        if let text = parameters["text"], !text.isEmpty {
+            guard text.utf8.count <= Limits.errorFilterBytes else {
+                throw Problem.invalid("?text", "must be at most \(Limits.errorFilterBytes) bytes")
+            }
+            query.text = text
+        }
+        if let flagText = parameters["messages"] {
+            guard let isOfMessages = Bool(flagText) else {
+                throw Problem.invalid("?messages", "must be true or false, got \(quoted(flagText))")
+            }
+            query.listsMessages = isOfMessages
+        }
+        try readPagination(parameters, into: &query)
+        try readSubmissionTimeRange(parameters, into: &query)
+        return query
+    }
+}

@@ -1,0 +1,126 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWebServer
+import HTTPTypes
+
+extension Route {
+    static let workflowRetry: [Route] = [
+        Route(
+            method: .post, path: "/api/workflows/{id}/retry", scope: .submit,
+            operation: Operation(
+                id: "retryWorkflow",
+                summary: "Retry a workflow. Steps that did not complete or were compensated run again.",
+                parameters: [.workflow], body: "WorkflowRetry", isBodyOptional: true,
+                responses: [.init(status: 202, description: "The workflow has resumed.", schema: "WorkflowState")],
+                problems: [
+                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .wrongState,
+                    .alreadyFinished, .resultExpired, .olderMember, .full, .unavailable, .unconfirmed,
+                ]),
+            handler: { try await $0.handleRetryWorkflow($1) }),
+        Route(
+            method: .get, path: "/api/tasks/{id}/parents", scope: .task, patternCheck: .task,
+            operation: Operation(
+                id: "getParents", summary: "List the results and errors of a task's dependencies.",
+                parameters: [.id, .query("cursor", Schemas.uuid, "The `next_cursor` of the previous page.")],
+                responses: [.init(status: 200, description: "A page of dependencies.", schema: "ParentPage")],
+                problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
+            handler: { try await $0.handleListParents($1) }),
+    ]
+}
+
+extension Schemas {
+    private static let taskRetry: JSONValue = [
+        "type": "object", "additionalProperties": false,
+        "properties": ["payload": described([:], "A new payload that replaces the original one.")],
+    ]
+
+    static let retrySchemas: [String: JSONValue] = [
+        "TaskRetry": taskRetry,
+        "WorkflowRetry": [
+            "type": "object", "additionalProperties": false,
+            "properties": [
+                "tasks": [
+                    "type": ["object", "null"], "additionalProperties": taskRetry,
+                    "maxProperties": .integer(Int64(Limits.newPayloads)),
+                    "description": "New payloads for failed steps, keyed by step ref.",
+                ]
+            ],
+        ],
+        "ParentPage": object(["parents": array(parent), "next_cursor": nullable(uuid)]),
+    ]
+}
+
+extension API {
+    /// `POST /api/workflows/{id}/retry`
+    func handleRetryWorkflow(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(from: request)
+        _ = try request.parseQuery(allowing: [])
+        let payloads = try RetryRequestParser.parseStepPayloads(of: request)
+        let gone = Problem(
+            .resultExpired,
+            "workflow \(id) has finished, and some of its steps are no longer stored; submit it "
+                + "again, and set \"on_task_failure\": \"pause\" to keep a workflow available for retry", id: id)
+        let outcome = try await mapLookupErrors(forWorkflow: id, gone: gone) {
+            // A task that is no workflow must not be run again here.
+            _ = try await service.workflow(id)
+            try await requireCurrentFeatureLevel()
+            return try await service.applyChange(.retryWithPayloads(payloads), to: id)
+        }
+        if case .rejected(let decision, let root) = outcome {
+            throw workflowRetryProblem(for: decision, root, id, gone: gone)
+        }
+        // Dropped: that it goes on matters more to the client than why the rest cannot be told.
+        guard let workflow = try? await service.workflow(id) else {
+            throw Problem(.unconfirmed, "workflow \(id) has resumed, but its current state is unavailable", id: id)
+        }
+        return jsonResponse(WorkflowDocument(workflow), status: .accepted, reserving: 512 + 512 * workflow.tasks.count)
+    }
+
+    private func workflowRetryProblem(
+        for decision: TaskChangeDecision, _ root: TaskSnapshot?, _ id: TaskID, gone: Problem
+    ) -> Problem {
+        switch decision {
+        case .completed, .ended:
+            Problem(
+                .alreadyFinished,
+                "workflow \(id) cannot be retried (status \(root?.status.name ?? "unknown")); submit it again", id: id)
+        case .notEnded:
+            Problem(
+                .wrongState,
+                "workflow \(id) has no failed step or is still running compensations; retry after it has finished",
+                id: id
+            )
+        case .notRetryable where root.map({ $0.run > Limits.workflowRetries }) ?? false:
+            Problem(
+                .wrongState,
+                "workflow \(id) has reached the limit of \(Limits.workflowRetries) retries; submit it again",
+                id: id)
+        case .notRetryable: gone
+        case .noSuchFailedStep:
+            Problem.invalid("/tasks", "must list only failed steps of this workflow")
+        case .full:
+            Problem(
+                .full, "the node that owns workflow \(id) has no capacity for more unfinished tasks; try again later",
+                headers: [.retryAfter: "1"])
+        default: Problem.unavailable("workflow \(id) is changing state; try again")
+        }
+    }
+
+    /// `GET /api/tasks/{id}/parents`
+    func handleListParents(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(from: request)
+        var query = TaskQuery()
+        try readPagination(try request.parseQuery(allowing: ["cursor"]), into: &query)
+        let gone = Problem(
+            .resultExpired,
+            "the dependencies of task \(id) are no longer stored, because the task or its workflow has finished", id: id
+        )
+        let page = try await mapLookupErrors(forTask: id, gone: gone) {
+            try await service.parents(of: id, after: query.before)
+        }
+        return jsonResponse(
+            ParentPageDocument(page), reserving: page.parents.reduce(64) { $0 + 128 + ($1.outcome?.cost ?? 0) })
+    }
+}

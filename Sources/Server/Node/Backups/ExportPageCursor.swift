@@ -1,0 +1,79 @@
+import ApusJournal
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWire
+
+/// All that is known of an export between two pages. The client keeps it, so any node can make the next page.
+struct ExportPageCursor: Hashable, Sendable {
+    struct Counts: Hashable, Sendable {
+        var settings: UInt64 = 0
+        var keys: UInt64 = 0
+        var tasks: UInt64 = 0
+        var workflows: UInt64 = 0
+        /// Large results that are not in the lines of their tasks.
+        var missingResults: UInt64 = 0
+    }
+
+    var cluster: ClusterID
+    /// See `ExportRequest`.
+    var newest: TaskID
+    var position = BackupPosition.start
+    /// The ledger that ended the last page. It is asked first, so that the others tell little in vain.
+    var slowestLedger = LedgerID(0)
+    var counts = Counts()
+    /// Of all lines before the one that has this cursor.
+    var checksum = BackupChecksum()
+
+    /// Hexadecimal, with a checksum of its own: a cursor with a wrong digit would leave tasks out.
+    var text: String {
+        var writer = ByteWriter()
+        writer.writeClusterID(cluster)
+        writer.writeTaskID(newest)
+        writer.backupCursor(position)
+        writer.writeUInt32(slowestLedger.rawValue)
+        for count in [counts.settings, counts.keys, counts.tasks, counts.workflows, counts.missingResults] {
+            writer.writeVarint(count)
+        }
+        writer.writeUInt32(checksum.value)
+        return writer.checksummed.map { ($0 < 16 ? "0" : "") + String($0, radix: 16) }.joined()
+    }
+}
+
+extension ExportPageCursor {
+    init(_ text: String) throws(WireError) {
+        let digits = try text.map { (digit) throws(WireError) in
+            guard let value = digit.hexDigitValue, digit.isASCII, !digit.isUppercase else { throw .invalid("digit") }
+            return UInt8(value)
+        }
+        guard digits.count.isMultiple(of: 2) else { throw .truncated }
+        let bytes = stride(from: 0, to: digits.count, by: 2).map { digits[$0] << 4 | digits[$0 + 1] }
+        var reader = ByteReader(try ByteReader.verifyingChecksum(bytes), now: .zero)
+        self.init(
+            cluster: try reader.readClusterID(), newest: try reader.readTaskID(), position: try reader.backupCursor(),
+            slowestLedger: LedgerID(try reader.readUInt32()),
+            counts: Counts(
+                settings: try reader.readVarint(), keys: try reader.readVarint(), tasks: try reader.readVarint(),
+                workflows: try reader.readVarint(), missingResults: try reader.readVarint()),
+            checksum: BackupChecksum(try reader.readUInt32()))
+        try reader.finish()
+    }
+}
+
+extension ByteWriter {
+    /// The bytes, and their checksum behind them.
+    var checksummed: [UInt8] {
+        var copy = self
+        copy.writeUInt32(CRC32C.checksum(of: bytes))
+        return copy.bytes
+    }
+}
+
+extension ByteReader {
+    /// What was `sealed`.
+    static func verifyingChecksum(_ bytes: [UInt8]) throws(WireError) -> ArraySlice<UInt8> {
+        var tail = ByteReader(bytes.suffix(4), now: .zero)
+        guard try tail.readUInt32() == CRC32C.checksum(of: Array(bytes.dropLast(4))) else { throw .invalid("checksum") }
+        return bytes.dropLast(4)
+    }
+}

@@ -1,0 +1,90 @@
+import ApusMembership
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+// What nodes know of themselves and of each other.
+extension Call {
+    static var status: Call<Void, NodeStatus> {
+        .init(.status, from: .knownPeers, .none, .nodeStatus, by: \.queue) { queue, _, _ in queue.status() }
+    }
+
+    /// What a client wants this node to do, and has told another one.
+    static var adminRequest: Call<NodeAdminRequest, Bool> {
+        .init(.order, from: .members, .nodeAdminRequest, .bool, by: \.queue) { queue, request, _ in
+            queue.handleNodeCommand(request)
+        }
+    }
+
+    /// Of one schedule, or of all whose home the node is.
+    static var schedules: Call<String?, [ScheduleStatus]> {
+        .init(.schedules, from: .members, .scheduleName, .scheduleStatuses, by: \.queue) { queue, name, _ in
+            queue.scheduleStatuses(name)
+        }
+    }
+
+    /// Two nodes tell each other all that they have heard of members.
+    static var pushPull: Call<[MemberRecord], [MemberRecord]> {
+        .init(.pushPull, from: .anyNode, .members, .members, by: \.membership) { membership, records, caller in
+            membership.handlePushPull(records, from: caller)
+        }
+    }
+
+    /// To start tasks for a moment: voters answer. Who has been removed hears so that there is a later view.
+    static var permit: Call<PermitRequest, PermitReply> {
+        .init(.permit, from: .anyNode, .permitRequest, .permitReply, in: \.fence) { fence, request, caller in
+            fence.handlePermitRequest(request, from: caller)
+        }
+    }
+
+    /// Answered once the node has installed the view of this number, or a later one.
+    static var awaitView: Call<UInt64, Void> {
+        .init(.installed, from: .members, .number, .none, deferredIn: \.views) { views, number, _, reply in
+            views.whenInstalled(number) { reply(()) }
+        }
+    }
+
+    /// Of the agreement on views.
+    static var view: Call<ViewMessage, Void> {
+        .init(.view, from: .anyNode, .viewMessage, .none, in: \.views) { views, message, _ in
+            views.handleViewMessage(message)
+        }
+    }
+
+    /// What voters are to know for the next view.
+    static var evidence: Call<ViewChangeRequest, Void> {
+        .init(.evidence, from: .members, .evidence, .none, in: \.views) { views, evidence, _ in
+            views.handleEvidence(evidence)
+        }
+    }
+}
+
+extension NodeContext {
+    func notifyVoters(of view: View, _ evidence: ViewChangeRequest) {
+        for voter in view.voters.compactMap({ nodeID(named: $0.name) }) { notify(.evidence, evidence, to: voter) }
+    }
+}
+
+extension Codec {
+    static var members: Codec<[MemberRecord]> {
+        .array(of: .memberRecord, upTo: Limits.members * 4, "members")
+    }
+    static var scheduleStatuses: Codec<[ScheduleStatus]> {
+        .init({ $0.writeScheduleStatuses($1) }, { try $0.readScheduleStatuses() })
+    }
+    static var nodeAdminRequest: Codec<NodeAdminRequest> {
+        .init({ $0.writeNodeAdminRequest($1) }, { try $0.readNodeAdminRequest() })
+    }
+    static var memberRecord: Codec<MemberRecord> { .init({ $0.writeMemberRecord($1) }, { try $0.readMemberRecord() }) }
+    static var nodeStatus: Codec<NodeStatus> { .init({ $0.writeNodeStatus($1) }, { try $0.readNodeStatus() }) }
+    static var scheduleName: Codec<String?> { .init({ $0.writeScheduleName($1) }, { try $0.readScheduleName() }) }
+    static var permitRequest: Codec<PermitRequest> {
+        .init({ $0.writePermitRequest($1) }, { try $0.readPermitRequest() })
+    }
+    static var permitReply: Codec<PermitReply> { .init({ $0.writePermitReply($1) }, { try $0.readPermitReply() }) }
+    static var viewMessage: Codec<ViewMessage> { .init({ $0.writeViewMessage($1) }, { try $0.readViewMessage() }) }
+    static var evidence: Codec<ViewChangeRequest> {
+        .init({ $0.writeViewChangeRequest($1) }, { try $0.readViewChangeRequest() })
+    }
+}

@@ -1,0 +1,118 @@
+import ApusPeers
+import ApusPrimitives
+import Synchronization
+
+/// Why there is no link to some nodes, and since when.
+final class MissingLinks: Sendable {
+    struct Gap: Sendable {
+        var since: Instant
+        /// How the link, or the last attempt to make one, has ended.
+        var reason: LinkEnd
+    }
+
+    private let gaps = Mutex<[NodeName: Gap]>([:])  // Bound: members.
+
+    /// The start of the warning. Nodes of every release find it in each other's status by this prefix, so it must not change.
+    static func warningPrefix(from one: NodeName, to other: NodeName) -> String {
+        "\(one) has had no link to \(other) since "
+    }
+
+    func recordLinkUp(to name: NodeName) { gaps.withLock { $0[name] = nil } }
+
+    func recordLinkDown(to name: NodeName, _ reason: LinkEnd, at now: Instant) {
+        gaps.withLock { gaps in
+            // Nodes may have a new name each time that they start.
+            if gaps.count >= Limits.members { gaps = [:] }
+            gaps[name] = Gap(since: gaps[name]?.since ?? now, reason: reason)
+        }
+    }
+
+    func gap(to name: NodeName) -> Gap? { gaps.withLock { $0[name] } }
+}
+
+extension NodeService {
+    /// What the owner of a task says of its link to the executor; nil: nothing is wrong with it.
+    func missingLinkWarning(from owner: NodeName, to executor: NodeName?) async -> String? {
+        guard let executor, executor != owner, node.view?.member(executor) != nil else { return nil }
+        let response = await node.call(.status, (), at: owner, within: Limits.statusTimeout)
+        let status = node.valueOrLog(response, at: .request, Self.incompleteExplanation)
+        return status?.warnings.first { $0.hasPrefix(MissingLinks.warningPrefix(from: owner, to: executor)) }
+    }
+}
+
+extension OwnedQueue {
+    /// Living members without a link for longer than it takes to make one: gossip hears of them, so they are not gone.
+    var missingLinks: [(peer: MemberProfile, name: NodeName, gap: MissingLinks.Gap)] {
+        node.components.membership.onLoop { $0.members }.compactMap { record in
+            guard record.state == .alive, node.peers[record.id.name] == record.id, !node.isLinked(record.id),
+                let gap = node.missingLinks.gap(to: record.id.name),
+                node.now - max(gap.since, record.since) > Limits.missingLinkWarningDelay
+            else { return nil }
+            return (record.profile, record.id.name, gap)
+        }
+    }
+
+    var linkWarnings: [String] {
+        missingLinks.map { profile, name, gap in
+            let since = Timestamp(milliseconds: node.timestamp.milliseconds - (node.now - gap.since).milliseconds)
+            return MissingLinks.warningPrefix(from: node.name, to: name)
+                + "\(since.rfc3339) (\(gap.reason.explanation)), although gossip "
+                + "reports it alive, so traffic between them is relayed or delayed; "
+                + (gap.reason.remedy
+                    ?? "allow TCP connections from \(node.name) to \(profile.peer) and from \(name) to \(node.name)")
+        }
+    }
+}
+
+extension PeerError {
+    /// For people.
+    var explanation: String {
+        switch self {
+        case .unknownPeer: "gossip reports the node as down"
+        case .unreachable(let end): "not connected: \(end.explanation)"
+        case .linkLost(let end): "disconnected during the request: \(end.explanation)"
+        case .overloaded: "too many messages are queued for the node"
+        case .tooLarge(let bytes): "the message is too large at \(bytes) bytes"
+        case .timedOut: "the request timed out; the node may be overloaded or have a slow disk"
+        case .refused(let remoteError): remoteError.reason
+        case .shutDown: "this node is shutting down"
+        case .cannotListen(let address, let reason): "cannot listen on \(address): \(reason)"
+        }
+    }
+}
+
+extension LinkEnd {
+    /// For people.
+    var explanation: String {
+        switch self {
+        case .closed, .goodbye: "connection closed"
+        case .lost: "connection lost"
+        case .silent: "no response"
+        case .connectionRefused: "connection refused"
+        case .unreachable(let reason): reason
+        case .noHello: "handshake timed out"
+        case .refused(.versions(let theirs)): "the peer supports only protocol versions \(theirs)"
+        case .refused(.clusterName(let name)): "the peer belongs to cluster \(name)"
+        case .refused(.cluster): "the peer belongs to a different cluster with the same name"
+        case .refused(.wrongNode(let actual)): "a different node, \(actual), is listening at that address"
+        case .refused(.itself): "that address leads back to this node"
+        case .violation(let violation): "protocol violation: \(violation)"
+        case .overCapacity: "connection limit reached"
+        }
+    }
+
+    /// Nil: the network is to be mended.
+    fileprivate var remedy: String? {
+        switch self {
+        case .refused(.versions): "upgrade the older node"
+        case .refused(.clusterName), .refused(.cluster): "give each cluster a distinct --cluster name"
+        case .refused(.wrongNode), .refused(.itself): "give each node its own --name and --advertise address"
+        default: nil
+        }
+    }
+}
+
+extension Limits {
+    /// A link that is missing for so long is told of.
+    fileprivate static let missingLinkWarningDelay = Duration.seconds(10)
+}

@@ -1,0 +1,126 @@
+import ApusEventLoop
+import ApusPrimitives
+import ApusViews
+import ApusWire
+
+/// What follows from a view, and from not being in it.
+extension ViewDriver {
+    func install(_ view: View) {
+        if isDataOutdated(in: view) { return stopWithOutdatedData() }
+        let previous = lastInstalled
+        lastInstalled = view
+        installedAt = node.now
+        node.settings = view.settings
+        node.authenticator.install(view)
+        evidence.removeAll()
+        positions.removeAll()
+        positionSurvey = PositionSurvey()
+        lastPlan = nil
+        salt = random.next()
+        node.logger.info(
+            "applied a new cluster configuration",
+            metadata: [
+                "view": "\(view.number)", "members": "\(view.members.map(\.id.name))",
+                "voters": "\(view.voters.map(\.name))",
+            ])
+        node.logger.debug(
+            "ledger assignments",
+            metadata: [
+                "view": "\(view.number)",
+                "ledgers": "\(view.ledgers.map { "\($0.id)/\($0.term) \($0.primary.name) \($0.backups.map(\.name))" })",
+            ])
+        if previous?.cluster != view.cluster { handleClusterJoined(view.cluster) }
+        let wasListed = previous?.member(node.identity) != nil
+        node.replicas.install(view)
+        node.fence.install(view)
+        // A process may stand still before it ends, while it writes a trace of its stack: its link does not tell then.
+        for member in previous?.members ?? [] where view.member(member.id) == nil {
+            node.reportCrashSuspects(of: member.id)
+        }
+        node.components.queue.onLoop { $0.install(view, after: previous) }
+        node.components.slots.onLoop { $0.install(view) }
+        node.results.install(view, after: previous)
+        node.history.handleViewChange()
+        node.components.workerRequests.onLoop { $0.handleViewInstalled() }
+        updateLinks(node.components.membership.onLoop { $0.members })
+        node.fence.handleViewInstalled(view)
+        node.components.membership.onLoop { $0.handle(.viewChanged(number: view.number, of: view.cluster)) }
+        if wasListed, view.member(node.identity) == nil, !node.components.queue.onLoop({ $0.isDraining }) {
+            rejoinWithNewGeneration()
+        }
+        checkForReplacement()
+        handleTieBreakerEvent(.installed(view, isVoter: agreement.isVoter))
+        finishForcedRecovery(with: view)
+        recordDepartures(in: view, after: previous)
+        resolvePendingChanges(with: view)
+        notifyViewWaiters(view)
+        replan()
+    }
+
+    /// Whether the view lists a start of this node with this disk of which the disk knows nothing. Each start is written down
+    /// before anybody hears of it.
+    private func isDataOutdated(in view: View) -> Bool {
+        guard let starts, let member = view.member(node.name), member.profile.disk == node.profile.disk else {
+            return false
+        }
+        return member.id.generation > starts.former && member.id.generation < starts.present
+    }
+
+    private func stopWithOutdatedData() {
+        let identity = DiskIdentity(
+            name: node.name, cluster: node.configuration.cluster, disk: node.profile.disk, store: node.profile.store,
+            isOutdated: true)
+        node.logger.critical("\(StoredNode.outdatedCopyMessage)")
+        // So that it is not started again as if nothing were wrong.
+        node.volume.replace(StoredNode.identityFile, with: identity.fileBytes()) { [node] _ in
+            node.components.node.requestStop(StoredNode.outdatedCopyMessage)
+        }
+    }
+
+    private func handleClusterJoined(_ cluster: ClusterID) {
+        node.transport.setIdentity(node.identity, cluster: cluster)
+        node.components.registry.onLoop { $0.handleClusterJoined(cluster) }
+    }
+
+    /// This generation was removed, or called dead, which is final. What it owned belongs to others by now; it steps
+    /// down from all, keeps its promises and its disk, and comes back as a new generation. Its running tasks go on:
+    /// they report to the new primaries.
+    func rejoinWithNewGeneration(above former: Generation = Generation(0)) {
+        guard !isRejoining, !isStopped, !node.components.queue.onLoop({ $0.isDraining }) else { return }
+        isRejoining = true
+        var record = agreement.record
+        // The next one, and not that of the clock: whoever has been started under this name since is later, and keeps it.
+        record.generation = max(record.generation, former)
+        record.generation = record.nextGeneration(millisecondsSince1970: 0)
+        node.volume.replace(StoredNode.viewFile, with: record.fileBytes()) {
+            [self, generation = record.generation] result in
+            finishRejoin(as: generation, result)
+        }
+    }
+
+    private func finishRejoin(as generation: Generation, _ result: Result<Void, SystemError>) {
+        isRejoining = false
+        guard case .success = result else {
+            return node.components.node.requestStop("cannot write this node's new generation number to disk: \(result)")
+        }
+        // Promises may have been made while the file was being written.
+        var newest = agreement.record
+        newest.generation = generation
+        let identity = NodeID(name: node.name, generation: generation)
+        node.logger.warning(
+            "rejoining the cluster as a new instance (generation) of this node",
+            metadata: ["generation": "\(generation)"])
+        node.identity = identity
+        epoch += 1
+        agreement = ViewAgreement(
+            myself: Member(id: identity, profile: node.profile), record: newest, installed: agreement.installed,
+            settings: Self.settings(node.configuration), seed: random.next())
+        node.transport.setIdentity(identity, cluster: newest.view?.cluster)
+        node.fence.handleRejoin()
+        node.components.queue.onLoop { $0.handleRejoin(as: identity) }
+        node.components.slots.onLoop { $0.releaseUnstarted() }
+        node.components.membership.onLoop { $0.handle(.restart(identity)) }
+        handleMembershipChange()
+        setTimer()
+    }
+}

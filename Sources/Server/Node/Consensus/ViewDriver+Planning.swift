@@ -1,0 +1,273 @@
+import ApusMembership
+import ApusPeers
+import ApusPrimitives
+import ApusViews
+import ApusWire
+
+/// Whose lengths were asked for before a takeover, and since when the answers are waited for.
+struct PositionSurvey {
+    struct Item: Hashable {
+        var ledger: LedgerID
+        var replica: StoreHolder
+    }
+
+    private var requested: Set<Item> = []  // Bound: copies of the view's ledgers.
+    /// Nil: nobody is waited for.
+    private(set) var due: Instant?
+
+    /// What of `wanted` is to be asked now. Everybody is asked once for each view; a node that answers late counts all the
+    /// same.
+    mutating func startRequests(_ wanted: [Item], until due: Instant) -> [Item] {
+        let new = wanted.filter { !requested.contains($0) }
+        guard !new.isEmpty else { return [] }
+        requested.formUnion(new)
+        self.due = due
+        return new
+    }
+
+    func isOver(at now: Instant) -> Bool { due.map { now >= $0 } ?? false }
+    mutating func end() { due = nil }
+}
+
+/// What a wish was made of: if nothing of it has changed, the wish has not.
+struct PlanInputs: Equatable {
+    /// What `observed` was made of, by the numbers of its versions: as long as these are the same it need not be made.
+    struct Basis: Equatable {
+        var epoch: Int
+        var view: UInt64
+        var isConfirmed: Bool
+        var isDraining: Bool
+        var members: UInt64
+        var links: UInt64
+        /// There is only more of it, until the next view.
+        var evidence: Int
+        var positions: Int
+        var overriding: UInt64
+        var tieMark: UInt64?
+        var isTieMarkLost: Bool
+        var treatsAbsentAsGone: Bool
+        var successions: SuccessionSupport
+
+        func hasSameRole(as other: Basis) -> Bool {
+            (epoch, view, isConfirmed, isDraining)
+                == (other.epoch, other.view, other.isConfirmed, other.isDraining)
+        }
+    }
+
+    var basis: Basis
+    var observed: Observations
+}
+
+/// What the next view should be.
+extension ViewDriver {
+    func handleMembershipChange() {
+        let members = node.components.membership.onLoop { $0.members }
+        handle(
+            .peers(
+                members.map {
+                    ViewAgreement.Peer(
+                        id: $0.id, disk: $0.profile.disk, address: $0.profile.peer, isAlive: $0.state.isLiving,
+                        hasLocalExitProof: $0.hasLocalExitProof || $0.state == .left)
+                }))
+        updateLinks(members)
+        node.fence.handleMembershipChange()
+        replan()
+    }
+
+    /// Links to everybody who is alive, and to members of the view of whom gossip has not spoken yet.
+    func updateLinks(_ members: [MemberRecord]) {
+        var peers: [Peer] = []
+        var stores: [NodeName: StoreID] = [:]
+        for record in members where record.state.isLiving && record.id.name != node.name {
+            peers.append(Peer(id: record.id, address: record.profile.peer))
+            stores[record.id.name] = record.profile.store
+        }
+        for member in view?.members ?? [] where member.id.name != node.name {
+            if members.contains(where: { $0.id.name == member.id.name }) { continue }
+            peers.append(Peer(id: member.id, address: member.profile.peer))
+            stores[member.id.name] = member.profile.store
+        }
+        node.setStores(stores)
+        node.peers = Dictionary(peers.map { ($0.id.name, $0.id) }, uniquingKeysWith: { first, _ in first })
+        node.transport.setPeers(peers)
+        node.components.slots.onLoop { $0.handlePeersChange() }
+    }
+
+    /// What is said about the current view; void in any other.
+    func handleEvidence(_ new: ViewChangeRequest) {
+        guard !evidence.contains(new), evidence.count < Limits.evidence else { return }
+        evidence.append(new)
+        replan()
+    }
+
+    /// Everything that speaks for or against the view, as far as this node knows.
+    func observations(_ view: View) -> Observations {
+        let members = node.components.membership.onLoop { $0.members }
+        var observed = Observations()
+        observed.nodes = members.map { record in
+            let condition: ObservedNode.Condition =
+                switch record.state {
+                case .alive: .alive
+                case .suspect: .suspect
+                case .dead: .gone
+                case .left: .left
+                }
+            return ObservedNode(
+                id: record.id, profile: record.profile, condition: condition, isDraining: record.load.isDraining,
+                isExitProven: record.hasEnded, hasLocalExitProof: record.hasLocalExitProof || record.state == .left,
+                isLinked: record.id == node.identity || node.isLinked(record.id))
+        }
+        if mayTreatAbsentAsGone {
+            for member in view.members where !members.contains(where: { $0.id.name == member.id.name }) {
+                observed.nodes.append(ObservedNode(id: member.id, profile: member.profile, condition: .gone))
+            }
+        }
+        for item in evidence {
+            switch item {
+            case .promoteLearner(let request): observed.promotions.append(request)
+            case .promotionFailed(let request): observed.failedPromotions.append(request)
+            case .unreachable(let report): observed.unreachableBackups.append(report)
+            case .drained(let ledger): observed.drainedLedgers.append(ledger)
+            case .change(let change): observed.changes.append(change)
+            case .shardsShipped(let shipped): observed.shippedShards.append(shipped)
+            }
+        }
+        observed.positions = positions
+        observed.tieMarker = tieBreaker.availableMarker(at: node.now)
+        observed.isTieMarkerLost = tieBreaker.isMarkerLost
+        observed.successions = successionSupport(in: view)
+        observed.spareLedgers = node.configuration.spareLedgers
+        return observed
+    }
+
+    /// Whether a member of whom gossip has never spoken is gone. After a cold start nodes take their time.
+    private var mayTreatAbsentAsGone: Bool {
+        guard agreement.coldStartUntil == nil, node.now - installedAt > Limits.absentMemberTimeout else { return false }
+        return !wasCold || node.now - startedAt > Limits.coldStartTimeout
+    }
+
+    /// Whether that member has begun to drain, or ended, since the last wish.
+    func hasDrainStateChanged(of name: NodeName) -> Bool {
+        guard let known = lastPlan?.observed.nodes.first(where: { $0.id.name == name }),
+            let record = node.components.membership.onLoop({ $0.members }).first(where: { $0.id.name == name })
+        else { return false }
+        return known.isDraining != record.load.isDraining
+    }
+
+    /// Asks the planner, if anything has changed, once the lengths of the replicas that may take over are known or took
+    /// too long.
+    func replan() {
+        guard !isStopped, let view = agreement.installed, agreement.isVoter else { return }
+        let basis = planBasis(for: view)
+        guard lastPlan?.basis != basis else { return }
+        let observed = observations(view)
+        if let lastPlan, lastPlan.observed == observed, lastPlan.basis.hasSameRole(as: basis) {
+            self.lastPlan?.basis = basis
+            return
+        }
+        // Who leaves goes on with nothing: if the others come back after it, they had better go on from what all know.
+        let isForced =
+            isConfirmed && !basis.isDraining && node.configuration.onPartition == .survive
+            && ViewPlanner.mayForce(after: view, observed)
+        let wanted =
+            isForced
+            ? ViewPlanner.replicasToQueryBeforeForcing(view, observed) : ViewPlanner.replicasToQuery(view, observed)
+        guard
+            ensurePositions(
+                of: wanted, timeout: isConfirmed ? Limits.positionSurveyTimeout : Limits.coldPositionSurveyTimeout)
+        else {
+            // A wish from before, when fewer were here, must not be carried out meanwhile: it would pass over the one that has
+            // most.
+            if lastPlan != nil {
+                lastPlan = nil
+                handle(.desired(nil))
+            }
+            return
+        }
+        lastPlan = PlanInputs(basis: basis, observed: observed)
+        let isOverriding = agreement.numberToOutbid > view.number
+        handle(
+            .desired(
+                isForced
+                    ? ViewPlanner.forcedView(after: view, observed, salt: salt)
+                    : isOverriding
+                        ? ViewPlanner.outbiddingView(agreement.numberToOutbid, after: view, observed)
+                        : ViewPlanner.next(after: view, observed)))
+    }
+
+    private func planBasis(for view: View) -> PlanInputs.Basis {
+        PlanInputs.Basis(
+            epoch: epoch, view: view.number, isConfirmed: agreement.isConfirmed,
+            isDraining: node.components.queue.onLoop { $0.isDraining },
+            members: node.components.membership.onLoop { $0.version }, links: node.linkChanges,
+            evidence: evidence.count, positions: positionUpdates, overriding: agreement.numberToOutbid,
+            tieMark: tieBreaker.availableMarker(at: node.now),
+            isTieMarkLost: tieBreaker.isMarkerLost, treatsAbsentAsGone: mayTreatAbsentAsGone,
+            successions: successionSupport(in: view))
+    }
+
+    private func successionSupport(in view: View) -> SuccessionSupport {
+        node.fence.successionSupport(in: view)
+    }
+
+    /// Whether they are known, or were waited for. Asks for them.
+    func ensurePositions(of wanted: [(ledger: LedgerID, replica: StoreHolder)], timeout: Duration) -> Bool {
+        let missing = wanted.map { PositionSurvey.Item(ledger: $0.ledger, replica: $0.replica) }.filter { item in
+            !positions.contains { $0.ledger == item.ledger && $0.replica == item.replica }
+        }
+        requestPositions(
+            positionSurvey.startRequests(missing, until: node.now + timeout + node.roundTripTimes.longest),
+            within: timeout)
+        let isKnown = missing.allSatisfy { item in
+            positions.contains { $0.ledger == item.ledger && $0.replica == item.replica }
+        }
+        if isKnown || positionSurvey.isOver(at: node.now) { positionSurvey.end() }
+        setTimer()
+        return positionSurvey.due == nil
+    }
+
+    private func requestPositions(_ items: [PositionSurvey.Item], within timeout: Duration) {
+        for name in Set(items.map(\.replica.name)).sorted() {
+            let ledgers = items.filter { $0.replica.name == name }.map(\.ledger)
+            if name == node.name {
+                recordPositions(node.replicas.positions(of: ledgers))
+            } else if let id = node.peers[name] {
+                node.call(.replicaPositions, ledgers, at: id, within: timeout) { [self] result in
+                    guard
+                        let positions = node.valueOrLog(
+                            result, at: .request,
+                            "planning the next cluster configuration without knowing how up to date one node's replicas are"
+                        )
+                    else {
+                        return
+                    }
+                    recordPositions(positions)
+                    replan()
+                    continueForcedRecovery()
+                }
+            }
+        }
+    }
+
+    private func recordPositions(_ new: [ReplicaPosition]) {
+        positionUpdates += 1
+        for position in new {
+            positions.removeAll { $0.ledger == position.ledger && $0.replica == position.replica }
+            positions.append(position)
+        }
+    }
+}
+
+extension MemberRecord {
+    /// It starts nothing any more: that was proven, or it has said so itself.
+    var hasEnded: Bool { isExitProven || state == .left }
+}
+
+extension Limits {
+    /// How long a takeover waits for the lengths of the replicas.
+    static let positionSurveyTimeout = Duration.milliseconds(100)
+    /// The same when nodes have just started, and their disks have much to do.
+    static let coldPositionSurveyTimeout = Duration.seconds(2)
+    /// A member of the view that gossip has never spoken of for so long is gone.
+    static let absentMemberTimeout = Duration.seconds(10)
+}

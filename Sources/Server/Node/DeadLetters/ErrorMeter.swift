@@ -1,0 +1,53 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+/// The failed attempts of this owner's tasks by their cause, also those that were tried again with success.
+struct ErrorMeter: Sendable {
+    /// By queue, too: a token may be for some queues only.
+    private struct Key: Hashable {
+        let group: ErrorGroupID
+        let queue: String
+    }
+
+    private var groups: [Key: ErrorGroup] = [:]  // Bound: `Limits.errorGroups`.
+
+    /// - Parameter task: as it is after all of these entries.
+    mutating func recordFailures(in records: [JournalRecord], task: (TaskID) -> TaskRecord?) {
+        for case .entries(_, _, let entries, _) in records {
+            for entry in entries {
+                switch entry.event {
+                case .rescheduled(let id, _, let failure, _, let time), .failed(let id, _, let failure, _, let time):
+                    if let record = task(id) {
+                        recordFailure(ErrorGroup(failure, of: record, at: time), in: record.spec.queue)
+                    }
+                default: break
+                }
+            }
+        }
+    }
+
+    private mutating func recordFailure(_ failure: ErrorGroup, in queue: String) {
+        var failure = failure
+        failure.attempts = 1
+        failure.minutes = [ErrorGroup.minute(of: failure.last): 1]
+        let key = Key(group: failure.id, queue: queue)
+        guard groups[key]?.add(failure) == nil else { return }
+        if groups.count >= Limits.errorGroups {
+            // A quarter at once: with texts that all differ, each failure would look through all groups.
+            let oldest = groups.map { ($0.value.last, $0.key.group, $0.key.queue) }.sorted(by: <)
+            for (_, group, queue) in oldest.prefix(Limits.errorGroups / 4) {
+                groups[Key(group: group, queue: queue)] = nil
+            }
+        }
+        groups[key] = failure
+    }
+
+    /// Those with an attempt in the last hour.
+    func recentGroups(at now: Timestamp, queue: String?, taskType: String?) -> [ErrorGroup] {
+        let windowStart = ErrorGroup.minute(of: now) - Int64(Limits.errorMinutes)
+        return groups.filter { key, group in
+            ErrorGroup.minute(of: group.last) > windowStart && (queue ?? key.queue) == key.queue
+                && (taskType ?? group.taskType) == group.taskType
+        }.sorted { ($0.key.group, $0.key.queue) < ($1.key.group, $1.key.queue) }.map(\.value)
+    }
+}

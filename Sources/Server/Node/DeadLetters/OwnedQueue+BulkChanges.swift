@@ -1,0 +1,167 @@
+import ApusPrimitives
+import ApusTaskLedger
+import ApusWire
+
+/// Changing all tasks that fit, in steps, between which the loop turns.
+extension OwnedQueue {
+    // MARK: Dead letters
+
+    func changeDeadLetters(
+        _ request: DeadLetterChangeRequest, _ reply: @escaping @Sendable (DeadLetterChangeReply) -> Void
+    ) {
+        let readsErrors = request.filter.error != nil || request.filter.group != nil
+        continueDeadLetterChange(
+            TaskOwner.BulkChangeProgress(readsErrors: readsErrors), request,
+            CommitTally(startedAt: node.timestamp, terms: owner.terms), reply)
+    }
+
+    /// A step: all at once would take too long.
+    private func continueDeadLetterChange(
+        _ progress: TaskOwner.BulkChangeProgress, _ request: DeadLetterChangeRequest, _ tally: CommitTally,
+        _ reply: @escaping @Sendable (DeadLetterChangeReply) -> Void
+    ) {
+        guard !isStopped else {
+            return reply(
+                DeadLetterChangeReply(
+                    changed: UInt64(progress.done), remaining: UInt64(progress.deferred), isCommitted: false))
+        }
+        var progress = progress
+        let before = progress.done
+        setPurging(request.isPurge)
+        owner.changeDeadLetters(
+            &progress, isPurge: request.isPurge, at: node.now, timestamp: node.timestamp,
+            request: {
+                tally.pendingCommits += 1
+                let number = commits.nextRequestNumber()
+                whenCommitted(number) { tally.recordCommit($0) }
+                return number
+            },
+            where: { record in
+                // As of the request: what fails while the sweep goes on comes into no age that was asked for.
+                request.filter.matches(record, at: tally.startedAt)
+            })
+        setPurging(false)
+        if let retry = request.filter.retry {
+            node.meters.onLoop.retries.trackTasks(progress.restarted, inRetry: retry)
+        }
+        if progress.done > before { scheduleTurn() }
+        guard progress.isComplete else {
+            return node.scheduler.execute { [self, progress] in
+                onLoop { $0.continueDeadLetterChange(progress, request, tally, reply) }
+            }
+        }
+        let covered = ledgersOwned(since: tally.terms)
+        tally.done = { [progress] isCommitted in
+            var result = DeadLetterChangeReply(
+                changed: UInt64(progress.done), remaining: UInt64(progress.deferred), isCommitted: isCommitted,
+                covered: covered)
+            result.rejected = UInt64(progress.rejected)
+            reply(result)
+        }
+        tally.finishIfDone()
+    }
+
+    // MARK: Open tasks
+
+    /// Cancels those that fit, the newest first. Tasks that come meanwhile are not concerned.
+    func cancelAll(_ request: CancelAllRequest, _ reply: @escaping @Sendable (CancelAllReply) -> Void) {
+        let filter = request.filter
+        var search = TaskSearch(
+            before: filter.before, since: filter.since, limit: 1, budget: filter.budget.map { max(1, Int($0)) })
+        search.scope = filter.reading
+        let matches = makeFilter(for: filter)
+        let tally = CommitTally(startedAt: node.timestamp, terms: owner.terms)
+        var result = CancelAllReply(cancelled: 0, requested: 0, stoppedAt: nil, isCommitted: true)
+        var found: ArraySlice<TaskID> = []
+        var isSearched = false
+        let begin = node.now
+        runInSteps { [self] in
+            if found.isEmpty {
+                isSearched = owner.search(&search) { record in
+                    guard matches(record, tally.startedAt), owner.isBulkCancellable(record) else { return nil }
+                    if request.isDryRun {
+                        result.count(record.lease == nil ? .cancelled : .requested)
+                    } else {
+                        found.append(record.id)
+                    }
+                    return nil
+                }
+            } else {
+                for id in found.prefix(Limits.cancelledPerStep) { result.count(cancel(id, tally)) }
+                found = found.dropFirst(Limits.cancelledPerStep)
+                scheduleTurn()
+            }
+            guard found.isEmpty else { return false }
+            // The disks and the backups have enough to do, or the asker has waited for long: it goes on from here.
+            let shouldYield =
+                node.now - begin > Limits.bulkCancelTimeLimit || node.ledgerWriter.isCongested
+            if !isSearched, isStopped || !request.isDryRun && shouldYield {
+                search.stop()
+                isSearched = true
+            }
+            guard isSearched else { return false }
+            result.stoppedAt = search.stoppedAt
+            result.covered = ledgersOwned(since: tally.terms)
+            tally.done = { [result] isCommitted in
+                var result = result
+                result.isCommitted = isCommitted
+                reply(result)
+            }
+            tally.finishIfDone()
+            return true
+        }
+    }
+
+    private func cancel(_ id: TaskID, _ tally: CommitTally) -> CancelDecision {
+        let number = commits.nextRequestNumber()
+        let decision = owner.cancel(id, request: number, timestamp: node.timestamp, into: &effects)
+        if decision == .cancelled || decision == .requested {
+            tally.pendingCommits += 1
+            whenCommitted(number) { tally.recordCommit($0) }
+        }
+        return decision
+    }
+}
+
+/// What a change of many tasks waits for: the commits of all its parts. Only on the loop.
+private final class CommitTally: @unchecked Sendable {
+    let startedAt: Timestamp
+    let terms: [LedgerID: Term]
+    var pendingCommits = 0
+    var isCommitted = true
+    var done: ((Bool) -> Void)?
+
+    init(startedAt: Timestamp, terms: [LedgerID: Term]) {
+        self.startedAt = startedAt
+        self.terms = terms
+    }
+
+    func recordCommit(_ isCommitted: Bool) {
+        pendingCommits -= 1
+        if !isCommitted { self.isCommitted = false }
+        finishIfDone()
+    }
+
+    func finishIfDone() {
+        guard pendingCommits == 0, let done else { return }
+        self.done = nil
+        done(isCommitted)
+    }
+}
+
+extension CancelAllReply {
+    fileprivate mutating func count(_ decision: CancelDecision) {
+        switch decision {
+        case .cancelled: cancelled += 1
+        case .requested: requested += 1
+        case .finished, .unknown: break
+        }
+    }
+}
+
+extension Limits {
+    /// Cancelling a task takes about as long as looking at a hundred.
+    fileprivate static let cancelledPerStep = 100
+    /// How long one request may go on cancelling: it is waited for, and its commits come on top.
+    fileprivate static let bulkCancelTimeLimit = Duration.seconds(2)
+}

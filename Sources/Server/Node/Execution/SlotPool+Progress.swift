@@ -1,0 +1,53 @@
+import ApusPrimitives
+import ApusTaskExecution
+import ApusTaskLedger
+import ApusViews
+
+/// What handlers say while they run: how far they are, and what the next attempt should know.
+extension SlotPool {
+    func makeReporter(for attempt: AttemptID) -> AttemptReporter {
+        AttemptReporter(
+            progress: { [self] fraction, note in
+                let progress = TaskProgress(fraction, note, at: node.timestamp)
+                node.scheduler.execute {
+                    self.onLoop { if $0.isRunning(attempt) { $0.progress[attempt] = progress } }
+                }
+            },
+            save: { [node] checkpoint in
+                guard checkpoint.count <= Limits.checkpointBytes else {
+                    throw HandlerError(
+                        type: "checkpoint_too_large",
+                        message:
+                            "a checkpoint must be at most \(Limits.checkpointBytes) bytes, got \(checkpoint.count)",
+                        isRetryable: false)
+                }
+                let update = AttemptUpdate(attempt: attempt, checkpoint: checkpoint)
+                switch await NodeService(node).reportProgress(update, for: node.identity) {
+                case .recorded: return
+                case .stop: throw CancellationError()
+                case nil:
+                    throw HandlerError(
+                        type: "checkpoint_not_saved", message: "cannot reach the node that owns the task",
+                        isRetryable: true)
+                }
+            })
+    }
+
+    /// At most twice a second: what counts is the latest.
+    func sendProgress() {
+        guard !progress.isEmpty, let view else { return }
+        for attempt in progress.keys.sorted(by: { ($0.id, $0.token) < ($1.id, $1.token) }) {
+            guard isRunning(attempt), let name = view.ledger(attempt.ledger)?.primary.name,
+                let owner = node.nodeID(named: name)
+            else { continue }
+            let update = AttemptUpdate(attempt: attempt, progress: progress[attempt])
+            node.call(
+                .reportProgress, ProgressRequest(holder: node.identity, update: update), at: owner,
+                within: Limits.reportInterval
+            ) {
+                _ in
+            }
+        }
+        progress = [:]
+    }
+}

@@ -1,0 +1,54 @@
+import ApusPeers
+import ApusPrimitives
+import ApusTaskLedger
+
+/// What a node is given to do, in 64 bits that are never 0: two tasks of one type with the same payload have the same. Taken in
+/// nanoseconds: of a payload only the two ends are looked at.
+enum WorkDigest {
+    static func compute(_ spec: TaskSpec) -> UInt64 {
+        compute(spec.type, spec.payload, seed: 0)
+    }
+
+    /// A message, as this version of the program would take it.
+    static func compute(_ frame: Frame, from sender: NodeName) -> UInt64 {
+        compute(sender.rawValue, frame.body, seed: UInt64(frame.tag) ^ release)
+    }
+
+    private static let release = compute(Release.version, [], seed: 1)
+
+    private static func compute(_ name: String, _ content: [UInt8], seed: UInt64) -> UInt64 {
+        var digest = mix(UInt64(content.count), 0x9E37_79B9_7F4A_7C15 ^ seed)
+        var name = name
+        name.withUTF8 { add(UnsafeRawBufferPointer($0), to: &digest) }
+        content.withUnsafeBytes { bytes in
+            add(UnsafeRawBufferPointer(rebasing: bytes.prefix(Limits.digestedBytes)), to: &digest)
+            let rest = min(Limits.digestedBytes, max(0, bytes.count - Limits.digestedBytes))
+            add(UnsafeRawBufferPointer(rebasing: bytes.suffix(rest)), to: &digest)
+        }
+        return max(1, digest)
+    }
+
+    private static func add(_ bytes: UnsafeRawBufferPointer, to digest: inout UInt64) {
+        var position = 0
+        while position + 8 <= bytes.count {
+            digest = mix(digest, bytes.loadUnaligned(fromByteOffset: position, as: UInt64.self))
+            position += 8
+        }
+        var rest = UInt64(bytes.count - position)
+        while position < bytes.count {
+            rest = rest << 8 | UInt64(bytes[position])
+            position += 1
+        }
+        digest = mix(digest, rest)
+    }
+
+    private static func mix(_ digest: UInt64, _ word: UInt64) -> UInt64 {
+        let product = (digest ^ word).multipliedFullWidth(by: 0xD6E8_FEB8_6659_FD93)
+        return product.high ^ product.low &+ 0x2545_F491_4F6C_DD1D
+    }
+}
+
+extension Limits {
+    /// Of each end of a payload.
+    static let digestedBytes = 4096
+}

@@ -1,0 +1,71 @@
+import ApusHistory
+import ApusPrimitives
+import ApusTaskLedger
+
+/// One thing that `TaskMeter` has read from an entry, for the history.
+struct HistoryEvent: Sendable {
+    enum Kind: Sendable {
+        case accepted
+        /// Nil: nobody knows how long it has been ready.
+        case started(wait: Duration?)
+        /// Nil: it was cut off, or nobody knows when it began.
+        case attemptEnded(TaskMeter.AttemptEnd, run: Duration?, TaskFailure?)
+        case ended(TaskStatus)
+    }
+
+    let subject: HistoryRow.Subject
+    let kind: Kind
+
+    init(_ kind: Kind, of spec: TaskSpec) {
+        subject = HistoryRow.Subject(taskType: spec.type, queue: spec.queue)
+        self.kind = kind
+    }
+}
+
+extension HistoryStats {
+    mutating func count(_ event: HistoryEvent.Kind) {
+        switch event {
+        case .accepted: accepted += 1
+        case .started(let wait):
+            started += 1
+            guard let wait else { return }
+            waits.add(wait)
+            longestWait = max(longestWait, wait)
+        case .attemptEnded(let end, let run, _):
+            if let run { runs.add(run) }
+            if end == .failed || end == .timedOut { failedAttempts += 1 }
+            if end == .timedOut { timedOut += 1 }
+            if end == .interrupted { interrupted += 1 }
+        case .ended(.completed): completed += 1
+        case .ended(.failed): failed += 1
+        case .ended(.cancelled): cancelled += 1
+        case .ended: expired += 1
+        }
+    }
+}
+
+extension ErrorCause {
+    /// In one line: `PaymentError: card expired`.
+    var summaryLine: String { cause.isEmpty ? type : "\(type): \(cause)" }
+}
+
+extension ArchiveEntry {
+    /// Nil: the task is open, or is a workflow.
+    init?(_ record: TaskRecord) {
+        guard record.status.isFinal, let end = record.finishedAt, !record.spec.isWorkflow else { return nil }
+        self.init(
+            Key(finishedAt: end, id: record.id), status: record.status.rawValue, taskType: record.spec.type,
+            queue: record.spec.queue)
+        run = record.run
+        startedAt = record.startedAt
+        workflow = record.spec.workflow?.workflow
+        worker = record.worker?.rawValue ?? ""
+        idempotencyKey = record.spec.idempotency?.key ?? ""
+        orderingKey = record.spec.unique?.key ?? record.spec.orderingKey ?? ""
+        submittedBy = record.spec.submittedBy ?? ""
+        metadata = record.spec.metadata.map { Label(key: $0.key, value: $0.value) }
+        guard let failure = record.failure else { return }
+        errorType = failure.type
+        cause = ErrorCause(of: failure).cause
+    }
+}

@@ -1,0 +1,106 @@
+import ApusEventLoop
+package import ApusHistory
+import Dispatch
+import Foundation
+import Glibc
+
+/// Where a node keeps its past, and who works on those files.
+package struct HistoryPlatform: Sendable {
+    /// Work of one lane is done in its order. Lanes do not wait for each other.
+    package enum Lane: Int, CaseIterable, Sendable {
+        case history
+        case writing
+        case searching
+    }
+
+    let directory: any HistoryDirectory
+    /// Does the work off the loop.
+    let run: @Sendable (Lane, @escaping @Sendable () -> Void) -> Void
+
+    package init(
+        directory: any HistoryDirectory, run: @escaping @Sendable (Lane, @escaping @Sendable () -> Void) -> Void
+    ) {
+        self.directory = directory
+        self.run = run
+    }
+
+    /// The folder `past` of a data folder, and threads of its own: those of libuv are left to the journal.
+    init(in data: String) {
+        let queues = Lane.allCases.map { DispatchQueue(label: "apus.past.\($0)", qos: .utility) }
+        self.init(directory: DiskHistoryDirectory(path: data + "/past")) { queues[$0.rawValue].async(execute: $1) }
+    }
+}
+
+/// A folder that is made when the first file is written.
+private struct DiskHistoryDirectory: HistoryDirectory {
+    let path: String
+
+    func fileSizes() throws -> [String: Int] {
+        guard access(path, F_OK) == 0 else { return [:] }
+        var sizes: [String: Int] = [:]
+        for name in try FileManager.default.contentsOfDirectory(atPath: path) {
+            var status = stat()
+            guard lstat("\(path)/\(name)", &status) == 0, status.st_mode & S_IFMT == S_IFREG else { continue }
+            sizes[name] = Int(status.st_size)
+        }
+        return sizes
+    }
+
+    func read(_ name: String, from offset: Int, count: Int) throws -> [UInt8]? {
+        guard let file = try performSystemCall("read", name, { open($0, O_RDONLY | O_CLOEXEC) }) else { return nil }
+        defer { close(file) }
+        let length = max(0, min(count, Int(lseek(file, 0, SEEK_END)) - offset))
+        return try [UInt8](unsafeUninitializedCapacity: length) { buffer, filled in
+            while filled < length {
+                let start = filled
+                let got = try performSystemCall("read", name) { _ in
+                    pread(file, buffer.baseAddress?.advanced(by: start), length - start, offset + start)
+                }
+                guard let got, got > 0 else { return }
+                filled += got
+            }
+        }
+    }
+
+    func append(_ bytes: [UInt8], to name: String) throws {
+        func openForAppend() throws -> Int32? {
+            try performSystemCall("write", name) { open($0, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0o600) }
+        }
+        var found = try openForAppend()
+        if found == nil {
+            // Another lane may have made it just now, and a real error comes with the file.
+            mkdir(path, 0o700)
+            found = try openForAppend()
+        }
+        guard let file = found else { throw SystemError(operation: "create the directory \(path)", code: ENOENT) }
+        defer { close(file) }
+        var written = 0
+        while written < bytes.count {
+            let more = try performSystemCall("write", name) { _ in
+                bytes[written...].withUnsafeBytes { write(file, $0.baseAddress, $0.count) }
+            }
+            guard let more, more > 0 else { throw SystemError(operation: "write \(path)/\(name)", code: EIO) }
+            written += more
+        }
+    }
+
+    func rename(_ name: String, to new: String) throws {
+        _ = try performSystemCall("rename", name) { Glibc.rename($0, "\(path)/\(new)") }
+    }
+
+    func remove(_ name: String) throws { _ = try performSystemCall("remove", name) { unlink($0) } }
+
+    /// Nil: there is no such file.
+    private func performSystemCall<Value: SignedInteger>(_ operation: String, _ name: String, _ body: (String) -> Value)
+        throws -> Value?
+    {
+        let file = "\(path)/\(name)"
+        while true {
+            let value = body(file)
+            let code = errno
+            if value >= 0 { return value }
+            if code == ENOENT { return nil }
+            guard code == EINTR else { throw SystemError(operation: "\(operation) \(file)", code: code) }
+        }
+    }
+}

@@ -1,0 +1,134 @@
+import ApusHistory
+import ApusPeers
+import ApusPrimitives
+import ApusViews
+import ApusWire
+
+/// Copies of the history. After each minute, and each view, a node asks others what they have, and fetches what it lacks.
+///
+/// | it fetches the sheets | from |
+/// | --- | --- |
+/// | of the owners whose tasks it has copies of | these |
+/// | of its own name, as after the loss of its disk | those it shares a ledger with; once, all |
+/// | of nodes that are no members | the same |
+extension HistoryRecorder {
+    struct ReplicationState {
+        fileprivate var isDue = false
+        fileprivate var isInProgress = false
+        /// Processes that were asked once.
+        fileprivate var contacted: Set<NodeID> = []  // Bound: members.
+        /// The vocabulary that each process has reported.
+        fileprivate var featureLevels: [NodeID: UInt64] = [:]  // Bound: members.
+    }
+
+    /// Whether a node can be asked about the past now. An earlier version would not even refuse, and the asker would wait.
+    func checkSupport(
+        _ name: NodeName, featureLevel: UInt64 = Limits.historyFeatureLevel, _ done: @escaping @Sendable (Bool) -> Void
+    ) {
+        guard name != node.name else { return done(true) }
+        guard let peer = node.peers[name], node.isReachable(peer) else { return done(false) }
+        if let known = replication.featureLevels[peer] { return done(known >= featureLevel) }
+        node.call(.status, (), at: peer, within: .seconds(2)) { [self] result in
+            // Dropped: a node that does not answer is asked again, and others tell of its absence.
+            if case .success(let status) = result {
+                replication.featureLevels[peer] = status.featureLevel
+            }
+            done((replication.featureLevels[peer] ?? 0) >= featureLevel)
+        }
+    }
+
+    func scheduleReplication() {
+        replication.isDue = true
+        guard !replication.isInProgress, !isStopped else { return }
+        replication.isInProgress = true
+        _ = node.scheduler.schedule(after: Limits.historyCopyDelay) { [self] in
+            replication.isDue = false
+            let members = Set(node.view?.members.map(\.id) ?? []).subtracting([node.identity])
+            replication.contacted.formIntersection(members)
+            replication.featureLevels = replication.featureLevels.filter { members.contains($0.key) }
+            let shared = node.view?.ledgers.filter { $0.isHeld(by: node.name) } ?? []
+            let peersToQuery = members.filter { member in
+                !replication.contacted.contains(member) || shared.contains { $0.isHeld(by: member.name) }
+            }
+            replicate(from: peersToQuery.sorted()[...])
+        }
+    }
+
+    /// One after the other, so that no sheet is fetched twice.
+    private func replicate(from peers: ArraySlice<NodeID>) {
+        guard !isStopped, let peer = peers.first, !node.ledgerWriter.isFull else {
+            replication.isInProgress = false
+            if replication.isDue { scheduleReplication() }
+            return
+        }
+        let next: @Sendable () -> Void = { [self] in replicate(from: peers.dropFirst()) }
+        checkSupport(peer.name) { [self] in if $0 { compareSegments(with: peer, then: next) } else { next() } }
+    }
+
+    private func compareSegments(with peer: NodeID, then next: @escaping @Sendable () -> Void) {
+        let now = node.timestamp
+        let week = HistoryQuery(
+            from: now - .seconds(3600 * (Limits.quarterRetentionHours - 1)), until: now, step: .hour)
+        node.call(.historySegments, week, at: peer, within: Limits.historyRequestTimeout) { [self] result in
+            // Dropped: a node that does not answer is asked again within a minute, and others tell of its absence.
+            guard case .success(let inventory) = result else { return next() }
+            replication.contacted.insert(peer)
+            addMarks(inventory.annotations.all)
+            let wanted = segmentsToFetch(of: inventory.files, at: peer.name)
+            runJob(in: .history, Self.replicationRetryEffect) { [self] in
+                try store.withLock { try $0.filesToFetch(from: wanted) }
+            } done: { [self] in
+                fetchSegments(($0 ?? [])[...], from: peer, then: next)
+            }
+        }
+    }
+
+    private func segmentsToFetch(of files: [HistorySegmentFile], at peer: NodeName) -> [HistorySegmentFile] {
+        guard let view = node.view else { return [] }
+        var others = Set(view.members.map(\.id.name)).subtracting([node.name])
+        if view.ledgers.contains(where: { $0.primary.name == peer && $0.isHeld(by: node.name) }) { others.remove(peer) }
+        return files.filter { !others.contains($0.segment.node) }
+    }
+
+    /// The newest first.
+    private func fetchSegments(
+        _ files: ArraySlice<HistorySegmentFile>, from peer: NodeID, then next: @escaping @Sendable () -> Void
+    ) {
+        guard !isStopped, let file = files.last else { return next() }
+        node.call(.historySegmentPart, file, at: peer, within: Limits.historyRequestTimeout) { [self] result in
+            guard let part = node.valueOrLog(result, at: .request, Self.replicationRetryEffect) else { return next() }
+            runJob(in: .history, Self.replicationRetryEffect) { [self] in
+                try store.withLock { try $0.appendChunk(part, after: file) }
+            } done: { [self] isStored in
+                guard let isStored else { return next() }
+                let remainder = HistorySegmentFile(
+                    file.segment, isDownsampled: file.isDownsampled, size: file.size + part.bytes.count)
+                let hasMore =
+                    isStored && part.bytes.count == Limits.historyChunkBytes && remainder.size < Limits.historyBytes
+                fetchSegments(hasMore ? files.dropLast() + [remainder] : files.dropLast(), from: peer, then: next)
+            }
+        }
+    }
+
+    private static let replicationRetryEffect = "replication of the metrics history will be retried in a minute"
+
+    /// Best effort: an answer is hidden if any node hides it.
+    func broadcastPurge(_ purged: HiddenRuns) {
+        for peer in node.peers.values.sorted() {
+            checkSupport(peer.name) { [node] isSupported in
+                guard isSupported else { return }
+                node.call(
+                    .hiddenRuns, HiddenRunsRequest(runs: purged, isPurge: true), at: peer,
+                    within: Limits.historyRequestTimeout
+                ) { _ in
+                    // Dropped: this node hides the tasks in any case.
+                }
+            }
+        }
+    }
+}
+
+extension Limits {
+    /// The others have written their rows by then, and changes of the view have come to an end.
+    fileprivate static let historyCopyDelay = Duration.seconds(1)
+}

@@ -1,0 +1,295 @@
+import ApusEventLoop
+import ApusHistory
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+import DequeModule
+import Synchronization
+
+/// Keeps this node's history and its register: see `Monitoring.md` of the manual.
+///
+/// What entries say waits here until they are committed, and is given up if their copy is replaced before that.
+/// - The history counts an entry only in the process that has decided it. So a takeover counts nothing twice.
+/// - The register gets a line at the owner and at each backup. Answers have each line once.
+///
+/// Files are written and read in lanes off the loop. Their errors lose rows and lines, and never stop the node.
+///
+/// `@unchecked`: only touched on the loop, but for what a `Mutex` guards.
+final class HistoryRecorder: @unchecked Sendable {
+    /// What some entries of one ledger say.
+    private struct Uncommitted {
+        var last: UInt64
+        var events: [HistoryEvent]
+        var archiveBatch = ArchiveBatch()
+    }
+
+    let node: NodeContext
+    /// Names this process in its sheets.
+    let process: UInt64
+    let store: Mutex<HistoryStore>
+    let search: ArchiveSearch
+    private let writer: Mutex<ArchiveWriter>
+    private let platform: HistoryPlatform
+
+    private var uncommitted: [LedgerID: Deque<Uncommitted>] = [:]  // Bound: ledgers, and `Limits.uncommittedEntries`.
+    /// Dead letters that are forgotten now are purged.
+    var isPurging = false
+    /// Of the minute that runs.
+    private var row: HistoryRow
+    private var archiveBatch = ArchiveBatch()
+    /// Jobs that wait in each lane.
+    private var pendingJobs = [Int](repeating: 0, count: HistoryPlatform.Lane.allCases.count)
+    private var minuteTimer: (any ScheduledAction)?
+    private var archiveFlushTimer: (any ScheduledAction)?
+    private(set) var isStopped = false
+    private(set) var types = TypeSeries()
+    /// Versions of workers that were marked in this minute. From any thread.
+    private let versions = Mutex<Set<[String]>>([])  // Bound: `Limits.pastMarks`.
+    var replication = ReplicationState()
+
+    /// - Parameter recovered: what the journal held. The process before has written no lines of what was not committed.
+    init(_ node: NodeContext, on platform: HistoryPlatform, recovered: [LedgerCopy]) {
+        self.node = node
+        self.platform = platform
+        process = node.identity.generation.rawValue ^ node.profile.store.rawValue
+        store = Mutex(HistoryStore(in: platform.directory, node: node.name, process: process))
+        search = ArchiveSearch(in: platform.directory)
+        writer = Mutex(ArchiveWriter(in: platform.directory, capacity: node.configuration.archiveBytes))
+        row = HistoryRow(at: HistoryStep.minute.start(of: node.timestamp))
+        for copy in recovered {
+            observe(.entries(copy.id, .held, copy.uncommitted, committed: copy.committed)) { copy.state[$0] }
+        }
+    }
+
+    func start() {
+        setMinuteTimer()
+        writeArchive(ArchiveBatch())
+    }
+
+    /// Returns when all is handed to the system.
+    func close(on _: isolated NodeLoop) async {
+        guard !isStopped else { return }
+        writeRow()
+        flushArchive()
+        isStopped = true
+        minuteTimer?.cancel()
+        for lane in [HistoryPlatform.Lane.history, .writing] {
+            await withCheckedContinuation { continuation in platform.run(lane) { continuation.resume() } }
+        }
+    }
+
+    // MARK: Entries
+
+    /// - Parameters:
+    ///   - facts: what the owner has counted of the record; a backup has none.
+    ///   - task: as it is after the record.
+    func observe(_ record: JournalRecord, events: [HistoryEvent] = [], task: (TaskID) -> TaskRecord?) {
+        switch record {
+        case .entries(let ledger, .held, let entries, _):
+            guard let last = entries.last?.position.sequence else { return }
+            var pending = Uncommitted(last: last, events: events)
+            if node.configuration.archiveBytes > 0 || isPurging {
+                for entry in entries { addArchiveEntry(for: entry.event, to: &pending.archiveBatch, task) }
+            }
+            if !events.isEmpty || !pending.archiveBatch.isEmpty { uncommitted[ledger, default: []].append(pending) }
+        case .copyEnds(let ledger, _, _, _, _), .dropped(let ledger): uncommitted[ledger] = nil
+        case .entries, .seen, .copyBegins, .copyTail, .copyRecords, .copyKeys, .opened: break
+        }
+    }
+
+    private func addArchiveEntry(
+        for event: LedgerEvent, to archiveBatch: inout ArchiveBatch, _ task: (TaskID) -> TaskRecord?
+    ) {
+        switch event {
+        case .completed(let id, _, _, _, _), .failed(let id, _, _, _, _), .cancelled(let id, _), .expired(let id, _),
+            .dependencyEnded(let id, _, _, _):
+            if let archivedTask = task(id).flatMap(ArchiveEntry.init) { archiveBatch.add(archivedTask) }
+        case .retried(let id, let run, _, _, _): archiveBatch.hidden.entries.append(.init(id, upTo: max(run, 1) - 1))
+        case .evicted(let id) where isPurging: archiveBatch.hidden.entries.append(.init(id))
+        default: break
+        }
+    }
+
+    /// - Parameter sequence: up to which a ledger is committed; nil: the caller does not know.
+    func commit(upTo sequence: (LedgerID) -> UInt64?) {
+        guard uncommitted.values.contains(where: { !$0.isEmpty }) else { return }
+        for ledger in uncommitted.keys.sorted() {
+            if let committed = sequence(ledger) { commit(ledger, upTo: committed) }
+        }
+    }
+
+    func commit(_ ledger: LedgerID, upTo committed: UInt64) {
+        while let pending = uncommitted[ledger]?.first, pending.last <= committed {
+            uncommitted[ledger]?.removeFirst()
+            for event in pending.events { countEvent(event) }
+            if !pending.archiveBatch.isEmpty { addToArchive(pending.archiveBatch) }
+            // No entry tells a backup that it was a purge, and nodes that were backups once have the line, too.
+            let purged = pending.archiveBatch.hidden.entries.filter { $0.run == .max }
+            if !purged.isEmpty { broadcastPurge(HiddenRuns(purged)) }
+        }
+    }
+
+    func handleViewChange() {
+        uncommitted = uncommitted.filter { !$0.value.isEmpty }
+        scheduleReplication()
+    }
+
+    // MARK: History
+
+    private func countEvent(_ event: HistoryEvent) {
+        row.updateStats(event.subject) { $0.count(event.kind) }
+        guard case .attemptEnded(let end, let run, let failure) = event.kind else { return }
+        types.add(end, run: run, of: event.subject.taskType)
+        guard let failure else { return }
+        let cause = ErrorCause(of: failure)
+        row.errors.add(
+            HistoryErrorCount(
+                group: cause.group(of: event.subject.taskType).rawValue, subject: event.subject,
+                cause: cause.summaryLine,
+                at: node.timestamp))
+    }
+
+    private func setMinuteTimer() {
+        let remaining =
+            HistoryStep.minute.milliseconds - max(0, node.timestamp.milliseconds) % HistoryStep.minute.milliseconds
+        minuteTimer = node.scheduler.schedule(after: .milliseconds(remaining)) { [self] in
+            // The timer may come a little early.
+            if HistoryStep.minute.start(of: node.timestamp) != row.at {
+                writeRow(currentRow())
+                versions.withLock { $0 = [] }
+                scheduleReplication()
+            }
+            setMinuteTimer()
+        }
+    }
+
+    /// The minute so far, with what waits now.
+    func currentRow() -> HistoryRow { node.components.queue.onLoop { [row] in $0.addingQueueDepths(to: row) } }
+
+    /// - Parameter whole: nil: the minute is not over, and what waits is counted by who ends it.
+    func writeRow(_ completeRow: HistoryRow? = nil) {
+        let written = completeRow ?? row
+        row = HistoryRow(at: HistoryStep.minute.start(of: node.timestamp))
+        guard completeRow != nil || !written.stats.isEmpty else { return }
+        runWriteJob(in: .history, "one minute of metrics is missing from the history") { [self] in
+            try store.withLock { try $0.write(written) }
+        }
+    }
+
+    func addMarks(_ marks: [HistoryAnnotation]) {
+        runWriteJob(in: .history, "a deploy or failover is missing from the history") { [self] in
+            try store.withLock { try $0.addAnnotations(marks) }
+        }
+    }
+
+    /// All ledgers of one node that come here by one view are one takeover.
+    func markFailover(from former: NodeName, in view: UInt64) {
+        // The text is part of the stored key, by which the marks of different nodes and releases are merged.
+        let text = "\(node.name) took over tasks of \(former)"
+        addMarks([HistoryAnnotation(.takeover, key: "\(view) \(text)", text: text, at: node.timestamp)])
+    }
+
+    /// A worker asks for tasks. From any thread.
+    func markWorkerVersion(version: String, serving types: [String]) {
+        let key = [version] + types.prefix(1)
+        guard versions.withLock({ $0.count < Limits.historyAnnotations && $0.insert(key).inserted }) else { return }
+        let deploy = HistoryAnnotation(.deploy, key: version, text: version, at: node.timestamp, taskTypes: types)
+        node.scheduler.execute { [self] in addMarks([deploy]) }
+    }
+
+    // MARK: Register
+
+    func addToArchive(_ more: ArchiveBatch) {
+        guard node.configuration.archiveBytes > 0 else { return }
+        archiveBatch.add(more)
+        if archiveBatch.cost >= Limits.archiveBatchBytes {
+            flushArchive()
+        } else if archiveFlushTimer == nil {
+            archiveFlushTimer = node.scheduler.schedule(after: Limits.archiveFlushDelay) { [self] in flushArchive() }
+        }
+    }
+
+    func flushArchive() {
+        archiveFlushTimer?.cancel()
+        archiveFlushTimer = nil
+        if !archiveBatch.isEmpty { writeArchive(exchange(&archiveBatch, with: ArchiveBatch())) }
+    }
+
+    private func writeArchive(_ batch: ArchiveBatch) {
+        runWriteJob(in: .writing, "some tasks are missing from the task archive") { [self] in
+            try writer.withLock { try $0.write(batch) }
+        }
+    }
+
+    // MARK: Lanes
+
+    /// What room is left on a full disk belongs to the outcomes of running tasks.
+    private func runWriteJob(
+        in lane: HistoryPlatform.Lane, _ effect: String, _ job: @escaping @Sendable () throws -> Void
+    ) {
+        guard !node.ledgerWriter.isFull else {
+            return node.ignore("the disk is full", at: .history, effect, raisesWarning: false)
+        }
+        runJob(in: lane, upTo: Limits.pendingHistoryWrites, effect, job) { _ in }  // Dropped: `work` has told the error.
+    }
+
+    /// `done` is called on the loop, with nil if the job has failed or too many wait.
+    func runJob<Value: Sendable>(
+        in lane: HistoryPlatform.Lane, upTo limit: Int = Limits.pendingHistoryReads, _ effect: String,
+        _ job: @escaping @Sendable () throws -> Value, done: @escaping @Sendable (Value?) -> Void
+    ) {
+        guard !isStopped else { return done(nil) }
+        guard pendingJobs[lane.rawValue] < limit else {
+            node.ignore("too many history and archive operations are queued on \(node.name)", at: .history, effect)
+            return done(nil)
+        }
+        pendingJobs[lane.rawValue] += 1
+        platform.run(lane) { [self] in
+            let result = Result(catching: job)
+            node.scheduler.execute { [self] in
+                pendingJobs[lane.rawValue] -= 1
+                done(node.valueOrLog(result, at: .history, effect))
+            }
+        }
+    }
+}
+
+extension OwnedQueue {
+    /// The row with what waits in each queue now.
+    fileprivate func addingQueueDepths(to counted: HistoryRow) -> HistoryRow {
+        var row = counted
+        row.markSampled()
+        for ledger in owner.ownedLedgers {
+            for (queue, counts) in (owner.copy(of: ledger)?.state.statusCountsByQueue ?? [:]).prefix(
+                Limits.meteredQueues)
+            {
+                let waiting = [TaskStatus.scheduled, .blocked, .pending].reduce(0) { $0 + counts[Int($1.rawValue)] }
+                guard waiting > 0 else { continue }
+                row.updateStats(HistoryRow.Subject(taskType: "", queue: queue)) { stats in
+                    stats.waitingMinutes += UInt64(waiting)
+                    stats.longestWait = max(stats.longestWait, owner.oldestAge(of: queue, at: node.now) ?? .zero)
+                }
+            }
+        }
+        for queue in view?.settings.queues ?? [] where queue.isPaused {
+            row.updateStats(HistoryRow.Subject(taskType: "", queue: queue.name)) { $0.isPaused = true }
+        }
+        return row
+    }
+
+    /// Dead letters that are forgotten between two calls, the first one with true, are hidden in the register.
+    func setPurging(_ isPurging: Bool) {
+        guard node.history.isPurging != isPurging else { return }
+        writeToJournal()
+        node.history.isPurging = isPurging
+    }
+}
+
+extension Limits {
+    /// Lines are written once they take so many bytes, or have waited for so long.
+    fileprivate static let archiveBatchBytes = 64 << 10
+    fileprivate static let archiveFlushDelay = Duration.seconds(1)
+    /// Jobs that may wait in a lane before a question, or a write, is given up.
+    static let pendingHistoryReads = 64
+    fileprivate static let pendingHistoryWrites = 256
+}

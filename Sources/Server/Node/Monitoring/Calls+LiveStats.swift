@@ -1,0 +1,30 @@
+import ApusPrimitives
+import ApusWire
+
+// What nodes ask each other while somebody watches the cluster.
+extension Call {
+    static var liveStats: Call<Void, NodeLiveStats> {
+        .init(.liveStats, from: .members, .none, .nodeLiveStats, in: \.activity) { activity, _, _ in
+            activity.liveStats()
+        }
+    }
+
+    /// So many seconds of the past.
+    static var samples: Call<UInt64, [NodeStatsSample]> {
+        .init(.statsSamples, from: .members, .number, .nodeStatsSamples, in: \.activity) { activity, seconds, _ in
+            activity.recentSamples(seconds: Int(clamping: seconds))
+        }
+    }
+}
+
+extension Codec {
+    static var nodeLiveStats: Codec<NodeLiveStats> {
+        .init({ $0.writeNodeLiveStats($1) }, { try $0.readNodeLiveStats() })
+    }
+    static var nodeStatsSample: Codec<NodeStatsSample> {
+        .init({ $0.writeNodeStatsSample($1) }, { try $0.readNodeStatsSample() })
+    }
+    static var nodeStatsSamples: Codec<[NodeStatsSample]> {
+        .array(of: .nodeStatsSample, upTo: Limits.statsSamples, "moments")
+    }
+}

@@ -1,0 +1,65 @@
+import ApusMembership
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// The takeovers that this node has made, and how they go on.
+struct FailoverHistory {
+    private(set) var all: [Failover] = []
+    /// Some of them wait for their first start.
+    private(set) var awaitsFirstStart = false
+
+    mutating func add(_ failover: Failover) {
+        all.append(failover)
+        all.removeFirst(max(0, all.count - Limits.rememberedFailovers))
+        awaitsFirstStart = true
+    }
+
+    /// Tasks of these ledgers have begun.
+    mutating func recordTaskStarts(in ledgers: some Sequence<LedgerID>, at now: Timestamp) {
+        guard awaitsFirstStart else { return }
+        let ledgers = Set(ledgers)
+        for index in all.indices where all[index].progress?.firstStart == nil && ledgers.contains(all[index].ledger) {
+            all[index].progress?.firstStart = now
+        }
+        awaitsFirstStart = all.contains { $0.recovered > 0 && $0.progress?.firstStart == nil }
+    }
+
+    /// - Parameter open: open tasks of a ledger that is served in this term; nil: it is not.
+    func reports(unfinishedCount: (LedgerID, Term) -> Int?) -> [Failover] {
+        all.map { failover in
+            var failover = failover
+            failover.progress?.remaining = UInt64(unfinishedCount(failover.ledger, failover.term) ?? 0)
+            return failover
+        }
+    }
+}
+
+extension OwnedQueue {
+    var failoverReports: [Failover] {
+        failovers.reports { ledger, term in owner.term(of: ledger) == term ? owner.unfinishedCount(of: ledger) : nil }
+    }
+
+    func recordFailover(_ record: TaskOwner.FailoverRecord, from previousOwner: NodeName) {
+        func wallClock(_ instant: Instant) -> Timestamp {
+            Timestamp(milliseconds: node.timestamp.milliseconds - (node.now - instant).milliseconds)
+        }
+        node.history.markFailover(from: previousOwner, in: view?.number ?? 0)
+        node.meters.onLoop.failovers += 1
+        node.meters.onLoop.recovered += UInt64(record.recovered)
+        let member = node.components.membership.onLoop { $0.members.last { $0.id.name == previousOwner } }
+        // A node that shuts down in order hands its ledgers over. That is not a failover, so it is not reported as one.
+        guard view?.member(previousOwner)?.isDraining != true, member?.state != .left else { return }
+        failovers.add(
+            Failover(
+                ledger: record.ledger, term: record.term, from: previousOwner, to: node.name, at: node.timestamp,
+                recovered: UInt64(record.recovered),
+                progress: Failover.Progress(
+                    // The system ends the links of a process that is killed: until then it was there.
+                    lastContact: [member?.reportedAt, node.linkLossTime(to: previousOwner)].compactMap(\.self).max()
+                        .map(wallClock),
+                    detectedAt: member.flatMap { $0.state.isLiving ? nil : wallClock($0.since) },
+                    interrupted: UInt64(record.interruptedAttempts))))
+    }
+}

@@ -1,0 +1,115 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// What a node counts for its metrics, from the start of its process.
+final class NodeMeters: Sendable {
+    /// What happens on the loop.
+    struct LoopMeters: Sendable {
+        var tasks: TaskMeter
+        var errors = ErrorMeter()
+        var retries = RetryTracker()
+        /// Of the queue: see `OwnedQueue+Turns`.
+        var turns: UInt64 = 0
+        var failovers: UInt64 = 0
+        var recovered: UInt64 = 0
+        var lostLedgers: UInt64 = 0
+        var suspicions: UInt64 = 0
+        /// From sending entries to a backup until it has them on its disk.
+        var replication = Histogram(bounds: Limits.diskLatencyBuckets)
+        /// How late a timer was.
+        var delays = Histogram(bounds: [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1])
+    }
+
+    /// Why tasks were refused, as clients are told.
+    enum RejectionReason: String, CaseIterable {
+        case full
+        case keysFull = "keys_full"
+        case queueFull = "queue_full"
+        case diskFull = "disk_full"
+        case unavailable
+        case invalid
+    }
+
+    /// Only on the loop, so that nothing has to guard it.
+    nonisolated(unsafe) var onLoop: LoopMeters
+    let forwarded = Counter()
+    private let rejectionCounters = RejectionReason.allCases.map { _ in Counter() }
+
+    init(queues: Int) { onLoop = LoopMeters(tasks: TaskMeter(limit: queues)) }
+
+    var rejections: [(RejectionReason, UInt64)] {
+        zip(RejectionReason.allCases, rejectionCounters).map { ($0, $1.total) }
+    }
+
+    func countRejection(_ rejection: SubmissionRejection, count: Int = 1) {
+        let reason: RejectionReason
+        switch rejection {
+        case .full: reason = .full
+        case .keysFull: reason = .keysFull
+        case .queueFull: reason = .queueFull
+        case .diskFull: reason = .diskFull
+        case .unavailable, .keyPending: reason = .unavailable
+        case .unknownTaskType, .unknownNestedType, .unknownParents, .keyConflict, .late, .callbackUnsigned,
+            .olderMember:
+            reason = .invalid
+        // They may have been accepted.
+        case .unconfirmed: return
+        }
+        countRejection(reason, count: count)
+    }
+
+    func countRejection(_ reason: RejectionReason, count: Int) {
+        for (other, counter) in zip(RejectionReason.allCases, rejectionCounters) where other == reason {
+            counter.add(count)
+        }
+    }
+}
+
+// MARK: - Where it is counted
+
+extension NodeService {
+    func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
+        let outcomes = await validateAndSubmit(specs)
+        for case .rejected(let rejection) in outcomes { node.meters.countRejection(rejection) }
+        return outcomes
+    }
+
+    func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
+        let submission = await validateAndSubmit(workflow)
+        switch submission {
+        case .rejected(let rejection, _): node.meters.countRejection(rejection, count: workflow.steps.count)
+        case .unknownTaskTypes: node.meters.countRejection(.invalid, count: workflow.steps.count)
+        case .accepted, .repeated: break
+        }
+        return submission
+    }
+}
+
+extension OwnedQueue {
+    /// All that was decided since the last time, for the journal.
+    func takeUnwrittenRecords() -> [JournalRecord] {
+        let records = owner.takeUnwritten()
+        for record in records {
+            node.meters.onLoop.tasks.countEntries(CollectionOfOne(record), at: node.now) { owner.task($0) }
+            node.history.observe(record, events: exchange(&node.meters.onLoop.tasks.historyEvents, with: [])) {
+                owner.task($0)
+            }
+        }
+        node.meters.onLoop.errors.recordFailures(in: records) { owner.task($0) }
+        return records
+    }
+
+    /// Those of before this process began are nothing new.
+    func countLostLedgers(_ view: View, after previous: View?) {
+        guard let previous else { return }
+        node.meters.onLoop.lostLedgers += UInt64(view.losses.count { !previous.losses.contains($0) })
+    }
+}
+
+extension Limits {
+    /// Of histograms of what waits for a disk, in seconds.
+    static let diskLatencyBuckets = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5]
+}

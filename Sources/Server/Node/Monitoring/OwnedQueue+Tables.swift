@@ -1,0 +1,57 @@
+import ApusPrimitives
+import ApusSecurity
+import ApusTaskLedger
+import ApusViews
+
+extension OwnedQueue {
+    /// All tables of this node that clients, peers or time can fill, ascending by name. `Monitoring.md` of the manual says what they are.
+    var tableStats: [TableStats] {
+        let actors = node.components
+        let meter = node.meters.onLoop.tasks
+        let own = [
+            TableStats(
+                "queues_with_metrics", entries: meter.queues.count - 1, limit: node.configuration.metricsQueues),
+            replicaRejections.stats(at: node.now), node.workerPresence.tableStats(at: node.now),
+            actors.membership.onLoop { $0.tableStats },
+            node.results.tableStats, node.tokenless.tableStats(at: node.now),
+        ]
+        let others =
+            actors.workerRequests.onLoop { $0.tableStats } + node.tableStats + clusterTableStats
+            + node.authenticator.policy.tableStats(at: node.now)
+        return (own + others).sorted { $0.name < $1.name }
+    }
+
+    /// Those that all nodes have alike.
+    private var clusterTableStats: [TableStats] {
+        let settings = view?.settings ?? ClusterSettings()
+        return [
+            node.components.workerRequests.onLoop { $0.typeTableStats },
+            TableStats(
+                "queue_settings", entries: settings.queues.count, limit: Limits.configuredQueues,
+                remedy: "reset the settings of unused queues (PATCH /api/queues/NAME)"),
+            TableStats(
+                "apps", entries: settings.apps.count, limit: Limits.apps,
+                remedy: "delete unused apps (DELETE /api/apps/NAME)"),
+            TableStats(
+                "schedules", entries: settings.schedules.count, limit: Limits.schedules,
+                remedy: "delete unused schedules (DELETE /api/schedules/NAME)"),
+            TableStats(
+                "subscriptions", entries: settings.subscriptions.count, limit: Limits.subscriptions,
+                remedy: "delete unused subscriptions (DELETE /api/subscriptions/NAME)"),
+            TableStats(
+                "tokens", entries: settings.tokens.count { !$0.hasExpired(at: node.timestamp) }, limit: Limits.tokens,
+                remedy: "delete unused tokens (`apus tokens delete NAME`)"),
+            TableStats(
+                "task_type_settings", entries: settings.types.count, limit: Limits.configuredTypes,
+                remedy: "reset the settings of unused task types (PATCH /api/task-types/NAME)"),
+        ]
+    }
+
+    /// What a person should know of tables that refuse. What is the same at all nodes is said in the same words.
+    var tableWarnings: [String] {
+        let shared = Set(clusterTableStats.map(\.name))
+        return tableStats.compactMap {
+            $0.capacityWarning(for: shared.contains($0.name) ? "the cluster" : node.name.rawValue)
+        }
+    }
+}

@@ -1,0 +1,60 @@
+import ApusService
+import Foundation
+import Glibc
+
+/// What every exporter tells of its process, by the names that it has everywhere.
+enum ProcessStats {
+    static var metrics: [Metric] {
+        [
+            Metric(
+                "process_cpu_seconds_total", .counter, "Total user and system CPU time of the process.",
+                [Metric.Series([], .number(seconds(CLOCK_PROCESS_CPUTIME_ID)))]),
+            .gauge("process_resident_memory_bytes", "Resident memory of the process.", residentBytes),
+            .gauge("process_open_fds", "Open file descriptors.", openFiles),
+            .gauge("process_max_fds", "Maximum number of open file descriptors.", fileLimit),
+            .gauge("process_start_time_seconds", "Unix time when the process started.", startTime),
+        ]
+    }
+
+    private static func seconds(_ clock: clockid_t) -> Double {
+        var time = timespec()
+        clock_gettime(clock, &time)
+        return Double(time.tv_sec) + Double(time.tv_nsec) / 1e9
+    }
+
+    /// Words of a file of the kernel, nil if it cannot be read.
+    private static func readFields(_ path: String) -> [Substring]? {
+        FileManager.default.contents(atPath: path).map { String(decoding: $0, as: UTF8.self).split(separator: " ") }
+    }
+
+    private static var residentBytes: Double? {
+        guard let pages = readFields("/proc/self/statm")?.dropFirst().first.flatMap({ Double($0) }) else { return nil }
+        return pages * Double(sysconf(Int32(_SC_PAGESIZE)))
+    }
+
+    private static var openFiles: Double? {
+        guard let directory = opendir("/proc/self/fd") else { return nil }
+        defer { closedir(directory) }
+        var count = 0
+        while readdir(directory) != nil { count += 1 }
+        // The folder itself, and the two entries that each has.
+        return Double(count - 3)
+    }
+
+    private static var fileLimit: Double? {
+        var limit = rlimit()
+        guard getrlimit(__rlimit_resource_t(UInt32(RLIMIT_NOFILE.rawValue)), &limit) == 0 else { return nil }
+        return Double(limit.rlim_cur)
+    }
+
+    /// Found out once: a clock that is set later does not move it.
+    private static let startTime: Double? = {
+        // The second word is the program's name, which may have spaces, in parentheses.
+        guard let text = FileManager.default.contents(atPath: "/proc/self/stat"),
+            let rest = String(decoding: text, as: UTF8.self).split(separator: ")").last?.split(separator: " "),
+            rest.count > 19, let ticks = Double(rest[19])
+        else { return nil }
+        let sinceBoot = ticks / Double(sysconf(Int32(_SC_CLK_TCK)))
+        return seconds(CLOCK_REALTIME) - seconds(CLOCK_BOOTTIME) + sinceBoot
+    }()
+}

@@ -1,0 +1,208 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+/// What has happened to the tasks of this node's ledgers since its process began, by queue.
+///
+/// Whatever an owner decides becomes an entry for its journal, so the entries are what is counted, once each. `limit` queues have counts
+/// of their own, and all others one together: names of queues come from clients. One without tasks for a day makes room for another.
+///
+/// After a takeover the last entries of the owner before may be counted by both.
+struct TaskMeter: Sendable {
+    struct Queue: Sendable {
+        let name: String
+        /// When it last had a task.
+        fileprivate(set) var usedAt = Instant(nanoseconds: .min)
+        var accepted: UInt64 = 0
+        var started: UInt64 = 0
+        /// By the status's raw value.
+        var ended = [UInt64](repeating: 0, count: TaskStatus.allCases.count)
+        var attempts = [UInt64](repeating: 0, count: AttemptEnd.allCases.count)
+        var waits = Histogram(bounds: [0.005, 0.025, 0.1, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 3600])
+        var runs = Histogram(bounds: [0.005, 0.025, 0.1, 0.5, 1, 5, 15, 60, 300, 1800, 7200])
+
+        init(name: String) { self.name = name }
+    }
+
+    enum AttemptEnd: Int, CaseIterable {
+        case completed
+        case failed
+        case timedOut
+        /// Its executor was lost, or it was given back or cancelled.
+        case interrupted
+
+        var name: String { self == .timedOut ? "timed_out" : "\(self)" }
+    }
+
+    /// The name of all that have no counts of their own; a queue of this name is among them.
+    static let other = "other"
+
+    /// The first one is `other`.
+    private(set) var queues = [Queue(name: Self.other)]
+    private(set) var types = TypeMeter()
+    /// What was noted, until the history takes it.
+    var historyEvents: [HistoryEvent] = []
+    private var indexByName = [Self.other: 0]  // Bound: `limit`.
+    private let limit: Int
+    private var now = Instant.zero
+    /// No queue is idle before that, as far as was looked.
+    private var nextIdleCheck = Instant.zero
+    /// Most entries are of the same queue as the one before.
+    private var last = (name: Self.other, place: 0)
+
+    init(limit: Int) {
+        self.limit = limit
+        _ = queueIndex(of: "default")
+    }
+
+    /// Before anything is noted or looked up of that moment.
+    mutating func advance(to now: Instant) {
+        self.now = now
+        types.advance(to: now)
+    }
+
+    /// Gives the queue counts of its own, if there is room.
+    ///
+    /// - Parameter isUsed: it has tasks. Others take no place that was ever taken.
+    mutating func queueIndex(of queue: String, isUsed: Bool = true) -> Int {
+        // Without a place it may get one now.
+        if queue != last.name || last.place == 0 {
+            let index = indexByName[queue] ?? allocateIndex(isUsed: isUsed)
+            if let index, indexByName[queue] == nil {
+                indexByName[queue] = index
+                queues[index] = Queue(name: queue)
+            }
+            last = (queue, index ?? 0)
+        }
+        if isUsed { queues[last.place].usedAt = now }
+        return last.place
+    }
+
+    private mutating func allocateIndex(isUsed: Bool) -> Int? {
+        if queues.count <= limit {
+            queues.append(Queue(name: ""))
+            return queues.count - 1
+        }
+        guard isUsed, now >= nextIdleCheck,
+            let idlest = queues.indices.dropFirst().min(by: { queues[$0].usedAt < queues[$1].usedAt })
+        else { return nil }
+        nextIdleCheck = queues[idlest].usedAt + Limits.idleQueueMetricsTimeout
+        guard now > nextIdleCheck else { return nil }
+        indexByName[queues[idlest].name] = nil
+        return idlest
+    }
+
+    /// - Parameter task: as it is after all of these entries.
+    mutating func countEntries(_ records: some Sequence<JournalRecord>, at now: Instant, task: (TaskID) -> TaskRecord?)
+    {
+        advance(to: now)
+        // Two parents may have ended at once.
+        var endedByParents: Set<TaskID> = []
+        for case .entries(_, _, let entries, _) in records {
+            for entry in entries {
+                switch entry.event {
+                case .accepted(let acceptance), .callbackCreated(_, let acceptance): countAccepted(acceptance)
+                case .acceptedTogether(let acceptances): for acceptance in acceptances { countAccepted(acceptance) }
+                case .leased(let id, let lease):
+                    if lease.isStarted, let record = task(id) { countStarted(record, lease.token, at: now) }
+                case .started(let id, let token, _, let silence):
+                    if silence == nil, let record = task(id) { countStarted(record, token, at: now) }
+                case .completed(let id, let token, _, _, let end):
+                    guard let record = task(id) else { continue }
+                    if !record.spec.isExternalWait { countAttemptEnd(record, token, .completed, at: end) }
+                    countFinished(record, .completed)
+                case .suspended(let id, let token, _, _, let end):
+                    if let record = task(id) { countAttemptEnd(record, token, .completed, at: end) }
+                case .rescheduled(let id, let token, let failure, _, let end):
+                    if let record = task(id) { countAttemptEnd(record, token, AttemptEnd(failure), at: end) }
+                case .failed(let id, let token, let failure, let executor, let end):
+                    guard let record = task(id) else { continue }
+                    countAttemptEnd(record, token, executor == nil ? .interrupted : AttemptEnd(failure), at: end)
+                    countFinished(record, .failed)
+                case .interrupted(let id, let token, _, let end):
+                    if let record = task(id) { countAttemptEnd(record, token, .interrupted, at: end) }
+                case .cancelled(let id, let end):
+                    guard let record = task(id) else { continue }
+                    // Of the attempt that was asked to stop, if there was one.
+                    if let token = record.finalToken { countAttemptEnd(record, token, .interrupted, at: end) }
+                    countFinished(record, .cancelled)
+                // It arrived, and perhaps ended, in another cluster or long ago.
+                case .restored: break
+                case .expired(let id, _):
+                    if let record = task(id) { countFinished(record, .expired) }
+                case .dependencyEnded(let id, _, _, _):
+                    guard let record = task(id), record.status.isFinal, record.failure?.type == "dependency_failed",
+                        endedByParents.insert(id).inserted
+                    else { continue }
+                    countFinished(record, record.status)
+                case .checkpointSaved, .cancelRequested, .duplicateDiscarded, .evicted, .changed, .keysBound, .retried,
+                    .workflowFailing, .workflowEnded, .resultMoved, .amended, .released:
+                    break
+                }
+            }
+        }
+    }
+
+    // A workflow is no task: it is in no queue, and nobody runs it.
+
+    private mutating func countAccepted(_ acceptance: Acceptance) {
+        guard !acceptance.spec.isWorkflow else { return }
+        queues[queueIndex(of: acceptance.spec.queue)].accepted += 1
+        historyEvents.append(HistoryEvent(.accepted, of: acceptance.spec))
+    }
+
+    private mutating func countFinished(_ record: TaskRecord, _ status: TaskStatus) {
+        guard !record.spec.isWorkflow else { return }
+        queues[queueIndex(of: record.spec.queue)].ended[Int(status.rawValue)] += 1
+        historyEvents.append(HistoryEvent(.ended(status), of: record.spec))
+    }
+
+    private mutating func countStarted(_ record: TaskRecord, _ token: FencingToken, at now: Instant) {
+        let index = queueIndex(of: record.spec.queue)
+        queues[index].started += 1
+        // Of what waited for other tasks, or was changed, nobody knows how long it has been ready.
+        guard token.run == 1, token.attempt == record.unstartedLeases + 1, record.changes == 0,
+            record.spec.dependencies.isEmpty
+        else { return historyEvents.append(HistoryEvent(.started(wait: nil), of: record.spec)) }
+        let wait = max(.zero, now - record.enqueuedAt - .milliseconds(Int64(record.spec.delay)))
+        queues[index].waits.add(wait)
+        historyEvents.append(HistoryEvent(.started(wait: wait), of: record.spec))
+        types.countStarted(record.spec.type, after: wait)
+    }
+
+    private mutating func countAttemptEnd(
+        _ record: TaskRecord, _ token: FencingToken, _ end: AttemptEnd, at time: Timestamp
+    ) {
+        let begin = Self.startTime(of: token, record)
+        // A lease that ends before anybody has begun is no attempt.
+        if begin == nil, end == .interrupted { return }
+        let index = queueIndex(of: record.spec.queue)
+        queues[index].attempts[end.rawValue] += 1
+        let run = end == .interrupted ? nil : begin.map { max(.zero, time - $0) }
+        let failure = end == .failed || end == .timedOut ? record.failure : nil
+        historyEvents.append(HistoryEvent(.attemptEnded(end, run: run, failure), of: record.spec))
+        if begin == nil {
+            // The message that it had begun was lost.
+            queues[index].started += 1
+            historyEvents.append(HistoryEvent(.started(wait: nil), of: record.spec))
+        }
+        guard let run else { return }
+        queues[index].runs.add(run)
+        types.countAttemptEnd(record.spec.type, hasFailed: end != .completed, after: run)
+    }
+
+    /// Nil: it never began, as far as the owner knows.
+    private static func startTime(of token: FencingToken, _ record: TaskRecord) -> Timestamp? {
+        if token.run == record.run, token.attempt == record.attempts { return record.startedAt }
+        // The next one was given out in the same turn.
+        return record.history.steps.last { $0.token == token }?.startedAt
+    }
+}
+
+extension TaskMeter.AttemptEnd {
+    fileprivate init(_ failure: TaskFailure) { self = failure.type == "timeout" ? .timedOut : .failed }
+}
+
+extension Limits {
+    /// A queue without tasks for so long gives its metrics to another one.
+    static let idleQueueMetricsTimeout = Duration.seconds(86_400)
+}

@@ -1,0 +1,58 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+/// What has happened to the tasks of this owner in the last minute, by type.
+struct TypeMeter: Sendable {
+    /// Nil: nothing was ever measured.
+    private var recent: SlidingWindow<[String: TypeStats]>?  // Bound: `Limits.meteredTypes`.
+
+    /// Before anything is noted of that moment.
+    mutating func advance(to now: Instant) {
+        if recent == nil { recent = SlidingWindow(start: now, empty: [:]) }
+        recent?.advance(to: now)
+    }
+
+    /// - Parameter wait: from when the task was due; nil: it is not its first start.
+    mutating func countStarted(_ type: String, after wait: Duration) { updateStats(type) { $0.waits.add(wait) } }
+
+    mutating func countAttemptEnd(_ type: String, hasFailed: Bool, after run: Duration) {
+        updateStats(type) { stats in
+            if hasFailed { stats.failed += 1 } else { stats.completed += 1 }
+            stats.runs.add(run)
+        }
+    }
+
+    /// Beyond the limit, types that come first in the next part are measured.
+    private mutating func updateStats(_ type: String, _ change: (inout TypeStats) -> Void) {
+        recent?.record { stats in
+            guard stats.count < Limits.meteredTypes || stats[type] != nil else { return }
+            change(&stats[type, default: TypeStats(name: type)])
+        }
+    }
+
+    /// - Parameter running: attempts that run now, by type.
+    func stats(running: [String: UInt64], at now: Instant) -> [TypeStats] {
+        let (parts, span) = recent?.snapshot(at: now) ?? ([], .zero)
+        var sums: [String: TypeStats] = [:]
+        for (type, stats) in parts.joined() { sums[type, default: TypeStats(name: type)].add(stats) }
+        for (type, count) in running { sums[type, default: TypeStats(name: type)].running = count }
+        return sums.values.sorted { ($1.running, $0.name) < ($0.running, $1.name) }.prefix(Limits.meteredTypes).map {
+            var stats = $0
+            stats.span = span
+            return stats
+        }
+    }
+}
+
+extension OwnedQueue {
+    func typeStats() -> [TypeStats] {
+        var running: [String: UInt64] = [:]
+        for ledger in owner.ownedLedgers {
+            for id in owner.copy(of: ledger)?.state.leased ?? [] {
+                guard let record = owner.task(id), record.lease?.isStarted == true else { continue }
+                running[record.spec.type, default: 0] += 1
+            }
+        }
+        return node.meters.onLoop.tasks.types.stats(running: running, at: node.now)
+    }
+}

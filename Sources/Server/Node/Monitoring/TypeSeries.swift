@@ -1,0 +1,43 @@
+import ApusPrimitives
+import ApusService
+
+/// Attempts and run times by type, for the metrics. The first `Limits.typesWithMetrics` types have series of their own.
+struct TypeSeries: Sendable {
+    private struct Series {
+        var attempts = [UInt64](repeating: 0, count: TaskMeter.AttemptEnd.allCases.count)
+        var runs = Histogram(bounds: [0.005, 0.025, 0.1, 0.5, 1, 5, 15, 60, 300, 1800, 7200])
+
+        mutating func add(_ end: TaskMeter.AttemptEnd, run: Duration?) {
+            attempts[end.rawValue] += 1
+            if let run { runs.add(run) }
+        }
+    }
+
+    private var series = [TaskMeter.other: Series()]  // Bound: `Limits.typesWithMetrics`, and `other`.
+
+    mutating func add(_ end: TaskMeter.AttemptEnd, run: Duration?, of type: String) {
+        let hasCapacity = series.count <= Limits.typesWithMetrics || series[type] != nil
+        series[hasCapacity ? type : TaskMeter.other, default: Series()].add(end, run: run)
+    }
+
+    var metrics: [Metric] {
+        let types = series.sorted { $0.key < $1.key }
+        let attempts = types.flatMap { name, series in
+            TaskMeter.AttemptEnd.allCases.map { end in
+                Metric.Series(
+                    [.init("task_type", name), .init("result", end.name)],
+                    .number(Double(series.attempts[end.rawValue])))
+            }
+        }
+        return [
+            Metric("apus_type_attempts_ended_total", .counter, "Finished attempts, by task type and result.", attempts),
+            Metric(
+                "apus_type_run_seconds", .histogram, "Run time of completed and failed attempts, by task type.",
+                types.map { Metric.Series([.init("task_type", $0.key)], .histogram($0.value.runs)) }),
+        ]
+    }
+}
+
+extension Limits {
+    static let typesWithMetrics = 50
+}

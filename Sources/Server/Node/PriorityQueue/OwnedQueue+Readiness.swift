@@ -1,0 +1,110 @@
+import ApusMembership
+import ApusPrimitives
+import ApusViews
+import ApusWire
+
+/// What this node may do now, and why not: for people, so every reason says what has to happen and what will.
+extension OwnedQueue {
+    var readiness: NodeStatus.Readiness {
+        NodeStatus.Readiness(mayStart: !owner.isPaused, reachesMajority: hasPermit, notReadyReason: notReadyReason)
+    }
+
+    /// A majority of the voters has answered what this node asked in the last moments.
+    private var hasPermit: Bool { node.fence.isValid }
+    private var isConfirmed: Bool { node.views.isConfirmed }
+
+    /// Whether it may tell of its tasks: a node that may have replaced it tells nothing newer yet (`Resting`).
+    var isAuthoritative: Bool { isConfirmed && hasPermit }
+
+    /// See `ClusterService.currentSettings`.
+    var currentSettings: ClusterSettings? { isAuthoritative ? view?.settings : nil }
+
+    /// Why this node takes no submissions; nil: it does.
+    var notReadyReason: String? {
+        if isDraining { return "\(node.name) is draining and accepts no new tasks; use another node" }
+        return notAuthoritativeReason
+            ?? (owner.ownedLedgers.isEmpty
+                ? "\(node.name) cannot accept tasks until it has a ledger (task partition); \(ledgerAssignmentHint)"
+                : nil)
+    }
+
+    /// Where it comes from.
+    private var ledgerAssignmentHint: String {
+        let me = StoreHolder(name: node.name, store: node.profile.store)
+        if let id = successors.first(where: { $0.value == me })?.key, let ledger = view?.ledger(id) {
+            return
+                "it will take over the ledger of former member \(ledger.founder.name) once \(ledger.primary.name) has replicated it"
+        }
+        guard let view, view.ledgers.count >= Limits.ledgers, view.member(node.identity) != nil else {
+            return "the cluster will assign one shortly"
+        }
+        return
+            "the cluster is at its limit of \(view.ledgers.count) ledgers (task partitions). A removed node's ledger counts toward the limit while it holds dead "
+            + "letters or delayed tasks. To free a ledger, purge its dead letters and cancel its delayed tasks. Alternatively, restart a removed node with its data directory"
+    }
+
+    /// Why "there is no such task" would mean nothing if this node said it; nil: it would.
+    ///
+    /// A node that is cut off does not know what the others have accepted, or taken over, since.
+    var notAuthoritativeReason: String? {
+        guard let voters else {
+            let blocker = node.components.registry.onLoop { $0.discoveryBlocker }
+            return "\(node.name) has not joined a cluster yet and is looking for one through its seeds or Redis"
+                + (blocker.map { "; \($0)" } ?? "")
+        }
+        if isAuthoritative { return nil }
+        if voters.available.count < voters.needed { return noQuorumMessage(for: voters) }
+        return isConfirmed
+            ? "\(node.name) has had no contact with a quorum (or its process was frozen) for "
+                + "\(Limits.permitLifetime.components.seconds)s; it accepts and starts tasks again once a majority of voters responds"
+            : "\(node.name) is waiting for a majority of voters to confirm its membership; "
+                + "it then starts automatically"
+    }
+
+    private func noQuorumMessage(for voters: VoterAvailability) -> String {
+        let available = voters.available.isEmpty ? "none" : joinedNames(voters.available)
+        var text =
+            "\(node.name) has no quorum: it needs \(voters.needed) of the voters \(joinedNames(voters.available + voters.missing + voters.replaced)) "
+            + "(available: \(available)). "
+        if !voters.replaced.isEmpty {
+            text +=
+                "These nodes cannot vote, because they run with a different or empty data directory: \(joinedNames(voters.replaced)). "
+        }
+        guard voters.available.count + voters.missing.count >= voters.needed else {
+            return text
+                + "The cluster cannot recover by itself; restart these nodes with their original data directories, "
+                + "or run `apus recover` to see what would be lost without them"
+        }
+        return text + "Accepted tasks are kept, and the cluster resumes when enough voters are back; restart "
+            + "\(joinedNames(voters.missing)), or run `apus recover` to see what would be lost without them"
+    }
+
+    private func joinedNames(_ names: [NodeName]) -> String { names.sorted().map(\.rawValue).joined(separator: ", ") }
+
+    private struct VoterAvailability {
+        var available: [NodeName] = []
+        var missing: [NodeName] = []
+        /// Running, but with another disk than the one that voted.
+        var replaced: [NodeName] = []
+        var needed: Int
+    }
+
+    /// Of the view that is installed: with their disks here, as far as gossip is sure of it, or not; nil without a view.
+    private var voters: VoterAvailability? {
+        guard let view = node.view else { return nil }
+        let members = node.components.membership.onLoop { $0.members }
+        var voters = VoterAvailability(needed: view.majority)
+        for voter in view.voters {
+            var disks = members.filter { $0.id.name == voter.name && $0.state == .alive }.map(\.profile.disk)
+            if voter.name == node.name { disks.append(node.profile.disk) }
+            if disks.contains(voter.store) {
+                voters.available.append(voter.name)
+            } else if disks.isEmpty {
+                voters.missing.append(voter.name)
+            } else {
+                voters.replaced.append(voter.name)
+            }
+        }
+        return voters
+    }
+}

@@ -1,0 +1,120 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Why tasks wait, in the whole cluster. Owners count; only all nodes together know whether anybody serves a type.
+extension NodeService {
+    /// Of the nodes that answer.
+    func waitingTasks(from statuses: NodeStatuses) -> [WaitingTasks] {
+        let rows = statuses.responses.sorted { $0.key < $1.key }.flatMap { $0.value.waiting ?? [] }
+        return rows.markingUnserved(unservedKinds(among: rows.presumedServed, from: statuses))
+    }
+
+    /// Asks the others only about what this node does not run itself.
+    func unservedKinds(among kinds: Set<TaskKind>) async -> Set<TaskKind> {
+        let takenQueues = node.configuration.servedQueues
+        let others = kinds.filter { !components.slots.serves($0.type) || !takenQueues.includesQueue($0.queue) }
+        return others.isEmpty ? [] : unservedKinds(among: others, from: await collectStatuses())
+    }
+
+    private func unservedKinds(among kinds: Set<TaskKind>, from statuses: NodeStatuses) -> Set<TaskKind> {
+        guard !kinds.isEmpty, statuses.uncertainNodes.isEmpty else { return [] }
+        let endpointTypes = Set((statuses.view?.settings.types ?? []).filter { $0.endpoint != nil }.map(\.name))
+        let nodes = statuses.responses.map { name, status in
+            (
+                types: endpointTypes.union(status.taskTypes),
+                queues: name == node.name ? node.configuration.servedQueues : node.queues(of: status.node)
+            )
+        }
+        let workers = workerList(from: statuses).workers.filter { $0.state == .alive }
+        return kinds.filter { kind in
+            !nodes.contains { $0.types.contains(kind.type) && $0.queues.includesQueue(kind.queue) }
+                && !workers.contains { $0.serves(kind) }
+        }
+    }
+
+    /// The request for a query. For a reason that depends on who serves a type, owners are told what nobody does.
+    ///
+    /// - Returns: also the nodes of which that is not known.
+    func listRequest(_ query: TaskQuery, limit: Int) async -> (request: ListRequest, unsure: [NodeName]) {
+        var request = ListRequest(query, limit: limit)
+        guard let reason = query.waiting, reason.mayBeUnserved || reason == .unserved else { return (request, []) }
+        let statuses = await collectStatuses()
+        let kinds = Set(waitingTasks(from: statuses).filter { $0.reason == .unserved }.compactMap(\.kind))
+        request.unserved = Set(kinds.sorted().prefix(Limits.unservedKinds))
+        return (request, statuses.uncertainNodes)
+    }
+
+    /// Gives tasks that nobody serves that reason, instead of their owner's.
+    func markUnserved(_ tasks: inout [TaskSnapshot]) async {
+        let unserved = await unservedKinds(among: Set(tasks.filter { $0.waiting?.mayBeUnserved == true }.map(\.kind)))
+        for index in tasks.indices where tasks[index].waiting?.mayBeUnserved == true {
+            if unserved.contains(tasks[index].kind) { tasks[index].waiting = .unserved }
+        }
+    }
+
+    /// The word for what an owner says of one task.
+    func waitReason(_ cause: WaitCause, of task: TaskSnapshot) async -> WaitReason? {
+        var tasks = [task]
+        let queue = settings?.queue(task.spec.queue)
+        tasks[0].waiting =
+            switch cause {
+            case .ended, .running, .granted: nil
+            case .notDue: .delayed
+            case .retryBackoff: .retrying
+            case .dependencies, .order: .others
+            case .fence, .ownerPaused: .moving
+            case .queuePaused: .paused
+            case .queueLimited, .typeLimited: .limit
+            case .breakerOpen: .breaker
+            case .awaitingIsolation, .behind, .next: queue?.rate != nil || queue?.concurrency != nil ? .limit : .free
+            }
+        await markUnserved(&tasks)
+        return tasks[0].waiting
+    }
+
+    /// All tasks that the cluster ever had; nil: an owner is of an earlier version.
+    func taskTotals(from statuses: NodeStatuses) -> ClusterTaskTotals? {
+        guard let view = statuses.view, statuses.responses.values.allSatisfy({ $0.waiting != nil }) else { return nil }
+        var totals = ClusterTaskTotals(
+            counts: view.retired.counts, reasons: waitingTasks(from: statuses).countsByReason)
+        for ledger in view.ledgers {
+            let counts = statuses.responses[ledger.primary.name]?.ledgers.first { $0.id == ledger.id }?.counts
+            if let counts { totals.counts.add(counts) } else { totals.isComplete = false }
+        }
+        return totals
+    }
+}
+
+extension NodeService.NodeStatuses {
+    /// Nodes at which any worker may ask, for all that is known: they are silent, or of an earlier version.
+    fileprivate var uncertainNodes: [NodeName] {
+        Set(missing + responses.filter { $0.value.waiting == nil }.keys).sorted()
+    }
+}
+
+extension [WaitingTasks] {
+    /// What waits for a slot as far as its owner knows.
+    var presumedServed: Set<TaskKind> { Set(filter(\.reason.mayBeUnserved).compactMap(\.kind)) }
+
+    func markingUnserved(_ unserved: Set<TaskKind>) -> [WaitingTasks] {
+        map { row in
+            var row = row
+            if row.reason.mayBeUnserved, let kind = row.kind, unserved.contains(kind) { row.reason = .unserved }
+            return row
+        }
+    }
+
+    var countsByReason: [WaitReason: UInt64] { reduce(into: [:]) { $0[$1.reason, default: 0] &+= $1.count } }
+}
+
+extension [String] {
+    /// Of the queues that somebody takes; none: all.
+    fileprivate func includesQueue(_ queue: String) -> Bool { isEmpty || contains(queue) }
+}
+
+extension TaskSnapshot {
+    fileprivate var kind: TaskKind { TaskKind(queue: spec.queue, type: spec.type) }
+}

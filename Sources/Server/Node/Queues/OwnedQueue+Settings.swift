@@ -1,0 +1,96 @@
+import ApusEventLoop
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+
+/// Settings of queues, as they bind this node: as an owner of tasks, and as the home of queues.
+extension OwnedQueue {
+    func installSettings(of view: View) {
+        owner.setQueueRules(queueRules(in: view))
+        owner.setTypeRules(typeRules(in: view))
+        lender.install(view)
+    }
+
+    /// The length and the bytes that a queue may have are split evenly between the members that take work: no node has to ask
+    /// another one before it accepts a task; who has none left forwards to one that has. What a node takes over counts to
+    /// its share, so for a while the queue may hold less than it might.
+    private func queueRules(in view: View) -> [String: QueueRules] {
+        let members = view.members.filter { !$0.isDraining }
+        let rank = members.firstIndex { $0.id.name == node.name }
+        return Dictionary(
+            view.settings.queues.map { queue in
+                func share(_ limit: UInt64?) -> Int? {
+                    limit.map(Int.init(clamping:)).map { limit in
+                        rank.map { limit / members.count + ($0 < limit % members.count ? 1 : 0) } ?? 0
+                    }
+                }
+                let rules = QueueRules(
+                    isPaused: queue.isPaused, weight: queue.weight, maxLength: share(queue.maxLength.map(UInt64.init)),
+                    maxBytes: share(queue.maxBytes), hasRate: queue.rate != nil,
+                    hasConcurrency: queue.concurrency != nil)
+                return (queue.name, rules)
+            }, uniquingKeysWith: { first, _ in first })
+    }
+
+    private func typeRules(in view: View) -> [String: TypeRules] {
+        Dictionary(
+            view.settings.types.compactMap { type in
+                let rules = TypeRules(
+                    concurrency: type.concurrency.map(Int.init),
+                    breaker: type.breaker.map {
+                        TypeRules.Breaker(failures: $0.failures, cooldown: .milliseconds(Int64($0.cooldown)))
+                    })
+                return rules == TypeRules() ? nil : (type.name, rules)
+            }, uniquingKeysWith: { first, _ in first })
+    }
+
+    // MARK: The home
+
+    /// A peer, or this node itself, asks for credits. `reply` is called once, within `Limits.creditWait` or so.
+    ///
+    /// A node that cannot vouch for being the home, or serves a ledger that still rests, lends nothing: another one may lend.
+    func handleCreditRequest(
+        _ claim: CreditRequest, from owner: NodeID, _ reply: @escaping @Sendable (CreditGrant) -> Void
+    ) {
+        guard let view, claim.view == view.number, isAuthoritative, !isDraining,
+            let ledger = view.home(ofQueue: claim.queue),
+            self.owner.term(of: ledger.id) == ledger.term, self.owner.fencedUntil(ledger.id) == nil
+        else { return reply(CreditGrant(number: claim.number, credits: 0, shortage: .noHome)) }
+        lender.lend(for: claim, to: owner, reply)
+    }
+
+    // MARK: The owner
+
+    /// - Parameter spare: tasks that could start now.
+    func claimCredits(for spare: Int) {
+        guard let view else { return }
+        let sent = node.now
+        for var claim in owner.takeCreditRequests(spare: spare, at: sent) {
+            claim.view = view.number
+            let (queue, number) = (claim.queue, claim.number)
+            guard let ledger = view.home(ofQueue: queue), view.isAvailable(ledger) else {
+                owner.receive(nil, of: queue, number: number, sent: sent, at: sent)
+                continue
+            }
+            guard let home = node.nodeID(named: ledger.primary.name) else {
+                owner.receive(nil, of: queue, number: number, sent: sent, at: sent)
+                continue
+            }
+            let sendClaim = { @Sendable [self, claim] in
+                node.call(.requestCredits, claim, at: home, within: Limits.creditWaitTimeout * 2) { [self] result in
+                    let loan = node.valueOrLog(
+                        result, at: .request,
+                        "the rate and concurrency limit check for queue \(queue) will be retried")
+                    onLoop { $0.handleCreditLoan(loan, of: queue, number, sent) }
+                }
+            }
+            // In a turn of its own if this is the home: the answer may come at once, in the middle of this one.
+            if home == node.identity { node.scheduler.execute(sendClaim) } else { sendClaim() }
+        }
+    }
+
+    private func handleCreditLoan(_ loan: CreditGrant?, of queue: String, _ number: UInt64, _ sent: Instant) {
+        owner.receive(loan, of: queue, number: number, sent: sent, at: node.now)
+        scheduleTurn()
+    }
+}

@@ -1,0 +1,66 @@
+import ApusPeers
+import ApusPrimitives
+import ApusWire
+
+/// Every message between nodes, once, and what is to be done with a frame of its tag.
+enum CallTable {
+    struct Row: Sendable {
+        let tag: MessageTag
+        let senderPolicy: SenderPolicy
+        /// No `PeerReply`: the frame came without a question.
+        let dispatch: @Sendable (Frame, NodeContext, NodeID, PeerReply?) throws(WireError) -> Void
+
+        @inline(never) @_semantics("optimize.sil.specialize.generic.never")
+        init<Request, Reply>(_ call: Call<Request, Reply>) {
+            tag = call.tag
+            senderPolicy = call.senderPolicy
+            dispatch = { frame, node, peer, reply throws(WireError) in
+                guard reply != nil || Reply.self == Void.self else {
+                    throw .invalid("request sent as a one-way message")
+                }
+                let request = try call.request.decode(frame, at: node.now)
+                call.handler(node.components, request, peer) { response in
+                    if let response { reply?(node.encodeFrame(call.reply, call.tag, response)) }
+                }
+            }
+        }
+    }
+
+    static let rows: [Row] = [
+        // Copies of ledgers.
+        Row(.appendEntries), Row(.copyLedger), Row(.offerEntries), Row(.replicaPositions), Row(.transferKeys),
+        // Tasks and their owners.
+        Row(.lookup), Row(.list), Row(.deadLetterGroups), Row(.inspect), Row(.cancel), Row(.cancelAll),
+        Row(.changeTask), Row(.changeDeadLetters),
+        Row(.forward), Row(.submitKeyed), Row(.extendWorkflow), Row(.workflow), Row(.parentStates),
+        Row(.parentsFinished),
+        Row(.errors), Row(.retryCounts), Row(.stalledKeys), Row(.workflowProgress), Row(.groupedSteps),
+        Row(.pagedParents),
+        // Owners, and those who run their tasks.
+        Row(.grant), Row(.confirmGrants), Row(.requestCredits), Row(.steal), Row(.attemptsStarted),
+        Row(.reportOutcomes), Row(.outcomesCommitted), Row(.outcomesReceived),
+        Row(.capabilities),
+        Row(.stopAttempts), Row(.suspects),
+        // Owners, and nodes at which workers ask for tasks.
+        Row(.acquireLeases), Row(.workerOutcomes), Row(.reportProgress), Row(.workerDemand), Row(.wakeWorkers),
+        Row(.workerTypes),
+        // Large results.
+        Row(.storeResult), Row(.readResult), Row(.scrubResult), Row(.resultNeeds), Row(.reportBadReplica),
+        Row(.repairStatus),
+        // Backups.
+        Row(.export), Row(.recognize), Row(.restore),
+        // The past.
+        Row(.historySegments), Row(.historySegmentPart), Row(.historySums), Row(.archivedTasks), Row(.hiddenRuns),
+        // The cluster.
+        Row(.status), Row(.adminRequest), Row(.schedules), Row(.pushPull), Row(.permit), Row(.awaitView),
+        Row(.evidence),
+        Row(.view), Row(.liveStats), Row(.samples), Row(.relay), Row(.unauthenticatedHosts), Row(.keys),
+    ]
+
+    private static let byTag = Dictionary(rows.map { ($0.tag.rawValue, $0) }, uniquingKeysWith: { first, _ in first })
+
+    static func row(of frame: Frame) throws(WireError) -> Row {
+        guard let row = byTag[frame.tag] else { throw .invalid("message tag") }
+        return row
+    }
+}

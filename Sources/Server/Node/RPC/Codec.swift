@@ -1,0 +1,55 @@
+import ApusPeers
+import ApusPrimitives
+import ApusWire
+
+/// How a value lies in the body of a frame.
+///
+/// `Wire` has the layouts, and `WireTests` their golden bytes. Here each has a name by which calls refer to it.
+struct Codec<Value>: Sendable {
+    let write: @Sendable (inout ByteWriter, Value) -> Void
+    /// Throws nothing but `WireError`; untyped, since a closure that names its error needs three times the room.
+    let read: @Sendable (inout ByteReader) throws -> Value
+
+    init(
+        _ write: @escaping @Sendable (inout ByteWriter, Value) -> Void,
+        _ read: @escaping @Sendable (inout ByteReader) throws -> Value
+    ) {
+        self.write = write
+        self.read = read
+    }
+
+    /// Ages in it are relative to `now`.
+    func encode(_ tag: MessageTag, _ value: Value, at now: Instant) -> Frame {
+        var writer = ByteWriter(now: now)
+        write(&writer, value)
+        return Frame(tag.rawValue, writer.bytes)
+    }
+
+    /// The whole body: bytes that remain are an error.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
+    func decode(_ frame: Frame, at now: Instant) throws(WireError) -> Value {
+        var reader = ByteReader(frame.body, now: now)
+        do {
+            let value = try read(&reader)
+            try reader.finish()
+            return value
+        } catch {
+            throw error as? WireError ?? .invalid("\(Value.self)")
+        }
+    }
+
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
+    static func array<Element>(of element: Codec<Element>, upTo limit: Int, _ field: String) -> Codec<[Element]> {
+        Codec<[Element]>({ $0.writeArray($1, element.write) }) { reader in
+            try (0..<reader.readCount(upTo: limit, field)).map { _ in try element.read(&reader) }
+        }
+    }
+}
+
+// Of several subjects.
+extension Codec {
+    static var none: Codec<Void> { .init({ _, _ in }, { _ in }) }
+    static var bool: Codec<Bool> { .init({ $0.writeBool($1) }, { try $0.readBool() }) }
+    static var number: Codec<UInt64> { .init({ $0.writeUInt64($1) }, { try $0.readUInt64() }) }
+    static var taskID: Codec<TaskID> { .init({ $0.writeTaskID($1) }, { try $0.readTaskID() }) }
+}

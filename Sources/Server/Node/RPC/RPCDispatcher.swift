@@ -1,0 +1,152 @@
+import ApusPeers
+import ApusPrimitives
+import ApusWire
+import Synchronization
+
+/// Dispatches messages from peer connections to the actors that `CallTable` names. A peer's bytes are untrusted, so a
+/// message that cannot be decoded is rejected and logged. So is a message that the sender may not send (see `Speaker`).
+///
+/// A connection starts with a hello that names the sender and its cluster. The sender's role determines its messages:
+///
+/// - Any sender may use `pushPull`, `view`, `permit` and `serves`, which it needs to join or to learn that it was
+///   removed.
+/// - A node that gossip reports as alive may also use `status` and `types`.
+/// - A member may use every message. Membership is checked by name and not by generation, because only the next view
+///   lists a restarted process. A node without a view relies on gossip for this check.
+///
+/// A rejected message gets a response with the reason. Unknown nodes are logged at most once a minute. They are limited
+/// to 64 connections and to frames of 64 KB, so that they cannot lock members out.
+final class RPCDispatcher: PeerDelegate {
+    private let node: NodeContext
+    /// Messages of strangers that were refused since the last one that the log tells of.
+    private let unloggedRejections = Mutex<(count: Int, since: Instant?)>((0, nil))
+
+    init(_ node: NodeContext) { self.node = node }
+
+    func received(request frame: Frame, from peer: NodeID, reply: @escaping PeerReply) {
+        dispatchFrame(frame, peer, reply)
+    }
+    func received(message frame: Frame, from peer: NodeID) { dispatchFrame(frame, peer, nil) }
+
+    private func dispatchFrame(_ frame: Frame, _ peer: NodeID, _ reply: PeerReply?) {
+        do throws(WireError) {
+            let row = try CallTable.row(of: frame)
+            guard isSenderAllowed(peer, for: row) else { return rejectMessage(peer, row.tag, reply) }
+            guard let suspects = node.suspects else { return try row.dispatch(frame, node, peer, reply) }
+            let isDispatched = try suspects.handleMessageIfSafe(WorkDigest.compute(frame, from: peer.name)) {
+                () throws(WireError) in
+                try row.dispatch(frame, node, peer, reply)
+            }
+            if !isDispatched { throw .invalid("message that previously crashed this node") }
+        } catch {
+            node.logger.warning(
+                "rejected a message from a peer",
+                metadata: ["from": "\(peer)", "tag": "\(frame.tag)", "reason": "\(error)"])
+            reply?(RemoteError("\(node.name) cannot decode the request: \(error)", wasExecuted: false).frame)
+        }
+    }
+
+    // MARK: Strangers
+
+    /// Nodes of every release match this phrase to tell a membership race from a replica that cannot read their entries.
+    static let membersOnlyPhrase = "answers this to members of its cluster only"
+
+    private func isSenderAllowed(_ peer: NodeID, for row: CallTable.Row) -> Bool {
+        return switch row.senderPolicy {
+        case .anyNode: true
+        case .knownPeers: node.views.isListed(peer) || isKnownPeer(peer)
+        case .members: node.views.isListed(peer) || node.view == nil && isKnownPeer(peer)
+        }
+    }
+
+    /// A node without a view has nothing else to go by. It hears only whom it has asked itself.
+    private func isKnownPeer(_ peer: NodeID) -> Bool { node.nodeID(named: peer.name) == peer }
+
+    private func rejectMessage(_ peer: NodeID, _ tag: MessageTag, _ reply: PeerReply?) {
+        let reason = "\(peer.name) is not a cluster member (\(node.name) \(Self.membersOnlyPhrase))"
+        reply?(RemoteError(reason, wasExecuted: false).frame)
+        // Who joins may have said it a moment too early, and who was removed does not know that yet.
+        guard !components.membership.onLoop({ $0.members }).contains(where: { $0.id.name == peer.name }) else {
+            return node.logger.debug(
+                "rejected a message from a node that is not currently a member",
+                metadata: ["from": "\(peer)", "tag": "\(tag)"])
+        }
+        if tag == .order { node.unauthenticatedPeers.recordRejectedCommand(from: peer.name, at: node.now) }
+        let count = unloggedRejections.withLock { [now = node.now] unloggedRejections -> Int? in
+            unloggedRejections.count += 1
+            if let since = unloggedRejections.since, now - since < Limits.rejectionLogInterval { return nil }
+            defer { unloggedRejections = (0, now) }
+            return unloggedRejections.count
+        }
+        guard let count else { return }
+        node.logger.warning(
+            "rejected a members-only message from an unknown node",
+            metadata: ["from": "\(peer)", "tag": "\(tag)", "refused since the last such line": "\(count)"])
+    }
+
+    // MARK: Links
+
+    private var components: NodeComponents { node.components }
+
+    func linkUp(_ peer: NodeID, version: UInt16) {
+        node.logger.debug("peer connected", metadata: ["peer": "\(peer)", "version": "\(version)"])
+        node.recordLinkUp(peer)
+        node.missingLinks.recordLinkUp(to: peer.name)
+        node.suspects?.updateInvestigations { $0.remove(peer) }
+        // First of all that it hears by this link: what it grants depends on it.
+        node.notify(
+            .capabilities, NodeCapabilities(types: components.slots.taskTypes, queues: node.configuration.servedQueues),
+            to: peer)
+        components.workerRequests.onLoop { $0.sendTypes(to: peer) }
+        node.fence.handleLinkUp()
+        node.views.replan()
+        components.slots.onLoop { $0.handlePeersChange() }
+        components.queue.onLoop { $0.scheduleTurn() }
+    }
+
+    func linkDown(_ peer: NodeID, _ reason: LinkEnd) {
+        node.logger.info("peer disconnected", metadata: ["peer": "\(peer)", "reason": "\(reason)"])
+        node.recordLinkDown(peer, isLost: reason == .lost)
+        node.missingLinks.recordLinkDown(to: peer.name, reason, at: node.now)
+        // Before anything else happens here: it may begin the same.
+        if reason != .goodbye, reason != .closed {
+            node.reportCrashSuspects(of: peer, isLost: reason == .lost)
+        }
+        components.queue.onLoop { $0.handleLinkDown(peer) }
+        components.slots.onLoop { $0.handlePeersChange() }
+        components.membership.onLoop { $0.handle(.connectionLost(peer)) }
+    }
+
+    func processGone(_ peer: NodeID) {
+        node.logger.warning("peer process exited", metadata: ["peer": "\(peer)"])
+        components.membership.onLoop { $0.handle(.exitProof(peer)) }
+    }
+
+    func peerEvent(_ event: PeerEvent) {
+        switch event {
+        case .accepted: node.logger.debug("peer connection event", metadata: ["event": "\(event)"])
+        case .acceptedEnded(let peer, let reason):
+            node.logger.debug("peer connection event", metadata: ["event": "\(event)"])
+            if reason == .lost { node.reportCrashSuspects(of: peer, isLost: true, isInbound: true) }
+        case .dialFailed(let peer, let reason):
+            node.missingLinks.recordLinkDown(to: peer.id.name, reason, at: node.now)
+            node.logger.warning(
+                "cannot connect to a peer",
+                metadata: ["peer": "\(peer.id)", "address": "\(peer.address)", "reason": "\(reason.explanation)"])
+        case .rejected(let address, let reason):
+            if reason == .overCapacity { node.unauthenticatedPeers.recordRejectedConnection(at: node.now) }
+            node.ignore(
+                "rejected a peer connection from \(address): \(reason.explanation)", at: .link,
+                "the connection was closed",
+                raisesWarning: false)
+        case .acceptFailed(let reason):
+            node.ignore(
+                "cannot accept peer connections: \(reason)", at: .link, "other nodes cannot connect to this node")
+        }
+    }
+}
+
+extension Limits {
+    /// The log tells of refused strangers once in so long.
+    fileprivate static let rejectionLogInterval = Duration.seconds(60)
+}

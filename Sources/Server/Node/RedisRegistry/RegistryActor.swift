@@ -1,0 +1,236 @@
+import ApusEventLoop
+import ApusPrimitives
+import ApusRegistry
+
+/// The node's side of the registry: says that the node is there, and finds others. `Founding` and `OutcomeWriter` work for it.
+actor RegistryActor {
+    nonisolated let node: NodeContext
+    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
+
+    private var cluster: ClusterID?
+    /// What the registry has refused last, by the kind of write; one that it takes again is no more among them.
+    private var rejections: [Write: RegistryError] = [:]  // Bound: kinds of writes.
+    private var isStarted = false
+    private var isStopped = false
+    private var timer: (any ScheduledAction)?
+    private let bootstrap: ClusterBootstrap
+    nonisolated let outcomes: OutcomeWriter
+    /// Why the registry cannot be reached; nil: it can, or has not been tried.
+    private var outage: String?
+    /// The registry says that its cluster is another one.
+    private var otherCluster: ClusterID?
+
+    init(_ node: NodeContext, candidate: ClusterID) {
+        self.node = node
+        bootstrap = ClusterBootstrap(node, candidate: candidate)
+        outcomes = OutcomeWriter(node)
+    }
+
+    /// Nothing waits for the registry, or it could not be written now. Nobody waits for results that cannot be had.
+    var isIdle: Bool {
+        outcomes.writesInFlight == 0 && (!outcomes.hasMore || !node.registry.isConnected || rejections[.result] != nil)
+    }
+
+    /// Whether the registry does what it is for: one that refuses writes is of no more use than one that is away.
+    var isConnected: Bool? {
+        node.registry.storesResults ? node.registry.isConnected && rejections.isEmpty : nil
+    }
+
+    /// Why it is not, in the registry's own words.
+    var problem: String? { outage ?? Write.allCases.lazy.compactMap { self.rejections[$0] }.first?.description }
+
+    /// What keeps a node without a cluster from finding one by the registry; nil: nothing is known.
+    var discoveryBlocker: String? {
+        problem.map { "Redis is unavailable (\($0))" }
+            ?? (bootstrap.hasLoggedAwaitedCluster
+                ? "Redis lists an existing cluster, but none of its nodes responds; start those nodes" : nil)
+            ?? (node.registry.storesResults ? nil : node.seedBlocker)
+    }
+
+    /// What is wrong with a registry that is there; see also `Registry.caution`.
+    var warning: String? {
+        otherCluster.map {
+            "Redis is registered to a different cluster with the same name (\($0)), so new nodes join that cluster; "
+                + "stop its nodes, then delete the Redis key apus:\(node.configuration.cluster):uuid"
+        } ?? node.registry.warning
+    }
+
+    func start() {
+        isStarted = true
+        node.registry.start { [self] event in onLoop { $0.handleRegistryEvent(event) } }
+        runMaintenance()
+    }
+
+    func stop() {
+        isStopped = true
+        outcomes.stop()
+        timer?.cancel()
+        // A node that failed during startup never registered, and neither does a node without Redis.
+        guard isStarted else { return }
+        node.registry.unregister(node.identity) { [node] result in
+            if case .failure(.unsupported) = result { return }
+            guard case .failure(let error) = result, error != .stopped else { return }
+            node.ignore(
+                "\(error)", at: .registry, "other nodes will try to contact this node until its Redis entry expires")
+        }
+    }
+
+    private func handleRegistryEvent(_ event: RegistryEvent) {
+        node.views.handleRegistryEvent(event)
+        switch event {
+        case .connected(let isFresh):
+            bootstrap.handleRegistryConnected()
+            outage = nil
+            rejections = [:]
+            node.logger.info("connected to Redis", metadata: ["fresh": "\(isFresh)"])
+            if let cluster { confirmCluster(cluster) } else { fetchClusterID() }
+            registerNode()
+            if isFresh { node.components.queue.onLoop { $0.rewriteOutcomes() } }
+            outcomes.writeQueued()
+        case .emptied:
+            node.logger.warning("Redis lost its data; rewriting the results that this node still holds")
+            if let cluster { confirmCluster(cluster) }
+            registerNode()
+            node.components.queue.onLoop { $0.rewriteOutcomes() }
+        case .disconnected(let error):
+            outage = "\(error)"
+            node.logger.warning("disconnected from Redis", metadata: ["reason": "\(error)"])
+        }
+    }
+
+    // MARK: Discovery
+
+    private func fetchClusterID() {
+        node.registry.clusterID { [node] result in
+            let cluster =
+                node.valueOrLog(
+                    result, at: .registry,
+                    "this node looks for its cluster through the seed addresses only, without Redis") ?? nil
+            node.components.membership.onLoop { $0.handleRegistryClusterID(cluster) }
+        }
+    }
+
+    private func runMaintenance() {
+        guard !isStopped else { return }
+        if otherCluster != nil, let cluster { confirmCluster(cluster) }
+        registerNode()
+        discoverMembers()
+        bootstrap.bootstrapIfNeeded()
+        bootstrap.logAwaitedCluster()
+        outcomes.retryDeferred()
+        timer = node.scheduler.schedule(after: cluster == nil ? .milliseconds(250) : Limits.registryInterval) {
+            [self] in
+            onLoop { $0.runMaintenance() }
+        }
+    }
+
+    private func registerNode() {
+        guard node.registry.isConnected else { return }
+        let identity = node.identity
+        let member = RegisteredMember(
+            cluster: cluster, name: identity.name, generation: identity.generation, gossip: node.profile.gossip,
+            peer: node.profile.peer, http: node.profile.http)
+        node.registry.register(member, ttl: Limits.registryInterval * 4) { [self] result in
+            onLoop { $0.recordWriteResult(.member, result.map { _ in true }) }
+        }
+    }
+
+    /// Takes note of what the registry refuses. Each write is repeated.
+    func recordWriteResult(_ write: Write, _ result: Result<Bool, RegistryError>) {
+        switch result {
+        case .success: rejections[write] = nil
+        case .failure(let error):
+            if case .refused = error { rejections[write] = error }
+            // `status` says that the registry is not connected.
+            node.ignore("\(error)", at: .registry, write.effect, raisesWarning: false)
+        }
+    }
+
+    private func discoverMembers() {
+        guard node.registry.isConnected else { return }
+        node.registry.members { [self] result in onLoop { $0.handleMemberListing(result) } }
+    }
+
+    private func handleMemberListing(_ result: Result<MemberListing, RegistryError>) {
+        switch result {
+        case .success(let listing):
+            if let error = listing.cleanupError {
+                node.ignore(
+                    "\(error)", at: .registry,
+                    "the addresses of removed nodes cannot be deleted from Redis, and will accumulate there")
+            }
+            if let other = listing.members.first(where: { $0.name != node.name && $0.cluster != nil }) {
+                bootstrap.recordExistingCluster(other.cluster)
+            }
+            let seeds = listing.members.filter { $0.name != node.name }.map(\.gossip)
+            if !seeds.isEmpty { node.components.membership.onLoop { $0.handle(.join(seeds: seeds)) } }
+        case .failure(let error):
+            node.ignore("\(error)", at: .registry, "node discovery will be retried", raisesWarning: false)
+        }
+    }
+
+    // MARK: The cluster
+
+    /// A view of this cluster was installed.
+    func handleClusterJoined(_ cluster: ClusterID) {
+        self.cluster = cluster
+        outcomes.cluster = cluster
+        bootstrap.handleClusterJoined()
+        confirmCluster(cluster)
+        registerNode()
+    }
+
+    private func confirmCluster(_ cluster: ClusterID) {
+        guard node.registry.isConnected else { return }
+        node.registry.confirmCluster(cluster) { [self] result in
+            onLoop { link in
+                link.recordWriteResult(.cluster, result.map { _ in true })
+                guard case .success(let other) = result else { return }  // Dropped: it was told.
+                let hasChanged = link.otherCluster != other
+                link.otherCluster = other == cluster ? nil : other
+                if other != cluster, hasChanged {
+                    link.node.logger.error(
+                        "Redis is registered to a different cluster with the same name",
+                        metadata: ["ours": "\(cluster)", "theirs": "\(other)"])
+                    let isAlone = link.node.view?.members.count == 1
+                    if isAlone, cluster == link.bootstrap.candidate {
+                        link.node.components.node.requestStop(
+                            "this node bootstrapped a new cluster, but one with the same name already exists (\(other)); delete this node's "
+                                + "data directory and restart it to join the existing cluster")
+                    }
+                }
+            }
+        }
+    }
+
+    // MARK: Outcomes
+
+    /// The document of a task that no ledger holds any more.
+    func readResult(_ id: TaskID) async -> Result<[UInt8]?, RegistryError> {
+        guard node.registry.storesResults else { return .success(nil) }
+        guard node.registry.isConnected else { return .failure(.unavailable("not connected to Redis")) }
+        return await withCheckedContinuation { continuation in
+            node.registry.readResult(id) { continuation.resume(returning: $0) }
+        }
+    }
+}
+
+extension RegistryActor {
+    /// What is written into the registry.
+    enum Write: CaseIterable {
+        case member, cluster, result
+
+        var effect: String {
+            switch self {
+            case .member: "new nodes cannot discover this node through Redis"
+            case .cluster: "new nodes may not discover the cluster through Redis"
+            case .result: "results stay on the nodes until Redis accepts them"
+            }
+        }
+    }
+}
+
+extension Limits {
+    /// How often a node says that it is there, and looks who else is.
+    static let registryInterval = Duration.seconds(3)
+}

@@ -1,0 +1,257 @@
+import ApusJournal
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// What came of asking those who keep a result.
+enum LoadedResult: Sendable {
+    case available([UInt8])
+    /// Somebody who keeps it cannot be asked now.
+    case unreachable
+    /// None of them has it any more: their disks were lost, or have damaged it, or they are no members for long.
+    case lost
+}
+
+/// Results that are too large for a ledger: keeping them at several nodes, and getting them from there.
+extension NodeService {
+    /// Has a result kept by as many nodes as there are to be copies of a task: by this one, by those that hold the task, then
+    /// by others. By fewer if there are no more with room; nil if there is none.
+    func storeLargeResult(_ bytes: [UInt8], of attempt: AttemptID) async -> DetachedResult? {
+        let id = ResultID(task: attempt.id, token: attempt.token)
+        let (alive, copies) = await components.queue.resultPlacement
+        let ledger = node.view?.ledger(attempt.ledger)
+        let preferred = [node.name] + (ledger.map { [$0.primary.name] + $0.backups.map(\.name) } ?? [])
+        func rank(_ holder: StoreHolder) -> Int { preferred.firstIndex(of: holder.name) ?? preferred.count }
+        var holders: [StoreHolder] = []
+        for holder in alive.sorted(by: { (rank($0), $0) < (rank($1), $1) }) where holders.count < copies {
+            if await sendResult(bytes, id, to: holder) { holders.append(holder) }
+        }
+        guard !holders.isEmpty else { return nil }
+        return DetachedResult(
+            byteCount: UInt32(clamping: bytes.count), checksum: CRC32C.checksum(of: bytes), holders: holders.sorted())
+    }
+
+    /// True when the node has it on its disk.
+    private func sendResult(_ bytes: [UInt8], _ id: ResultID, to holder: StoreHolder) async -> Bool {
+        if holder.name == node.name {
+            return await node.awaitOnLoop { [node] done in node.results.store(bytes, as: id, completion: done) }
+        }
+        var offset = 0
+        while offset < bytes.count {
+            let part = Array(bytes[offset..<min(offset + Limits.resultPartBytes, bytes.count)])
+            let request = StoreResultRequest(
+                id: id, byteCount: UInt32(clamping: bytes.count), offset: UInt32(clamping: offset), part: part)
+            guard
+                case .success(true) = await node.call(
+                    .storeResult, request, at: holder.name, within: Limits.resultPartTimeout)
+            else { return false }
+            offset += part.count
+        }
+        return true
+    }
+
+    /// From whichever of its holders can be asked. If some have it no more, or a damaged copy, its owner is told.
+    func loadLargeResult(_ id: ResultID, _ result: DetachedResult) async -> LoadedResult {
+        let (loaded, hasBadReplica) = await fetchFromHolders(id, result)
+        if hasBadReplica { await reportBadReplica(id) }
+        return loaded
+    }
+
+    private func fetchFromHolders(
+        _ id: ResultID, _ result: DetachedResult
+    ) async -> (result: LoadedResult, isDoubtful: Bool) {
+        await components.results.beginLoad(on: node.loop)
+        var loaded: [UInt8]?
+        var isAnyHolderUnreachable = false
+        var hasBadReplica = false
+        // From this node's own disk first.
+        for holder in result.holders.sorted(by: { $0.name == node.name && $1.name != node.name }) where loaded == nil {
+            switch await fetchResult(id, Int(result.byteCount), from: holder) {
+            case .available(let bytes) where CRC32C.checksum(of: bytes) == result.checksum: loaded = bytes
+            case .available:
+                node.logger.error(
+                    "a stored result is corrupt", metadata: ["task": "\(id.task)", "at": "\(holder.name)"])
+                hasBadReplica = true
+            case .lost: hasBadReplica = true
+            case .unreachable:
+                if await node.loop.run({ !node.results.isGone(holder) }) { isAnyHolderUnreachable = true }
+            }
+        }
+        await node.loop.run { node.results.endLoad() }
+        if let loaded { return (.available(loaded), hasBadReplica) }
+        return (isAnyHolderUnreachable ? .unreachable : .lost, hasBadReplica)
+    }
+
+    private func fetchResult(_ id: ResultID, _ byteCount: Int, from holder: StoreHolder) async -> LoadedResult {
+        var bytes: [UInt8] = []
+        while bytes.count < byteCount {
+            let request = FetchResultRequest(id: id, offset: UInt32(clamping: bytes.count))
+            switch await node.call(.readResult, request, at: holder.name, within: Limits.resultPartTimeout) {
+            case .success(let part?):
+                guard !part.isEmpty, bytes.count + part.count <= byteCount else { return .lost }
+                if bytes.isEmpty { bytes.reserveCapacity(byteCount) }
+                bytes += part
+            case .success(nil): return .lost
+            case .failure: return .unreachable
+            }
+        }
+        return .available(bytes)
+    }
+
+    /// As clients see the task: with its result, wherever that is kept. Without it nothing is told, as long as it may come back: a
+    /// program would take the lack of one for a result.
+    func attachingResult(_ lookup: TaskLookup, _ hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup {
+        guard case .found(var task) = lookup, let detached = task.detached, let token = task.finalToken else {
+            return lookup
+        }
+        guard await hasCapacity(Int(detached.byteCount)) else {
+            return .unavailable(
+                "\(node.name) cannot buffer this large result until slow clients have read their responses; try again")
+        }
+        switch await loadLargeResult(ResultID(task: task.id, token: token), detached) {
+        case .available(let bytes): task.result = bytes
+        case .unreachable:
+            let holders = detached.holders.map(\.name.rawValue).joined(separator: ", ")
+            return .unavailable(
+                "task \(task.id) completed, but no node that stores its \(detached.byteCount)-byte result is reachable "
+                    + "(\(holders)); try again")
+        case .lost: task.markResultLost()
+        }
+        return .found(task)
+    }
+
+    /// Gives a result to others in place of those who kept it and are gone.
+    ///
+    /// - Parameter without: holders whose copies are of no use. One that has lost its copy may get another.
+    /// - Returns: who keeps it now; nil: nobody who has it can be asked, or nobody takes it.
+    func repairResult(
+        _ id: ResultID, _ result: DetachedResult, among members: ResultHolders, copies: Int,
+        without: [StoreHolder: CopyState] = [:]
+    ) async -> [StoreHolder]? {
+        guard case .available(let bytes) = await fetchFromHolders(id, result).result else { return nil }
+        var holders = result.holders.filter { members.contains($0) && without[$0] == nil }
+        let before = holders.count
+        let candidates = members.alive.filter { !holders.contains($0) && without[$0] != .unreadable }
+        for holder in candidates where holders.count < copies {
+            if await sendResult(bytes, id, to: holder) { holders.append(holder) }
+        }
+        return holders.count > before ? holders.sorted() : nil
+    }
+
+    /// Has those who keep a result read it.
+    ///
+    /// - Returns: those whose copies are of no use. Of one that does not answer nothing is known.
+    func verifyResultReplicas(
+        _ id: ResultID, _ result: DetachedResult, among members: ResultHolders
+    ) async -> [StoreHolder: CopyState] {
+        var found: [StoreHolder: CopyState] = [:]
+        let request = ScrubResultRequest(id: id, byteCount: result.byteCount, checksum: result.checksum)
+        for holder in result.holders where members.alive.contains(holder) {
+            let response = await node.call(.scrubResult, request, at: holder.name, within: Limits.scrubTimeout)
+            if case .success(let state) = response, state != .intact { found[holder] = state }
+        }
+        return found
+    }
+
+    /// Tells the owners of the ledgers that the id hints at. If it is in another one by now, the next pass will find it.
+    private func reportBadReplica(_ id: ResultID) async {
+        guard let view = node.view else { return }
+        let owners = view.ledgers.filter { TaskID.tag(of: $0.id) == id.task.ledgerTag }.map(\.primary.name)
+        node.scheduler.execute { [node] in
+            for owner in Set(owners).sorted().compactMap(node.nodeID) { node.notify(.reportBadReplica, id, to: owner) }
+        }
+    }
+
+    /// What the owners of tasks say of results that this node keeps. Nothing of those that somebody may know who cannot be
+    /// asked.
+    ///
+    /// First the owners of the ledgers that their ids hint at; then, for those that are not there, everybody.
+    func resultNeeds(of ids: [ResultID]) async -> [ResultID: ResultNeed] {
+        guard let view = node.view else { return [:] }
+        var byOwner: [NodeName: [ResultID]] = [:]
+        for id in ids {
+            let hinted = view.ledgers.filter { TaskID.tag(of: $0.id) == id.task.ledgerTag }
+            for name in Set(hinted.map(\.primary.name)).sorted() { byOwner[name, default: []].append(id) }
+        }
+        var found: [ResultID: ResultNeed] = [:]
+        for (name, requested) in byOwner.sorted(by: { $0.key < $1.key }) {
+            for (id, need) in zip(requested, await fetchResultNeeds(of: requested, from: name) ?? [])
+            where need != .unknown {
+                found[id] = need
+            }
+        }
+        let remainder = ids.filter { found[$0] == nil }
+        // Of a ledger that nobody serves nothing is known.
+        guard !remainder.isEmpty, view.ledgers.allSatisfy({ isAvailable($0, view) }) else { return found }
+        var allOwnersResponded = true
+        for name in Set(view.ledgers.map(\.primary.name)).sorted() {
+            guard let responses = await fetchResultNeeds(of: remainder, from: name) else {
+                allOwnersResponded = false
+                continue
+            }
+            for (id, need) in zip(remainder, responses) where need != .unknown { found[id] = need }
+        }
+        if allOwnersResponded { for id in remainder where found[id] == nil { found[id] = .unknown } }
+        return found
+    }
+
+    private func fetchResultNeeds(of ids: [ResultID], from name: NodeName) async -> [ResultNeed]? {
+        let me = StoreHolder(name: node.name, store: node.profile.store)
+        guard
+            case .success(let needs) = await node.call(
+                .resultNeeds, ResultNeedsRequest(holder: me, ids: ids), at: name, within: .seconds(2)),
+            needs.count == ids.count
+        else { return nil }
+        return needs
+    }
+}
+
+extension TaskSnapshot {
+    /// Here, or kept elsewhere.
+    var inlineOrDetachedResult: TaskResult? { result.map { .inline($0) } ?? detached.map { .detached($0) } }
+
+    /// Nobody has its large result any more.
+    mutating func markResultLost() {
+        guard let bytes = detached?.byteCount else { return }
+        detached?.holders = []
+        failure = TaskFailure(
+            type: "result_lost",
+            message:
+                "the task completed, but every disk that stored its \(bytes)-byte result was lost; submit the task "
+                + "again if you need the result", isRetryable: false)
+    }
+}
+
+extension OwnedQueue {
+    /// Nil: there is no view.
+    var resultHolders: ResultHolders? {
+        view.map { view in
+            let members = replicaCandidates(in: view)
+            return ResultHolders(alive: members.alive.sorted(), suspect: members.suspect.sorted())
+        }
+    }
+
+    var desiredReplicaCount: Int { max(1, Int(view?.settings.copies ?? 1)) }
+
+    /// Who may keep a result, and how many are to.
+    var resultPlacement: (alive: [StoreHolder], copies: Int) {
+        let me = StoreHolder(name: node.name, store: node.profile.store)
+        let alive = resultHolders?.alive ?? []
+        // Rather here than nowhere.
+        return (alive.isEmpty ? [me] : alive, desiredReplicaCount)
+    }
+
+    /// What this node, as their owner, says of results that somebody keeps.
+    func resultNeeds(of ids: [ResultID], storedBy holder: StoreHolder) -> [ResultNeed] {
+        guard isAuthoritative else { return ids.map { _ in .needed } }
+        let repairing = node.results.repairing
+        return ids.map { repairing.contains($0) ? .needed : owner.resultNeed(of: $0, by: holder) }
+    }
+}
+
+extension Limits {
+    /// One part of a result, there or back: the last one is synced.
+    static let resultPartTimeout = Duration.seconds(5)
+}

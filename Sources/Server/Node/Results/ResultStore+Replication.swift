@@ -1,0 +1,49 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+
+/// Results of this node's tasks that lack copies, and those who have kept them and are gone.
+extension ResultStore {
+    /// What a person should know, above all before another node goes.
+    func replicationWarnings() -> [String] {
+        var warnings: [String] = []
+        if underReplicatedCount > 0 {
+            warnings.append(
+                "\(node.name) is re-replicating \(MessageText.count(underReplicatedCount, "large result")); do not remove another node "
+                    + "until this finishes")
+        }
+        let awaited = stranded.holders.filter { !isGone($0) }.map(\.name.rawValue).sorted()
+        if !awaited.isEmpty {
+            warnings.append(
+                "\(node.name) has \(MessageText.count(stranded.count, "large result")) stored only on nodes that are down (\(awaited.joined(separator: ", "))); restart "
+                    + "those nodes with their data directories within \(Limits.resultHolderTimeout.components.seconds / 60) minutes, or the "
+                    + "results are considered lost")
+        }
+        return warnings
+    }
+
+    func install(_ view: View, after previous: View?) {
+        if absences.count >= Limits.members { absences = [:] }
+        for member in previous?.members ?? [] where view.member(member.id.name)?.replica != member.replica {
+            absences[member.replica] = node.now
+        }
+    }
+
+    /// Whether somebody who does not answer will not do so any more: no view has listed this store for long.
+    func isGone(_ holder: StoreHolder) -> Bool {
+        let (view, isAuthoritative) = node.components.queue.onLoop { ($0.view, $0.isAuthoritative) }
+        guard let view, isAuthoritative, view.member(holder.name)?.replica != holder else {
+            absences[holder] = nil
+            return false
+        }
+        let since = absences[holder] ?? node.now
+        absences[holder] = since
+        return node.now - since > Limits.resultHolderTimeout
+    }
+}
+
+extension Limits {
+    /// Who keeps a result, and is no member for so long, is taken for lost.
+    fileprivate static let resultHolderTimeout = Duration.seconds(600)
+}

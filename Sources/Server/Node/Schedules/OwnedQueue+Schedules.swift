@@ -1,0 +1,157 @@
+import ApusEventLoop
+import ApusPrimitives
+import ApusSchedules
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// The schedules whose home this node is: the primary of the ledger that has the shard of their tasks' ordering key.
+///
+/// `Timetable` says which time is to be decided next; `TaskOwner.fire` decides, as an entry of that ledger. They fire by this
+/// node's wall clock: an alarm comes when the next is due, and at least every `Limits.scheduleAlarm`, since that clock may be
+/// set.
+extension OwnedQueue {
+    func installSchedules(of view: View) {
+        let me = StoreHolder(name: node.name, store: node.profile.store)
+        var plans: [Timetable.Plan] = []
+        if view.member(node.identity) != nil {
+            for schedule in view.settings.schedules {
+                guard let ledger = view.home(ofSchedule: schedule.name), ledger.primary == me else { continue }
+                plans.append(
+                    Timetable.Plan(
+                        name: schedule.name, version: schedule.version, term: ledger.term.rawValue,
+                        since: schedule.since, catchUp: schedule.catchUp, isPaused: schedule.isPaused))
+            }
+        }
+        var zones: [String: TimeZoneRules] = [:]
+        timetable.install(plans, at: node.timestamp) { plan throws(ScheduleError) in
+            guard let schedule = view.settings.schedule(plan.name), let home = view.home(ofSchedule: plan.name) else {
+                throw ScheduleError("the schedule does not exist")
+            }
+            return (
+                try ScheduleTiming(schedule, zones: &zones),
+                owner.lastFiring(of: plan.name, version: plan.version, in: home.id)
+            )
+        }
+        setScheduleAlarm()
+    }
+
+    private func setScheduleAlarm() {
+        guard let at = timetable.nextEvaluation else { return scheduleAlarm.cancel() }
+        let remaining = Duration.milliseconds(at.milliseconds - node.timestamp.milliseconds)
+        let wait = min(max(remaining, .microseconds(100)), Limits.scheduleAlarm)
+        scheduleAlarm.set(for: at, after: wait) { [self] in onLoop { $0.fireDueSchedules() } }
+    }
+
+    private func fireDueSchedules() {
+        let now = node.timestamp
+        // The others in a turn of their own.
+        for _ in 0..<Limits.firingsPerTurn {
+            guard let due = timetable.nextDue(at: now) else { break }
+            if let problem = fireSchedule(due) {
+                timetable.scheduleRetry(due, problem, at: now)
+            } else {
+                timetable.markDecided(due)
+            }
+        }
+        logMissedFirings()
+        scheduleTurn()
+        setScheduleAlarm()
+    }
+
+    private func logMissedFirings() {
+        for missed in timetable.takeMissed() {
+            node.logger.warning(
+                "a schedule missed runs",
+                metadata: [
+                    "schedule": "\(missed.name)", "times": "\(missed.times.map(\.rfc3339).joined(separator: ", "))",
+                    "reason": "\(missed.reason ?? "no node was available to start them")",
+                ])
+        }
+    }
+
+    /// What a person should know: whose last firing was missed. The next one that fires ends it.
+    var scheduleWarnings: [String] {
+        let late = timetable.late
+        guard let first = late.first, let time = first.times.last else { return [] }
+        let others =
+            late.count == 1 ? "" : " (\(MessageText.count(late.count - 1, "other schedule")) also missed a run)"
+        return [
+            "schedule \(first.name) missed its run at \(time.rfc3339), because "
+                + "\(first.reason ?? "no node was available to start it")\(others); submit the task manually if you need it, "
+                + "and set \"catch_up\": \"one\" to make up missed runs automatically"
+        ]
+    }
+
+    /// Returns what is in the way; nil: it is decided.
+    private func fireSchedule(_ due: Timetable.Due) -> String? {
+        guard let view, let schedule = view.settings.schedule(due.name), let home = view.home(ofSchedule: due.name)
+        else { return "the schedule no longer exists" }
+        guard !isDraining else { return "\(node.name) is draining" }
+        guard !owner.isPaused else { return "\(node.name) cannot accept tasks without a quorum" }
+        guard !node.ledgerWriter.isFull else { return "the disk of \(node.name) is full" }
+        guard !node.ledgerWriter.isCongested else { return "the disk of \(node.name) is too slow" }
+        var spec: TaskSpec
+        do throws(WireError) { spec = try TaskSpec(encoded: schedule.task) } catch {
+            return "the schedule's task cannot be decoded: \(error)"
+        }
+        view.settings.queue(spec.queue).applyDefaults(schedule.inherited, to: &spec)
+        let jitter = DueFirings.jitter(
+            of: due.time, schedule: due.name, version: due.version, upTo: UInt64(schedule.jitter))
+        // Of what is late only what is left.
+        let late = UInt64(max(0, node.timestamp.milliseconds - due.time.milliseconds))
+        spec = spec.task(
+            of: Firing(schedule: due.name, version: due.version, time: due.time),
+            delay: jitter > late ? jitter - late : 0)
+        spec.idempotency?.window = node.configuration.firingKeyRetention
+        guard let id = owner.makeIDs(for: home.id, count: 1, microseconds: node.scheduler.microsecondsSince1970).first
+        else {
+            return "a task ID could not be generated"
+        }
+        let number = commits.nextRequestNumber()
+        do throws(KeyedRejection) {
+            let decision = try owner.fire(
+                spec, id: id, overlap: schedule.overlap, home: home.id, request: number, at: node.now,
+                timestamp: node.timestamp, into: &effects)
+            switch decision {
+            case .decided(let outcome):
+                whenCommitted(number) { isCommitted in
+                    guard isCommitted else { return }
+                    self.timetable.recordFiring(FiringRecord(time: due.time, outcome: outcome), for: due)
+                }
+                return nil
+            case .queueFull: return "queue \(spec.queue) is full"
+            }
+        } catch {
+            switch error {
+            case .notHome: return "\(node.name) does not currently own the schedule"
+            case .moving: return "the schedule is moving to another node"
+            case .full: return "\(node.name) has no capacity for more tasks"
+            case .keysFull: return "\(node.name) has no capacity for more idempotency keys"
+            }
+        }
+    }
+
+    /// Of one schedule, or of all whose home this is.
+    func scheduleStatuses(_ name: String?) -> [ScheduleStatus] {
+        timetable.states(of: name).map {
+            ScheduleStatus(name: $0.name, version: $0.version, recent: $0.recent, problem: $0.problem)
+        }
+    }
+}
+
+extension View {
+    /// The ledger whose primary decides about a schedule's firings.
+    func home(ofSchedule name: String) -> LedgerAssignment? {
+        let shard = KeyShard(of: TaskSpec.scheduleOrderingKey(for: name), in: .ordering)
+        return ledger(shards[Int(shard.rawValue)])
+    }
+}
+
+extension Limits {
+    /// How late it may be noticed that the wall clock was set.
+    static let scheduleAlarm = Duration.seconds(10)
+    /// Firings that one turn of the loop decides.
+    static let firingsPerTurn = 256
+}

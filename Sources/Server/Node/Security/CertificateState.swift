@@ -1,0 +1,44 @@
+public import ApusPrimitives
+public import ApusSecurity
+
+/// How it stands with the certificate that a node shows to its clients.
+public struct CertificateState: Sendable {
+    /// The node's own certificate, followed by its intermediate certificates.
+    private let chain: [CertificateValidity]
+    /// Why what is in the files now was not taken.
+    private let rejection: String?
+
+    public init(_ certificate: ServerCertificate, rejection: String? = nil) {
+        chain = certificate.chain
+        self.rejection = rejection
+    }
+
+    /// When the first certificate of the chain expires.
+    public var expiresAt: Timestamp { chain.reduce(chain[0].notAfter) { min($0, $1.notAfter) } }
+
+    func warnings(for node: NodeName, at now: Timestamp) -> [String] {
+        let renew = "replace the files given by --http-certificate and --http-certificate-key"
+        let dates = chain.enumerated().map { index, certificate -> String? in
+            let (begins, ends) = (certificate.notBefore, certificate.notAfter)
+            let name =
+                "the \(index == 0 ? "TLS certificate" : "intermediate certificate \(certificate.subject)") of \(node)"
+            if now >= ends { return "\(name) expired at \(ends.rfc3339), so clients reject it; \(renew)" }
+            if now < begins {
+                return "\(name) is not valid until \(begins.rfc3339), so clients reject it; check the system clock"
+            }
+            // An intermediate certificate that outlasts the node's own is replaced along with it.
+            guard index == 0 || ends < chain[0].notAfter else { return nil }
+            // Programs that renew do it when a third is left, also of certificates that last for a day.
+            let warning =
+                index == 0 ? min(Limits.certificateWarningPeriod, (ends - begins) / 4) : Limits.certificateWarningPeriod
+            return ends - now <= warning ? "\(name) expires at \(ends.rfc3339); \(renew)" : nil
+        }
+        return (dates + [rejection.map { "\(node) is still using its previous TLS certificate: \($0)" }]).compactMap(
+            \.self)
+    }
+}
+
+extension Limits {
+    /// How long before the end of a certificate it is told of.
+    fileprivate static let certificateWarningPeriod = Duration.seconds(21 * 86_400)
+}

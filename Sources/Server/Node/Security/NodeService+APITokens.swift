@@ -1,0 +1,72 @@
+import ApusPrimitives
+import ApusService
+import ApusViews
+import ApusWire
+import Synchronization
+
+/// What the HTTP server needs to check tokens. They are a part of the settings, and change as those do.
+extension NodeService {
+    var tokenRules: TokenRules? { node.tokenRules }
+
+    var hasLatestSettings: Bool { node.permit.isOpen(for: node.permit.pass, at: node.scheduler.boottime) }
+
+    func upgradeBlockerForTokens() async -> UpgradeBlocker? {
+        guard let view = node.view, !view.settings.usesTokens else { return nil }
+        return await upgradeBlocker(for: Limits.tokensFeatureLevel, in: view)
+    }
+
+    func recordUnauthenticatedRequest(from host: String) { node.tokenless.recordRequest(host, at: node.now) }
+
+    func unauthenticatedClients() async -> UnauthenticatedClientReport {
+        let (responses, missing) = await node.callPeers(.unauthenticatedHosts, (), within: Limits.statusTimeout)
+        let hosts = Set(responses.values.joined()).union(node.tokenless.hosts(at: node.now))
+        return UnauthenticatedClientReport(hosts: hosts.sorted(), missing: missing)
+    }
+}
+
+/// The hosts that have asked this node without a token in the last hour. For any thread.
+final class UnauthenticatedHosts: Sendable {
+    private let seen = Mutex(
+        Table<String, Instant>(
+            "hosts_without_token", limit: Limits.unauthenticatedHosts, age: .seconds(3600), whenFull: .dropOldest))
+
+    func recordRequest(_ host: String, at now: Instant) {
+        seen.withLock { seen in
+            // Most requests only look: setting an entry costs more.
+            if let last = seen.value(of: host, at: now), now - last < .seconds(10) { return }
+            seen.set(host, to: now, at: now)
+        }
+    }
+
+    func hosts(at now: Instant) -> [String] { seen.withLock { $0.unexpiredEntries(at: now).map(\.key) } }
+    func tableStats(at now: Instant) -> TableStats { seen.withLock { $0.stats(at: now) } }
+}
+
+extension Call {
+    static var unauthenticatedHosts: Call<Void, [String]> {
+        let host = Codec<String>({ $0.writeString($1) }, { try $0.readString(upTo: 255, "host") })
+        let hosts = Codec<[String]>.array(of: host, upTo: Limits.unauthenticatedHosts, "hosts")
+        return .init(.tokenless, from: .members, .none, hosts, in: \.fence) { fence, _, _ in
+            fence.node.tokenless.hosts(at: fence.node.now)
+        }
+    }
+}
+
+extension OwnedQueue {
+    /// Tokens whose end is near. One that was made for a short time is meant to end.
+    var expiringTokenWarnings: [String] {
+        let now = node.timestamp
+        return (view?.settings.tokens ?? []).compactMap { token in
+            guard let end = token.expiresAt, now < end, end - now <= Limits.tokenExpiryWarningPeriod,
+                end - token.createdAt > Limits.tokenExpiryWarningPeriod
+            else { return nil }
+            return
+                "API token \(token.name) expires at \(end.rfc3339); give its clients a new token, then revoke the old one"
+        }
+    }
+}
+
+extension Limits {
+    fileprivate static let unauthenticatedHosts = 1000
+    fileprivate static let tokenExpiryWarningPeriod = Duration.seconds(14 * 86_400)
+}

@@ -1,0 +1,118 @@
+import ApusMembership
+import ApusPrimitives
+import ApusSecurity
+import ApusService
+import ApusViews
+import ApusWire
+
+// What people are told of the cluster key.
+
+extension Call {
+    /// The ids of the keys in a node's file.
+    static var keys: Call<Void, [UInt64]> {
+        .init(.keys, from: .members, .none, .array(of: .number, upTo: KeyRing.capacity, "keys"), in: \.views) {
+            views, _, _ in (views.node.authenticator.policy.ring?.ids ?? []).map { UInt64($0.rawValue) }
+        }
+    }
+}
+
+extension NodeService {
+    func clusterKeyReport() async -> ClusterKeyReport? {
+        guard let view = node.view else { return nil }
+        let responses = await callAllNodes(.keys, (), within: Limits.statusTimeout).responses
+        let members = view.members.map(\.id.name).sorted().map { name in
+            ClusterKeyReport.Member(
+                name: name, keys: responses[name]?.map { KeyID(rawValue: UInt32(truncatingIfNeeded: $0)).description })
+        }
+        var report = ClusterKeyReport(isRequired: view.settings.requiresClusterKey, members: members)
+        // A node that is down has left the view, but needs a valid key to come back.
+        let gone = await components.membership.members.filter {
+            view.member($0.id.name) == nil && !node.isDismissed($0.id)
+        }
+        report.absent = Set(gone.map(\.id.name)).sorted()
+        (report.mismatches, report.openAPINotice) = await node.loop.run { [node] in
+            (
+                node.authenticator.policy.mismatches(at: node.now).map { node.keyMismatchWarning(for: $0) },
+                node.unauthenticatedAPINotice
+            )
+        }
+        return report
+    }
+}
+
+extension NodeContext {
+    /// Whether anybody beyond this machine is let in as a node. On the loop.
+    var acceptsUnauthenticatedPeers: Bool {
+        authenticator.policy.acceptsPlain && !(configuration.peer.isLoopback && configuration.gossip.isLoopback)
+    }
+
+    /// The address at which other machines can use the HTTP API without a token. `TokenGate` enforces the same rule.
+    var unauthenticatedAPIAddress: Address? {
+        guard !configuration.alwaysRequiresTokens, !(tokenRules?.isRequired ?? (configuration.keys != nil)) else {
+            return nil
+        }
+        return [configuration.http, configuration.readOnlyHTTP].compactMap(\.self).first { !$0.isLoopback }
+    }
+
+    var unauthenticatedNotices: [String] { [unauthenticatedPeerNotice, unauthenticatedAPINotice].compactMap(\.self) }
+
+    var unauthenticatedAPINotice: String? {
+        guard let address = unauthenticatedAPIAddress, !configuration.isTrustedNetwork else { return nil }
+        return
+            "the HTTP API at \(address) is unauthenticated, so anyone who can reach it has full access; create tokens "
+            + "with `apus tokens create` and run `apus tokens require`, or set `trusted-network = yes` to "
+            + "silence this warning"
+    }
+
+    /// That the peer port is open, unless somebody has said that the network is trusted. It is no concern: clusters that ran before there were keys
+    /// stay healthy.
+    private var unauthenticatedPeerNotice: String? {
+        guard acceptsUnauthenticatedPeers, !configuration.isTrustedNetwork else { return nil }
+        let remedy =
+            authenticator.policy.ring == nil
+            ? "create a cluster key (`apus key new > cluster-key`), start every node with "
+                + "--cluster-key cluster-key and run `apus key require`"
+            : "run `apus key require` once all nodes have the cluster key"
+        return
+            "the peer port \(profile.peer) is unauthenticated, so anyone who can reach it can join the cluster; \(remedy), "
+            + "or set `trusted-network = yes` to silence this warning"
+    }
+
+    func keyMismatchWarning(for mismatch: PeerAuthPolicy.Mismatch) -> String {
+        func describeKeys(_ ids: [KeyID]) -> String {
+            ids.isEmpty
+                ? "no cluster key"
+                : (ids.count == 1 ? "cluster key " : "cluster keys ")
+                    + ids.map(\.description).joined(separator: " and ")
+        }
+        let own = authenticator.policy.ring?.ids ?? []
+        let remedy =
+            view == nil && mismatch.keys.isEmpty
+            ? "to join a cluster that has no key yet, start this node with --trusted-network yes"
+            : "give all nodes the same key file (--cluster-key)"
+        return
+            "\(mismatch.address) has \(describeKeys(mismatch.keys)), but \(name) has \(describeKeys(own)), so they cannot communicate; "
+            + remedy
+    }
+
+    var keyWarnings: [String] {
+        let policy = authenticator.policy
+        var warnings = policy.mismatches(at: now).map { keyMismatchWarning(for: $0) }
+        if let problem = authenticator.fileProblem {
+            warnings.append("\(name) is still using its previous cluster keys, because the key file \(problem)")
+        }
+        if let old = policy.removedKeys.first {
+            let lacking = otherMembers.filter { policy.lacksCurrentKeys($0.address, at: now) }.map(\.name.rawValue)
+            warnings.append(
+                "\(name) still accepts the removed cluster key \(old.key.id) for up to \(PeerAuthPolicy.removedKeyGracePeriod.components.seconds)s, because "
+                    + "the new key is missing on \(lacking.joined(separator: ", ")); give all nodes the same key file (--cluster-key)"
+            )
+        }
+        return warnings
+    }
+}
+
+extension Address {
+    /// Of a numeric address.
+    fileprivate var isLoopback: Bool { host == "::1" || host.hasPrefix("127.") || host == "localhost" }
+}

@@ -1,0 +1,200 @@
+import ApusPeers
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+
+/// Forwards the submissions that this node cannot accept because it is full, is draining or has no permit.
+///
+/// A submission is forwarded once, to the least loaded member that accepts work. If that member does not respond and
+/// may have accepted the task, no other member is tried, and the client gets 504 with the task's ID.
+extension NodeService {
+    /// One hop: the least loaded member that takes work; what it has no room for, the next one. If one does not answer in
+    /// time the tasks may have been accepted there, so nobody else is tried for them. A node whose disk is full says so at
+    /// once, and is not asked again for a moment: it costs no try, nor does one whose share of a queue's length is used up.
+    func forwardSubmission(_ specs: [TaskSpec], after rejection: SubmissionRejection) async -> [SubmissionOutcome] {
+        var outcomes: [SubmissionOutcome] = []
+        for part in specs.parts(within: .forwardRequest, cost: \.cost).map(Array.init) {
+            outcomes += await forwardBatch(part.count, isAtomic: false, after: rejection) { range, _ in
+                Array(part[range])
+            }
+        }
+        return outcomes
+    }
+
+    /// - Parameters:
+    ///   - isWhole: one node takes all or nothing.
+    ///   - make: some of the tasks, under the ids that they are to have there.
+    func forwardBatch(
+        _ count: Int, isAtomic: Bool, after rejection: SubmissionRejection,
+        _ makeSpecs: (Range<Int>, [TaskID]) -> [TaskSpec]
+    ) async -> [SubmissionOutcome] {
+        let deadline = node.now + Limits.ownerRetryTimeout
+        while true {
+            let outcomes = await forwardToLeastLoadedPeers(count, isAtomic: isAtomic, after: rejection, makeSpecs)
+            // While a node hands its ledgers over, the others may be between two views for a moment.
+            guard case .rejected(.unavailable)? = outcomes.first, node.now < deadline, !Task.isCancelled,
+                await components.queue.isHandingOver
+            else { return outcomes }
+            await sleep(Limits.ownerRetryDelay)
+        }
+    }
+
+    private func forwardToLeastLoadedPeers(
+        _ count: Int, isAtomic: Bool, after rejection: SubmissionRejection,
+        _ makeSpecs: (Range<Int>, [TaskID]) -> [TaskSpec]
+    ) async -> [SubmissionOutcome] {
+        var rejection = rejection
+        var outcomes: [SubmissionOutcome] = []
+        var tries = 0
+        for target in await forwardTargets() where tries < Limits.forwardAttempts {
+            if let directory = cachedFullDiskDirectory(of: target.id.name) {
+                rejection = rejection.combined(with: .diskFull([FullDisk(node: target.id.name, directory: directory)]))
+                continue
+            }
+            var portion = outcomes.count..<count
+            var isFirst = true
+            forwarding: while !portion.isEmpty {
+                switch await sendForwardRequest(portion, to: target, makeSpecs) {
+                case .settled(let settled):
+                    outcomes += settled
+                    break forwarding
+                case .full(let fitting, let retryAfter):
+                    rejection = rejection.combined(with: .full(retryAfter: retryAfter))
+                    if isFirst { tries += 1 }
+                    guard isFirst, !isAtomic, fitting > 0, fitting < portion.count else { break forwarding }
+                    // Once: its room may be gone by then.
+                    isFirst = false
+                    portion = portion.prefix(fitting)
+                case .queueFull(let fitting, let queue):
+                    rejection = rejection.combined(with: queueFullRejection(for: queue))
+                    guard isFirst, !isAtomic, fitting > 0, fitting < portion.count else { break forwarding }
+                    isFirst = false
+                    portion = portion.prefix(fitting)
+                case .diskFull(let directory):
+                    fullDisks.withLock { [now = node.now] in _ = $0.set(target.id.name, to: directory, at: now) }
+                    rejection = rejection.combined(
+                        with: .diskFull([FullDisk(node: target.id.name, directory: directory)]))
+                    break forwarding
+                case .unavailable:
+                    tries += 1
+                    break forwarding
+                }
+            }
+            if outcomes.count == count { return outcomes }
+        }
+        return outcomes + (outcomes.count..<count).map { _ in .rejected(rejection) }
+    }
+
+    private enum ForwardOutcome {
+        /// Accepted, or nobody knows.
+        case settled([SubmissionOutcome])
+        case full(fitting: Int, retryAfter: Int)
+        case queueFull(fitting: Int, queue: String)
+        case diskFull(directory: String)
+        case unavailable
+    }
+
+    private func sendForwardRequest(
+        _ range: Range<Int>, to target: Target, _ makeSpecs: (Range<Int>, [TaskID]) -> [TaskSpec]
+    ) async -> ForwardOutcome {
+        let ids = await components.queue.makeIDs(for: target.ledger, count: range.count)
+        let specs = makeSpecs(range, ids)
+        let unconfirmed = ForwardOutcome.settled(ids.map { .rejected(.unconfirmed($0)) })
+        let request = ForwardRequest(ids: ids, specs: specs)
+        switch await node.call(.forward, request, of: target.id, within: .seconds(5)) {
+        case .success(.accepted(let accepted, let holders)) where accepted.count == specs.count:
+            node.meters.forwarded.add(accepted.count)
+            return .settled(zip(accepted, specs).map { .accepted(makeAcceptedTask($0, $1, at: target, holders)) })
+        case .success(.accepted): return unconfirmed
+        case .success(.full(let fitting, let retryAfter)):
+            let bound = 1...UInt32(Limits.retryAfterSeconds)
+            return .full(
+                fitting: Int(fitting), retryAfter: Int(min(max(retryAfter, bound.lowerBound), bound.upperBound)))
+        case .success(.queueFull(let fitting)):
+            let first = specs[min(Int(clamping: fitting), specs.count - 1)]
+            return .queueFull(fitting: Int(fitting), queue: first.queue)
+        case .success(.diskFull(let directory)): return .diskFull(directory: directory)
+        case .success(.unavailable): return .unavailable
+        case .failure(let error):
+            return error.mayHaveArrived ? unconfirmed : .unavailable
+        }
+    }
+
+    // MARK: Full queues
+
+    /// This node takes `room` more tasks of the queue; the others have shares of their own.
+    func submitForwardingOverflow(_ specs: [TaskSpec], localCapacity: Int, in queue: String) async
+        -> [SubmissionOutcome]
+    {
+        var taken = 0
+        let isOverflow = specs.map { spec in
+            guard spec.queue == queue else { return false }
+            taken += 1
+            return taken > localCapacity
+        }
+        let localSpecs = zip(specs, isOverflow).filter { !$0.1 }.map(\.0)
+        let others = zip(specs, isOverflow).filter(\.1).map(\.0)
+        // Somebody else may have taken the room meanwhile: then it is less, and this ends all the same.
+        let localOutcomes = localSpecs.isEmpty ? [] : await validateAndSubmit(localSpecs)
+        return mergeOutcomes(
+            await forwardSubmission(others, after: queueFullRejection(for: queue)), localOutcomes, isFirst: isOverflow)
+    }
+
+    func queueFullRejection(for queue: String) -> SubmissionRejection {
+        let settings = settings?.queue(queue)
+        return .queueFull(
+            queue, limit: QueueBounds(length: settings?.maxLength, bytes: settings?.maxBytes), retryAfter: 1)
+    }
+
+    private func cachedFullDiskDirectory(of name: NodeName) -> String? {
+        fullDisks.withLock { [now = node.now] in $0.value(of: name, at: now) }
+    }
+
+    private func makeAcceptedTask(_ id: TaskID, _ spec: TaskSpec, at target: Target, _ holders: [NodeName])
+        -> AcceptedTask
+    {
+        AcceptedTask(
+            id: id, status: spec.initialStatus, owner: target.id.name,
+            durability: target.copies <= 1 ? .local : holders.count >= target.copies ? .replicated : .degraded,
+            holders: holders, createdAt: id.createdAt)
+    }
+
+    private struct Target: Sendable {
+        let id: NodeID
+        let ledger: LedgerID
+        let copies: Int
+    }
+
+    /// Members with a ledger of their own that take work, the least loaded first.
+    private func forwardTargets() async -> [Target] {
+        guard let view = node.view else { return [] }
+        let members = await components.membership.members
+        let loads = Dictionary(members.map { ($0.id, $0.load) }, uniquingKeysWith: { first, _ in first })
+        return view.ledgers.compactMap { ledger -> (Target, UInt32)? in
+            guard ledger.primary == ledger.founder, let member = view.member(ledger.primary.name),
+                member.id.name != node.name, let load = loads[member.id], !load.isDraining, node.isLinked(member.id)
+            else { return nil }
+            return (Target(id: member.id, ledger: ledger.id, copies: Int(view.settings.copies)), load.unfinished)
+        }.sorted { ($0.1, $0.0.id) < ($1.1, $1.0.id) }.map(\.0)
+    }
+}
+
+extension Bound {
+    /// Tasks of one message.
+    fileprivate static let forwardRequest = Bound(count: Limits.batchTasks, bytes: Limits.frameBytes / 2)
+}
+
+extension Limits {
+    /// Nodes that a submission is sent to before it is refused.
+    static let forwardAttempts = 3
+    /// How long a node that had no room on its disk is not asked again.
+    static let fullDiskCacheTTL = Duration.seconds(1)
+}
+
+extension TaskSpec {
+    /// As its owner will tell it, unless others with its ordering key come first.
+    var initialStatus: TaskStatus {
+        !dependencies.isEmpty || startsBlocked && !isWorkflow ? .blocked : delay > 0 ? .scheduled : .pending
+    }
+}

@@ -1,0 +1,299 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Finding, listing and cancelling tasks anywhere in the cluster.
+extension NodeService {
+    /// First the primary of the ledger that the id hints at; then everybody; then the registry. "Unknown" only if nobody
+    /// who may have it was missing.
+    func task(_ id: TaskID, wait: Duration?, hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup {
+        await attachingResult(pollTask(id, wait: wait), hasCapacity)
+    }
+
+    private func pollTask(_ id: TaskID, wait: Duration?) async -> TaskLookup {
+        let deadline = node.now + (wait ?? .zero)
+        while true {
+            let startedAt = node.now
+            let remainder = max(deadline - startedAt, .zero)
+            // In slices: a client that leaves, or a server that stops, does not keep a question waiting for long.
+            let response = await findTask(id, wait: min(remainder, Limits.longPollSlice))
+            if node.now >= deadline || Task.isCancelled { return response }
+            switch response {
+            case .found(let snapshot) where snapshot.status.isFinal: return response
+            case .archived, .expired: return response
+            // A task that was made long ago, or was not made yet, is not just changing owners.
+            case .unknown where abs(id.createdAt.milliseconds - node.timestamp.milliseconds) > 60_000: return response
+            case .found, .unknown, .unavailable: break
+            }
+            let pause = Limits.lookupRetryDelay - (node.now - startedAt)
+            // Cancelled: the next round finds out.
+            if pause > .zero { await sleep(min(pause, remainder)) }
+        }
+    }
+
+    /// On the node's own clock, whatever that is.
+    func sleep(_ duration: Duration) async {
+        // Unchecked: of a node that ends nobody waits any longer.
+        await withUnsafeContinuation { continuation in
+            node.scheduler.execute { [node] in
+                _ = node.scheduler.schedule(after: duration) { continuation.resume() }
+            }
+        }
+    }
+
+    /// - Parameter needsCurrentRun: the registry may hold the failure of an earlier run. If this is true, such a document counts
+    ///   only when every node that could own a later run has answered.
+    func findTask(_ id: TaskID, wait: Duration, needsCurrentRun: Bool = false) async -> TaskLookup {
+        let view = node.view
+        var queried: Set<NodeName> = []
+        var problems: [NodeName: String] = [:]
+        var isEvicted = false
+        func queryNode(_ name: NodeName, wait: Duration) async -> TaskSnapshot? {
+            queried.insert(name)
+            switch await node.call(
+                .lookup, LookupRequest(id: id, wait: wait), at: name,
+                within: wait + Limits.outcomeCommitTimeout + .milliseconds(500))
+            {
+            case .success(.found(let record)):
+                return TaskSnapshot(record, owner: name, in: view, at: node.now, timestamp: node.timestamp)
+            case .success(.unknown(let number)):
+                if number != view?.number { problems[name] = "\(name) is applying a membership change" }
+            case .success(.evicted): isEvicted = true
+            case .success(.unsettled): problems[name] = "\(name) has the task, but cannot confirm its status yet"
+            case .failure(let error): problems[name] = "cannot reach \(name) (\(error.explanation))"
+            }
+            return nil
+        }
+        for ledger in view?.ledgers.filter({ TaskID.tag(of: $0.id) == id.ledgerTag }) ?? []
+        where !queried.contains(ledger.primary.name) {
+            if let found = await queryNode(ledger.primary.name, wait: wait) { return .found(found) }
+        }
+        // Its owner has had it, and nobody else can.
+        if isEvicted { return await lookUpInRegistry(id, view, problems, isEvicted: true) }
+        // Gossip may have given up somebody whom the view still names as an owner: that one is not forgotten, but missing.
+        let others = Set([node.name] + node.peers.keys + (view?.ledgers.map(\.primary.name) ?? []))
+        for name in others.subtracting(queried).sorted() {
+            if let found = await queryNode(name, wait: .zero) { return .found(found) }
+        }
+        return await lookUpInRegistry(
+            id, view, problems, isEvicted: isEvicted, needsCurrentRun: needsCurrentRun && !isEvicted)
+    }
+
+    /// No ledger that can be asked has it.
+    private func lookUpInRegistry(
+        _ id: TaskID, _ view: View?, _ problems: [NodeName: String], isEvicted: Bool, needsCurrentRun: Bool = false
+    ) async -> TaskLookup {
+        var response = TaskLookup.unknown
+        switch await components.registry.readResult(id) {
+        case .success(let document?):
+            response = .archived(document)
+            guard needsCurrentRun, ArchivedTask(document)?.status != .completed else { return response }
+        // The one that had it has said that there is nothing left.
+        case .success(nil) where isEvicted: return .expired
+        case .success(nil): break
+        case .failure(let error):
+            return .unavailable(
+                "cannot look up the task in Redis, which stores finished tasks and is unavailable: \(error)")
+        }
+        // Only who is up to date may say that there is no such task.
+        if let reason = await components.queue.notAuthoritativeReason { return .unavailable(reason) }
+        if await components.queue.mayBeRecovered(id) {
+            return .unavailable(
+                "a forced recovery just removed the owner of task \(id), and another node may still restore it; try again"
+            )
+        }
+        let unavailableLedgers = (view?.ledgers ?? []).filter { !isAvailable($0, view) }
+        if !unavailableLedgers.isEmpty {
+            let ledgers = unavailableLedgers.map { ledger in
+                "tasks accepted by \(ledger.founder.name) are stored on \(ledger.replicas.map(\.name.rawValue).joined(separator: ", "))"
+            }
+            return .unavailable(
+                "the task may be on a node that is down (\(ledgers.joined(separator: "; "))); it becomes available "
+                    + "again when one of these nodes restarts with its data directory"
+            )
+        }
+        return problems.isEmpty
+            ? response : .unavailable(problems.sorted { $0.key < $1.key }.map(\.value).joined(separator: "; "))
+    }
+
+    /// Finds a task, and asks its owner about it.
+    ///
+    /// Between the two the owner may have handed it over, or the registry may have come to be the only place that has it: then
+    /// it is looked for again, where it is now.
+    ///
+    /// - Parameter question: nil: the owner does not answer, or does not have the task any more.
+    func queryOwner<Value>(
+        of id: TaskID, _ query: (TaskSnapshot, NodeName) async -> Value?
+    ) async throws(TaskLookupError) -> (Value, task: TaskSnapshot, owner: NodeName) {
+        let startedAt = node.now
+        while true {
+            let snapshot = try await findTask(id, wait: .zero).get()
+            let owner = snapshot.owner ?? node.name
+            if let value = await query(snapshot, owner) { return (value, snapshot, owner) }
+            guard node.now - startedAt < Limits.ownerRetryTimeout else {
+                throw .unavailable(
+                    "the task's owner, \(owner), is not responding or is moving the task to another node; try again")
+            }
+            await sleep(Limits.ownerRetryDelay)
+        }
+    }
+
+    func isAvailable(_ ledger: LedgerAssignment, _ view: View?) -> Bool {
+        view?.member(ledger.primary.name)?.replica == ledger.primary
+    }
+
+    /// Asks all nodes, this one too.
+    ///
+    /// - Returns: what they answer, and whose tasks are missing from it: who does not answer, and who owned a ledger that
+    ///   nobody serves.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
+    func callAllNodes<Request, Reply>(
+        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, featureLevel: UInt64 = 0
+    ) async -> (responses: [NodeName: Reply], missing: [NodeName]) {
+        async let localResult = node.call(call, request, at: node.name, within: limit)
+        var (responses, missing) = await node.callPeers(call, request, within: limit, featureLevel: featureLevel)
+        responses[node.name] = node.valueOrLog(await localResult, at: .request, "the report omits \(node.name)")
+        let view = node.view
+        missing += (view?.ledgers ?? []).filter { !isAvailable($0, view) || responses[$0.primary.name] == nil }
+            .map(\.primary.name)
+        return (responses, Set(missing).sorted())
+    }
+
+    /// Asks all nodes about tasks, and again if some changed owners meanwhile, so that nobody had looked at them.
+    ///
+    /// - Returns: as `callAll`. Missing is also who owns what is still changing owners.
+    func queryAllLedgers<Request, Reply: LedgerCoveringReply>(
+        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, featureLevel: UInt64
+    ) async -> (responses: [NodeName: Reply], missing: [NodeName]) {
+        let startedAt = node.now
+        while true {
+            let (responses, missing) = await callAllNodes(call, request, within: limit, featureLevel: featureLevel)
+            let moved = await uncoveredOwners(in: responses)
+            // Who does not answer is named, and not waited for again.
+            if Set(missing).isSuperset(of: moved) || node.now - startedAt > Limits.ledgerMoveTimeout {
+                return (responses, Set(missing + moved).sorted())
+            }
+            await sleep(Limits.ownerRetryDelay)
+        }
+    }
+
+    /// The owners of ledgers that nobody has looked at from the beginning to the end, though all may have answered.
+    func uncoveredOwners<Reply: LedgerCoveringReply>(in responses: [NodeName: Reply]) async -> [NodeName] {
+        // Without a view a node does not know who owns tasks.
+        guard let view = node.view else { return [node.name] }
+        let covered = responses.values.reduce(into: Set<LedgerID>()) { $0.formUnion($1.covered ?? []) }
+        let owners = view.ledgers.filter { ledger in
+            // A node of an earlier version does not tell.
+            !covered.contains(ledger.id) && responses[ledger.primary.name].map { $0.covered != nil } ?? true
+        }.map(\.primary.name)
+        guard owners.isEmpty else { return owners }
+        // Only who is up to date may say that nothing is missing: a node that it has not heard of may have its ledgers by now.
+        return await components.queue.isAuthoritative ? [] : [node.name]
+    }
+
+    private typealias ListedTask = (record: TaskRecord, owner: NodeName, waiting: WaitReason?)
+
+    /// A task that changed owners meanwhile may be told by both: the one that has seen more of it counts.
+    private static func deduplicatedTasks(in responses: [NodeName: ListReply]) -> [ListedTask] {
+        var tasksByID: [TaskID: ListedTask] = [:]
+        for (name, reply) in responses.sorted(by: { $0.key < $1.key }) {
+            for (index, record) in reply.tasks.enumerated() {
+                if let known = tasksByID[record.id], known.record.progressRank >= record.progressRank { continue }
+                tasksByID[record.id] = (record, name, index < reply.reasons.count ? reply.reasons[index] : nil)
+            }
+        }
+        return Array(tasksByID.values)
+    }
+
+    func tasks(matching query: TaskQuery) async -> TaskPage {
+        // One more than a page, to see whether there is another.
+        let request = await listRequest(query, limit: query.limit + 1).request
+        let (responses, missing) = await queryAllLedgers(
+            .list, request, within: .seconds(2), featureLevel: request.requiredFeatureLevel)
+        // Beyond the newest place where one of them stopped, older tasks of its own are not known.
+        let end = responses.values.compactMap(\.stoppedAt).max()
+        let found = Self.deduplicatedTasks(in: responses)
+            .filter { found in end.map { $0 <= found.record.id } ?? true }.sorted { $0.record.id > $1.record.id }
+        let page = found.prefix(query.limit)
+        let view = node.view
+        var tasks = page.map { listed in
+            var task = TaskSnapshot(
+                listed.record, owner: listed.owner, in: view, at: node.now, timestamp: node.timestamp)
+            task.waiting = listed.waiting
+            return task
+        }
+        await markUnserved(&tasks)
+        return TaskPage(
+            tasks: tasks,
+            next: found.count > query.limit ? page.last?.record.id : end,
+            searchedUntil: found.count < query.limit ? end : nil, missing: missing)
+    }
+
+    func cancel(_ id: TaskID) async throws(TaskLookupError) -> CancelOutcome {
+        let task = try await findTask(id, wait: .zero).get()
+        guard !task.status.isFinal else { return .finished(task) }
+        let owner = task.owner ?? node.name
+        guard case .success(let reply) = await node.call(.cancel, id, at: owner, within: .seconds(5)) else {
+            throw .unavailable("the task's owner, \(owner), did not respond; the task may have been cancelled")
+        }
+        guard let record = reply.record else { throw .unavailable("the task is moving to another node; try again") }
+        let snapshot = TaskSnapshot(
+            record, owner: owner, in: node.view, at: node.now, timestamp: node.timestamp)
+        switch reply.decision {
+        case .cancelled: return .cancelled(snapshot)
+        case .requested: return .requested(snapshot)
+        case .finished: return .finished(snapshot)
+        case .unknown: throw .unknown
+        }
+    }
+}
+
+extension TaskRecord {
+    /// Never declines.
+    fileprivate var progressRank: (UInt32, Int, UInt32) { (run, status.isFinal ? 1 : 0, attempts) }
+}
+
+extension ListRequest {
+    /// The vocabulary that a node needs to understand all of the filters.
+    var requiredFeatureLevel: UInt64 {
+        if endedSince != nil || endedBefore != nil { return Limits.alertsFeatureLevel }
+        let isNew =
+            text != nil || !ids.isEmpty || waiting != nil || workflow != nil || group != nil || listsMessages != nil
+        return isNew ? Limits.historyFeatureLevel : 0
+    }
+
+    init(_ query: TaskQuery, limit: Int) {
+        var statuses: UInt8 = 0
+        for status in query.statuses { statuses |= 1 << status.rawValue }
+        self.init(
+            statuses: statuses, queue: query.queue, taskType: query.taskType, age: query.age, error: query.error,
+            before: query.before, limit: UInt32(clamping: limit), listsWorkflows: query.listsWorkflows,
+            schedule: query.schedule)
+        labels = query.labels
+        since = query.since
+        text = query.text
+        readsPayloads = query.searchesPayloads
+        ids = query.ids
+        waiting = query.waiting
+        workflow = query.workflow
+        group = query.group
+        endedSince = query.endedSince
+        endedBefore = query.endedBefore
+        listsMessages = query.listsMessages
+        budget = query.scanLimit.map { UInt32(clamping: $0) }
+    }
+}
+
+extension Limits {
+    /// A long poll asks the owner for so long at a time.
+    static let longPollSlice = Duration.seconds(1)
+    /// Between two looks for a task that nobody owns up to.
+    static let lookupRetryDelay = Duration.milliseconds(50)
+    /// The owner of a task is looked for again within this.
+    static let ownerRetryTimeout = Duration.seconds(2)
+    static let ownerRetryDelay = Duration.milliseconds(20)
+    /// A list waits so long for ledgers that change owners.
+    fileprivate static let ledgerMoveTimeout = Duration.milliseconds(500)
+}

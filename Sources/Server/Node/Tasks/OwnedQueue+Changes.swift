@@ -1,0 +1,44 @@
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// What clients want of tasks that this node owns, beyond cancelling: inspecting them, changing them, running them
+/// again.
+extension OwnedQueue {
+    /// Nil: this node does not own the task, or must not tell of it yet.
+    func inspect(_ id: TaskID) -> TaskInspection? {
+        guard let record = owner.task(id), owner.isVisible(record) else { return nil }
+        return TaskInspection(
+            record: record.summaryWithHistory,
+            accepter: owner.ledger(of: id).flatMap { view?.ledger($0)?.founder.name },
+            cause: owner.waitCause(of: record, at: node.now), notReadyReason: notReadyReason,
+            head: owner.blockingLaneHead(of: record)
+        )
+    }
+
+    func handleTaskChange(_ request: TaskChangeRequest, _ reply: @escaping @Sendable (TaskChangeReply) -> Void) {
+        let number = commits.nextRequestNumber()
+        setPurging(request.change == .purge)
+        let decision = owner.applyChange(
+            request.change, for: request.task, request: number, at: node.now, timestamp: node.timestamp)
+        setPurging(false)
+        guard decision == .done else {
+            let record = owner.task(request.task).flatMap { owner.isVisible($0) ? $0 : nil }
+            return reply(TaskChangeReply(decision: decision, record: record))
+        }
+        whenCommitted(number) { isCommitted in
+            // Not committed: the task may have another owner now.
+            guard isCommitted else { return reply(TaskChangeReply(decision: .unsettled, record: nil)) }
+            self.whenVisible(request.task) { reply(TaskChangeReply(decision: .done, record: $0)) }
+        }
+        scheduleTurn()
+    }
+
+    var deadLetterStats: NodeStatus.DeadLetters {
+        let deadLetterStats = owner.deadLetterSummary
+        return NodeStatus.DeadLetters(
+            count: UInt64(deadLetterStats.count), bytes: UInt64(deadLetterStats.cost), oldest: deadLetterStats.oldest,
+            dropped: deadLetterStats.dropped)
+    }
+}

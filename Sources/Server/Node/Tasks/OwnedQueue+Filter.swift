@@ -1,0 +1,69 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWire
+
+/// Which tasks fit what somebody looks for.
+extension OwnedQueue {
+    /// All filters of a request. It reads the owner, so it cannot serve a step that changes tasks.
+    func makeFilter(for request: ListRequest) -> (TaskRecord, Timestamp) -> Bool {
+        let text = request.text.map(TextSearch.init)
+        // The steps of a workflow follow each other.
+        var named: (workflow: TaskID, fits: Bool)?
+        return { [self] record, now in
+            guard request.matches(record, at: now) else { return false }
+            if let wanted = request.waiting {
+                let kind = TaskKind(queue: record.spec.queue, type: record.spec.type)
+                guard let reason = owner.waitReason(of: record),
+                    wanted == (reason.mayBeUnserved && request.unserved.contains(kind) ? .unserved : reason)
+                else { return false }
+            }
+            if let wanted = request.listsMessages, isTopicMessage(record) != wanted { return false }
+            guard let text, !text.matches(record, andPayload: request.readsPayloads) else { return true }
+            guard let workflow = record.spec.workflow?.workflow else { return false }
+            if named?.workflow != workflow {
+                named = (workflow, text.matches(owner.task(workflow)?.spec.labels[WorkflowDraft.nameLabel]))
+            }
+            return named?.fits == true
+        }
+    }
+
+    /// Nothing marks the workflow of a message, but each of its tasks names topic and subscription. One that nobody wanted has none.
+    private func isTopicMessage(_ root: TaskRecord) -> Bool {
+        guard case .root(let plan)? = root.spec.workflow?.role, !plan.stopsOnFailure, plan.callbacks.isEmpty,
+            let name = root.spec.labels[WorkflowDraft.nameLabel]
+        else { return false }
+        guard let labels = owner.anyStep(of: root.id)?.spec.labels else { return true }
+        return labels[TopicMessage.topicLabel] == name && labels[TopicMessage.subscriptionLabel] != nil
+    }
+}
+
+extension ListRequest {
+    var reading: TaskSearch.Scope { readsPayloads ? .payloads : text != nil || group != nil ? .texts : .names }
+
+    /// The filters that the record alone decides.
+    func matches(_ record: TaskRecord, at now: Timestamp) -> Bool {
+        guard statuses == 0 || statuses & (1 << record.status.rawValue) != 0,
+            queue == nil || record.spec.queue == queue, taskType == nil || record.spec.type == taskType,
+            schedule == nil || record.spec.firing?.schedule == schedule,
+            workflow == nil || record.spec.workflow?.workflow == workflow
+        else { return false }
+        if let age {
+            guard let end = record.finishedAt, now.milliseconds - end.milliseconds >= age.milliseconds else {
+                return false
+            }
+        }
+        if endedSince != nil || endedBefore != nil {
+            guard let end = record.finishedAt, endedSince.map({ end >= $0 }) ?? true,
+                endedBefore.map({ end < $0 }) ?? true
+            else { return false }
+        }
+        guard labels.allSatisfy(record.spec.metadata.contains) else { return false }
+        guard error != nil || group != nil else { return true }
+        guard let failure = record.failure else { return false }
+        if let group, ErrorCause(of: failure).group(of: record.spec.type) != group { return false }
+        guard let error else { return true }
+        return failure.type == error || failure.message.contains(error) || ErrorCause(of: failure).pattern == error
+            || ErrorPattern.isPattern(error) && ErrorPattern(of: failure.message).text == error
+    }
+}

@@ -1,0 +1,66 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Tasks with keys whose home this node is, and keys that move from one home to another.
+extension OwnedQueue {
+    /// `reply` once the decisions are committed; nil if they may be, and this node cannot tell.
+    func handleKeyedSubmission(_ request: KeyedRequest, _ reply: @escaping @Sendable (KeyedReply?) -> Void) {
+        guard !isDraining, !owner.isPaused, hasMinimumReplicas(request.home) else { return reply(.unavailable) }
+        guard !node.ledgerWriter.isFull else { return reply(.diskFull(directory: node.configuration.dataDirectory)) }
+        let retryAfter = UInt32(clamping: owner.retryAfter(request.specs))
+        guard !node.ledgerWriter.isCongested else {
+            logDiskCongestion()
+            return reply(.full(retryAfter: retryAfter))
+        }
+        do throws(KeyedRejection) {
+            let number = commits.nextRequestNumber()
+            let decisions = try owner.submit(
+                request.specs, ids: request.ids, isResend: request.isResend, home: request.home, request: number,
+                at: node.now)
+            whenReplicated(number, in: request.home) { isCommitted in
+                reply(isCommitted ? .decided(decisions, holders: self.owner.holders(of: request.home)) : nil)
+            }
+            scheduleTurn()
+        } catch {
+            switch error {
+            case .notHome: reply(.notHome)
+            case .moving: reply(.moving)
+            case .full: reply(.full(retryAfter: retryAfter))
+            case .keysFull:
+                reply(.keysFull(retryAfter: UInt32(owner.retryAfterKeys(of: request.home, at: node.now))))
+            }
+        }
+    }
+
+    /// Another home hands over what it knows of some keys.
+    func handleKeyShipment(_ shipment: KeyShipment, _ reply: @escaping @Sendable (Bool) -> Void) {
+        let number = commits.nextRequestNumber()
+        guard owner.receive(shipment, request: number) else { return reply(false) }
+        whenCommitted(number) { reply($0) }
+        scheduleTurn()
+    }
+
+    func sendKeyShipment(_ shipment: KeyShipment) {
+        node.logger.debug(
+            "moving idempotency keys to another node",
+            metadata: [
+                "from": "\(shipment.from)", "to": "\(shipment.to)", "keys": "\(shipment.bindings.count)",
+                "view": "\(shipment.view)",
+            ])
+        guard let home = (view?.ledger(shipment.to)?.primary.name).flatMap(node.nodeID) else {
+            return handleShipmentResult(shipment, false)
+        }
+        node.call(.transferKeys, shipment, at: home, within: .seconds(2)) { [self] result in
+            let isBound = node.valueOrLog(result, at: .keys, "moving idempotency keys to \(home.name) will be retried")
+            onLoop { $0.handleShipmentResult(shipment, isBound ?? false) }
+        }
+    }
+
+    private func handleShipmentResult(_ shipment: KeyShipment, _ isBound: Bool) {
+        owner.handleShipmentResult(shipment, isBound: isBound, into: &effects)
+        scheduleTurn()
+    }
+}

@@ -1,0 +1,90 @@
+import ApusPrimitives
+import ApusTaskLedger
+import ApusWire
+
+/// Going through many tasks for somebody who looks for some: in steps, between which the loop turns.
+extension OwnedQueue {
+    func listTasks(_ request: ListRequest, _ reply: @escaping @Sendable (ListReply) -> Void) {
+        let limit = min(Int(request.limit), Limits.pageTasks + 1)
+        let (terms, matches) = (owner.terms, makeFilter(for: request))
+        func visibleMatch(_ record: TaskRecord) -> TaskRecord? {
+            let record = visibleRecord(record)
+            return record.spec.isWorkflow == request.listsWorkflows && matches(record, node.timestamp) ? record : nil
+        }
+        func sendPage(_ tasks: [TaskRecord], stoppedAt: TaskID? = nil) {
+            reply(
+                ListReply(
+                    tasks: tasks.map { owner.withProgress($0).summary }, stoppedAt: stoppedAt,
+                    covered: ledgersOwned(since: terms), reasons: tasks.map { owner.waitReason(of: $0) }
+                ).truncatedToFit)
+        }
+        guard request.ids.isEmpty else {
+            let ids = request.ids.filter { id in
+                request.before.map { id < $0 } ?? true && request.since.map { id.createdAt >= $0 } ?? true
+            }
+            let tasks = Set(ids).sorted(by: >).compactMap { owner.task($0).flatMap(visibleMatch) }
+            if let retry = request.retry { startTrackingRetry(retry, of: tasks) }
+            return sendPage(Array(tasks.prefix(limit)))
+        }
+        // The dead letters of a ledger that was just taken over are not known apart yet.
+        if request.isDeadLetterQuery, !owner.isRecovering {
+            var search = DeadLetterSearch(before: request.before, since: request.since, limit: limit)
+            return runInSteps { [self] in
+                let isOver = owner.search(&search) { matches($0, node.timestamp) }
+                if isOver { sendPage(search.tasks) }
+                return isOver
+            }
+        }
+        var search = TaskSearch(
+            before: request.before, since: request.since, limit: limit, budget: request.budget.map { max(1, Int($0)) })
+        search.scope = request.reading
+        runInSteps { [self] in
+            let isOver = owner.search(&search, select: visibleMatch)
+            if isOver { sendPage(search.tasks, stoppedAt: search.stoppedAt) }
+            return isOver
+        }
+    }
+
+    func groupDeadLetters(_ request: ListRequest, _ reply: @escaping @Sendable (DeadLetterGroupsReply) -> Void) {
+        var walk = DeadLetterGroupScan()
+        let terms = owner.terms
+        let (now, matches) = (node.timestamp, makeFilter(for: request))
+        runInSteps { [self] in
+            owner.groupDeadLetters(&walk) { matches($0, now) }
+            if walk.isComplete {
+                reply(DeadLetterGroupsReply(groups: walk.groups, covered: ledgersOwned(since: terms)))
+            }
+            return walk.isComplete
+        }
+    }
+
+    /// The ledgers that this node has owned all along since it looked at `terms`.
+    func ledgersOwned(since terms: [LedgerID: Term]) -> Set<LedgerID> {
+        Set(terms.filter { owner.term(of: $0.key) == $0.value }.keys)
+    }
+
+    /// Calls `step` until it says that it is over. Searches take turns: what else the node does waits for one step, however many
+    /// clients look for something.
+    func runInSteps(_ step: @escaping () -> Bool) {
+        // Most find what they want at once. But many that come in one read must not take a step each.
+        if searches.isEmpty, step() { return }
+        searches.append(step)
+        if searches.count == 1 { scheduleNextStep() }
+    }
+
+    private func scheduleNextStep() { node.scheduler.execute { [self] in onLoop { $0.runNextStep() } } }
+
+    private func runNextStep() {
+        guard let step = searches.first else { return }
+        let isOver = step()
+        searches.removeFirst()
+        if !isOver { searches.append(step) }
+        if !searches.isEmpty { scheduleNextStep() }
+    }
+}
+
+extension ListRequest {
+    fileprivate var isDeadLetterQuery: Bool {
+        statuses == 1 << TaskStatus.failed.rawValue && !listsWorkflows && !readsPayloads
+    }
+}

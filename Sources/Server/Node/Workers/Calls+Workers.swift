@@ -1,0 +1,293 @@
+import ApusPrimitives
+import ApusTaskLedger
+import ApusWire
+
+// Between owners, and nodes at which workers ask for tasks.
+extension Call {
+    /// A worker is there: what it has, and would take.
+    static var acquireLeases: Call<WorkerLeaseRequest, WorkerGrant> {
+        .init(.acquireLeases, from: .members, .workerLeaseRequest, .workerGrant, deferredBy: \.queue) {
+            queue, request, poller, reply in
+            queue.handleLeaseRequest(request, from: poller, reply)
+        }
+    }
+
+    /// How attempts of workers ended. Nil: the owner cannot say yet what becomes of it.
+    static var workerOutcomes: Call<[WorkerReport], [WorkerVerdict?]> {
+        .init(.finish, from: .members, .workerReports, .workerVerdicts, deferredBy: \.queue) {
+            queue, reports, _, reply in
+            queue.handleWorkerReports(reports, reply)
+        }
+    }
+
+    /// An attempt that runs is so far, or leaves something for the next one.
+    static var reportProgress: Call<ProgressRequest, AttemptUpdate.Response> {
+        .init(.note, from: .members, .progressRequest, .progressResponse, deferredBy: \.queue) {
+            queue, update, _, reply in
+            queue.handleAttemptUpdate(update, reply)
+        }
+    }
+
+    /// Workers wait at a node.
+    static var workerDemand: Call<WorkerInterest, Void> {
+        .init(.expect, from: .members, .workerInterest, .none, by: \.queue) { queue, interest, poller in
+            queue.handleWorkerInterest(interest, from: poller)
+        }
+    }
+
+    /// Some of them may find something at the owner, or have to hear of something.
+    static var wakeWorkers: Call<WorkerWakeup, Void> {
+        .init(.ready, from: .members, .workerWakeup, .none, by: \.workerRequests) { poller, wakeup, owner in
+            poller.handleWakeup(wakeup, from: owner)
+        }
+    }
+
+    /// Types of tasks that workers have served.
+    static var workerTypes: Call<[WorkerTypes.Entry], Void> {
+        .init(.types, from: .knownPeers, .servedTypes, .none, by: \.workerRequests) { poller, types, _ in
+            poller.mergeTypes(types)
+        }
+    }
+}
+
+struct WorkerReport: Hashable, Sendable {
+    var holder: NodeID
+    var report: AttemptReport
+}
+
+/// Of a worker, or of a node's own slot.
+struct ProgressRequest: Hashable, Sendable {
+    var holder: NodeID
+    var update: AttemptUpdate
+}
+
+/// What became of an outcome that a worker has brought.
+struct WorkerVerdict: Hashable, Sendable {
+    /// It counts; not if the task had another one before, or if somebody else had the lease by then.
+    var isRecorded: Bool
+    /// Of the task; nil: it is not kept any more.
+    var status: TaskStatus?
+    /// When the next attempt is due.
+    var due: Instant?
+}
+
+/// Workers that are to ask an owner again.
+struct WorkerWakeup: Hashable, Sendable {
+    /// These, since a lease of theirs is not what it was.
+    var workers: [NodeName]
+    /// And some that wait for tasks of these types.
+    var taskTypes: [String]
+}
+
+extension Codec {
+    static var workerLease: Codec<WorkerLease> {
+        .init(
+            { writer, lease in
+                writer.writeAttemptID(lease.attempt)
+                writer.writeNodeID(lease.holder)
+            }, { WorkerLease(attempt: try $0.readAttemptID(), holder: try $0.readNodeID()) })
+    }
+
+    private static var workerLeases: Codec<[WorkerLease]> {
+        .array(of: .workerLease, upTo: Limits.leasesPerWorker, "leases")
+    }
+
+    static var workerTypes: Codec<[String]> { .array(of: .typeName, upTo: Limits.workerTypes, "task types") }
+
+    static var servedTypes: Codec<[WorkerTypes.Entry]> {
+        let entries = Codec<[WorkerTypes.Entry]>.array(of: .servedType, upTo: 2 * Limits.workerTypes, "task types")
+        return .init(
+            { writer, types in
+                entries.write(&writer, types)
+                writer.writeTrailingNames(types.filter(\.isDeclared).map(\.name))
+            },
+            { reader in
+                let types = try entries.read(&reader)
+                let declared = Set(try reader.readTrailingNames(upTo: 2 * Limits.workerTypes, "declared types"))
+                return types.map { type in
+                    var type = type
+                    type.isDeclared = declared.contains(type.name)
+                    return type
+                }
+            })
+    }
+
+    private static var servedType: Codec<WorkerTypes.Entry> {
+        .init(
+            { writer, entry in
+                writer.writeString(entry.name)
+                writer.writeInt64(entry.at.milliseconds)
+                writer.writeBool(entry.isDeleted)
+            },
+            {
+                let name = try $0.readString(upTo: Limits.nameBytes, "task type")
+                guard let time = Timestamp(validating: try $0.readInt64()) else {
+                    throw WireError.invalid("time of a type")
+                }
+                return WorkerTypes.Entry(name: name, at: time, isDeleted: try $0.readBool())
+            })
+    }
+
+    static var workerLeaseRequest: Codec<WorkerLeaseRequest> {
+        let queues = Codec<[String]>.array(of: .typeName, upTo: Limits.queuesPerWorker, "queues")
+        return .init(
+            { writer, request in
+                writer.writeNodeName(request.worker)
+                writer.writeVarint(UInt64(request.leaseMilliseconds))
+                writer.writeVarint(UInt64(request.wanted))
+                Codec<[String]>.workerTypes.write(&writer, request.taskTypes)
+                queues.write(&writer, request.queues)
+                Codec<[WorkerLease]>.workerLeases.write(&writer, request.held)
+                writer.writeBool(request.listsAllLeases)
+                writer.writeBool(request.isDisconnected)
+                writer.writeLeaseRequestFields(request)
+            },
+            {
+                var request = WorkerLeaseRequest(
+                    worker: try $0.readNodeName(), leaseMilliseconds: try $0.readVarint32("silence"),
+                    wanted: try $0.readVarint32("tasks"),
+                    taskTypes: try Codec<[String]>.workerTypes.read(&$0), queues: try queues.read(&$0),
+                    held: try Codec<[WorkerLease]>.workerLeases.read(&$0), listsAllLeases: try $0.readBool(),
+                    isDisconnected: try $0.readBool())
+                try $0.readLeaseRequestFields(of: &request)
+                return request
+            })
+    }
+
+    static var workerGrant: Codec<WorkerGrant> {
+        let assignments = Codec<[Assignment]>.array(of: .assignment, upTo: Limits.leasesPerWorker, "assignments")
+        let stopped = Codec<[StoppedLease]>.array(of: .stoppedLease, upTo: Limits.leasesPerWorker, "stopped leases")
+        return .init(
+            { writer, grant in
+                writer.writeNodeID(grant.holder)
+                assignments.write(&writer, grant.assignments)
+                stopped.write(&writer, grant.stopped)
+                writer.writeWorkerGrantFields(grant)
+            },
+            {
+                var grant = WorkerGrant(
+                    holder: try $0.readNodeID(), assignments: try assignments.read(&$0), stopped: try stopped.read(&$0))
+                try $0.readWorkerGrantFields(of: &grant)
+                return grant
+            })
+    }
+
+    private static var stoppedLease: Codec<StoppedLease> {
+        .init(
+            { writer, stopped in
+                Codec<WorkerLease>.workerLease.write(&writer, stopped.lease)
+                writer.writeUInt8(stopped.reason.rawValue)
+            },
+            {
+                let lease = try Codec<WorkerLease>.workerLease.read(&$0)
+                guard let reason = StoppedLease.Reason(rawValue: try $0.readUInt8()) else {
+                    throw WireError.invalid("reason to stop")
+                }
+                return StoppedLease(lease, reason)
+            })
+    }
+
+    static var workerReports: Codec<[WorkerReport]> {
+        .array(of: .workerReport, upTo: Limits.leasesPerWorker, "reports")
+    }
+
+    private static var workerReport: Codec<WorkerReport> {
+        .init(
+            { writer, report in
+                writer.writeNodeID(report.holder)
+                writer.writeAttemptReport(report.report)
+            }, { WorkerReport(holder: try $0.readNodeID(), report: try $0.readAttemptReport()) })
+    }
+
+    static var workerVerdicts: Codec<[WorkerVerdict?]> {
+        .array(of: .workerVerdict, upTo: Limits.leasesPerWorker, "verdicts")
+    }
+
+    private static var workerVerdict: Codec<WorkerVerdict?> {
+        .init(
+            { writer, verdict in
+                writer.writeOptional(verdict) { writer, verdict in
+                    writer.writeBool(verdict.isRecorded)
+                    writer.writeOptional(verdict.status) { $0.writeUInt8($1.rawValue) }
+                    writer.writeOptional(verdict.due) { $0.writeInstant($1) }
+                }
+            },
+            { reader in
+                guard try reader.readBool() else { return nil }
+                let isRecorded = try reader.readBool()
+                var status: TaskStatus?
+                if try reader.readBool() {
+                    status = TaskStatus(rawValue: try reader.readUInt8())
+                    guard status != nil else { throw WireError.invalid("status") }
+                }
+                return WorkerVerdict(
+                    isRecorded: isRecorded, status: status, due: try reader.readBool() ? try reader.readInstant() : nil)
+            })
+    }
+
+    static var progressRequest: Codec<ProgressRequest> {
+        .init(
+            { writer, value in
+                writer.writeNodeID(value.holder)
+                writer.writeAttemptID(value.update.attempt)
+                writer.writeOptional(value.update.progress) { $0.writeTaskProgress($1) }
+                writer.writeOptional(value.update.checkpoint) { $0.writeByteString($1) }
+            },
+            { reader in
+                let holder = try reader.readNodeID()
+                var update = AttemptUpdate(attempt: try reader.readAttemptID())
+                if try reader.readBool() { update.progress = try reader.readTaskProgress() }
+                if try reader.readBool() { update.checkpoint = try reader.readCheckpoint() }
+                return ProgressRequest(holder: holder, update: update)
+            })
+    }
+
+    static var progressResponse: Codec<AttemptUpdate.Response> {
+        .init(
+            { writer, response in
+                switch response {
+                case .recorded: writer.writeUInt8(0)
+                case .stop(let reason): writer.writeUInt8(reason.rawValue)
+                }
+            },
+            { reader in
+                let code = try reader.readUInt8()
+                guard code > 0 else { return .recorded }
+                guard let reason = StoppedLease.Reason(rawValue: code) else {
+                    throw WireError.invalid("reason to stop")
+                }
+                return .stop(reason)
+            })
+    }
+
+    static var workerInterest: Codec<WorkerInterest> {
+        .init(
+            { writer, interest in
+                Codec<[String]>.workerTypes.write(&writer, interest.taskTypes)
+                writer.writeVarint(UInt64(interest.wanted))
+            },
+            {
+                WorkerInterest(
+                    taskTypes: try Codec<[String]>.workerTypes.read(&$0), wanted: try $0.readVarint32("tasks"))
+            })
+    }
+
+    static var workerWakeup: Codec<WorkerWakeup> {
+        let workers = Codec<[NodeName]>.array(
+            of: .init({ $0.writeNodeName($1) }, { try $0.readNodeName() }), upTo: Limits.workers, "workers")
+        return .init(
+            { writer, wakeup in
+                workers.write(&writer, wakeup.workers)
+                Codec<[String]>.workerTypes.write(&writer, wakeup.taskTypes)
+            },
+            {
+                WorkerWakeup(
+                    workers: try workers.read(&$0), taskTypes: try Codec<[String]>.workerTypes.read(&$0))
+            })
+    }
+}
+
+extension Limits {
+    /// Workers that wait at one node.
+    static let workers = 4096
+}

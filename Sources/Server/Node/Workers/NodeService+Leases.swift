@@ -1,0 +1,270 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+
+/// Workers: programs of users that ask any node for tasks, keep what they have by asking again, and say how it ended.
+///
+/// The owner of a task keeps the lease (`TaskOwner`, `Workers`); a node only passes on what both say. So it may end at any time, and the
+/// worker goes on with another one.
+extension NodeService {
+    /// `lease`, without the records for people.
+    func handleLeaseRequest(_ request: LeaseRequest) async -> LeaseResponse {
+        if let reason = await notReadyReason() { return .unavailable(reason) }
+        var request = request
+        let known = await components.workerRequests.registerServedTypes(
+            request.taskTypes, renewing: !request.isForEndpoints)
+        if known.isEmpty, !request.taskTypes.isEmpty { return .tooManyTypes }
+        request.taskTypes = known
+        guard let poll = await components.workerRequests.beginPoll(request.worker) else {
+            return .unavailable("too many workers are polling this node; use another node")
+        }
+        let response = await pollForTasks(request, for: poll)
+        await components.workerRequests.endPoll(poll)
+        if request.isForEndpoints, case .tasks(let tasks, _) = response, !tasks.isEmpty {
+            _ = await components.workerRequests.registerServedTypes(tasks.map(\.spec.type))
+        }
+        return response
+    }
+
+    private func pollForTasks(_ request: LeaseRequest, for poll: WorkerRequests.Poll) async -> LeaseResponse {
+        let deadline = node.now + request.wait
+        var held = request.heldLeases ?? []
+        // Between two requests of a busy worker its owners hear nothing new.
+        var mustContactOwners = await !components.workerRequests.hasFreshLeaseCache(request.worker, held)
+        var isFullReport = request.heldLeases != nil && mustContactOwners
+        // If the worker has polled another node in between, its owners notify that node until they hear from this one.
+        var needsRenewal = !mustContactOwners && !held.isEmpty
+        /// How often in a row owners had nothing for it: what they have may be for others, of another queue, say.
+        var misses = 0
+        while true {
+            let wanted = max(0, request.limit - held.count)
+            var (tasks, stopped) = await leaseFromOwners(
+                request, held, wanted: wanted, renewsLeases: mustContactOwners, isFullReport: isFullReport,
+                hasWaited: misses > 0)
+            // A longer poll is woken by the owners, so it can start from cached offers.
+            if misses == 0, tasks.count < wanted, request.wait < Limits.demandRenewalInterval,
+                tasks.isEmpty || request.wait == .zero
+            {
+                tasks += await leaseFromFreshOffers(request, wanted: wanted - tasks.count)
+            }
+            guard !Task.isCancelled else { return await abandonPoll(poll, held, tasks, request) }
+            if request.heldLeases != nil {
+                await components.workerRequests.cacheLeases(
+                    poll, held + tasks.map(\.lease), isRenewed: mustContactOwners)
+            }
+            isFullReport = false
+            misses += 1
+            let isShuttingDown = request.limit == 0 && held.isEmpty
+            let remaining = deadline - node.now
+            guard tasks.isEmpty, stopped.isEmpty, !isShuttingDown, remaining > .zero,
+                await components.workerRequests.isCurrent(poll)
+            else {
+                return .tasks(tasks, stopped: stopped)
+            }
+            let interest = WorkerInterest(taskTypes: request.taskTypes, wanted: UInt32(clamping: wanted))
+            needsRenewal = needsRenewal && !mustContactOwners
+            let timeout = min(remaining, request.leaseDuration / 3, needsRenewal ? Limits.leaseCacheTTL : remaining)
+            await components.workerRequests.waitForWakeup(
+                poll, for: interest, atMost: timeout, isEager: misses <= Limits.eagerPollMisses)
+            let update = await components.workerRequests.takeUpdates(poll)
+            if !update.finished.isEmpty { misses = 0 }
+            held.removeAll { update.finished.contains($0) }
+            mustContactOwners = update.isUpdateDue
+            // Nobody is heard of by a connection that is closed.
+            guard !Task.isCancelled else { return await abandonPoll(poll, held, [], request) }
+        }
+    }
+
+    /// The client has gone, and perhaps the worker with it.
+    private func abandonPoll(
+        _ poll: WorkerRequests.Poll, _ held: [WorkerLease], _ tasks: [LeasedTask], _ request: LeaseRequest
+    ) async -> LeaseResponse {
+        await components.workerRequests.handleDisconnect(poll, held, after: request.leaseDuration)
+        _ = await reportOutcomes(tasks.map { ($0.lease, .released) })
+        return .tasks([], stopped: [])
+    }
+
+    // MARK: Outcomes
+
+    func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict] {
+        guard !outcomes.isEmpty else { return [] }
+        var reports: [(place: Int, report: WorkerReport)] = []
+        var verdicts = [LeaseVerdict](
+            repeating: .unavailable("the task's owner is unreachable; resend the same request"),
+            count: outcomes.count)
+        for (position, entry) in outcomes.enumerated() {
+            let outcome: AttemptOutcome
+            switch entry.outcome {
+            case .completed(let result) where result.count > node.configuration.inlineResultBytes:
+                guard let detached = await storeLargeResult(result, of: entry.lease.attempt) else {
+                    verdicts[position] = .unavailable(
+                        "no node has enough disk space for a result of \(result.count) bytes; see `apus status`")
+                    continue
+                }
+                outcome = .completed(.detached(detached))
+            case .completed(let result): outcome = .completed(.inline(result))
+            case .failed(let failure): outcome = .failed(failure)
+            case .released: outcome = .released
+            case .suspended(let suspension):
+                guard let prepared = await self.attemptOutcome(for: suspension) else { continue }
+                outcome = prepared
+            }
+            let report = AttemptReport(attempt: entry.lease.attempt, outcome: outcome)
+            reports.append((position, WorkerReport(holder: entry.lease.holder, report: report)))
+        }
+        let deadline = node.now + Limits.ownerRetryTimeout
+        while !reports.isEmpty {
+            reports = await sendOutcomesToOwners(reports, &verdicts)
+            guard !reports.isEmpty, node.now < deadline, !Task.isCancelled else { break }
+            // It may just be changing owners.
+            await sleep(Limits.ownerRetryDelay)
+        }
+        await components.workerRequests.handleFinishedLeases(
+            zip(outcomes, verdicts).compactMap { entry, verdict in
+                if case .settled = verdict { entry.lease } else { nil }
+            })
+        return verdicts
+    }
+
+    /// - Returns: those that nobody could decide about.
+    private func sendOutcomesToOwners(
+        _ reports: [(place: Int, report: WorkerReport)], _ verdicts: inout [LeaseVerdict]
+    ) async -> [(place: Int, report: WorkerReport)] {
+        guard let view = node.view else { return reports }
+        var remaining: [(place: Int, report: WorkerReport)] = []
+        let owners = Dictionary(grouping: reports) { view.ledger($0.report.report.attempt.ledger)?.primary.name }
+        // A ledger that was deleted had no open task any more.
+        for (position, report) in owners[nil] ?? [] {
+            if report.report.attempt.ledger < view.nextLedger {
+                verdicts[position] = .settled(isRecorded: false, status: nil, next: nil)
+            } else {
+                remaining.append((position, report))
+            }
+        }
+        let parts = owners.sorted { ($0.key?.rawValue ?? "") < ($1.key?.rawValue ?? "") }.flatMap { owner, reports in
+            owner.map { owner in
+                reports.parts(within: .reports, cost: \.report.report.cost).map { (owner: owner, reports: Array($0)) }
+            } ?? []
+        }
+        let responses = await concurrentMap(parts) { [self] part in
+            let result = await node.call(
+                .workerOutcomes, part.reports.map(\.report), at: part.owner, within: Limits.commitDeadline + .seconds(1)
+            )
+            return node.valueOrLog(result, at: .request, "the worker must resend its task results")
+        }
+        for (part, response) in zip(parts, responses) {
+            for (index, (position, report)) in part.reports.enumerated() {
+                guard let response, index < response.count, let verdict = response[index] else {
+                    remaining.append((position, report))
+                    continue
+                }
+                verdicts[position] = .settled(
+                    isRecorded: verdict.isRecorded, status: verdict.status,
+                    next: verdict.due.map {
+                        Timestamp(milliseconds: node.timestamp.milliseconds + ($0 - node.now).milliseconds)
+                    })
+            }
+        }
+        return remaining
+    }
+
+    // MARK: Types
+
+    func taskTypeReports() async -> [TaskTypeReport] { await taskTypeReports(from: await collectStatuses()) }
+
+    func taskTypeReports(from statuses: NodeStatuses) async -> [TaskTypeReport] {
+        var reports: [String: TaskTypeReport] = [:]
+        let responses = statuses.responses.sorted { $0.key < $1.key }
+        for (name, status) in responses {
+            for type in status.taskTypes where !type.hasPrefix(TaskSpec.reservedTypePrefix) {
+                reports[type, default: TaskTypeReport(name: type)].nodes.append(name)
+            }
+        }
+        for entry in await components.workerRequests.knownTypes {
+            if entry.isDeclared {
+                reports[entry.name, default: TaskTypeReport(name: entry.name)].declaredAt = entry.at
+            } else {
+                reports[entry.name, default: TaskTypeReport(name: entry.name)].lastServedAt = entry.at
+            }
+        }
+        for type in settings?.types ?? [] {
+            reports[type.name, default: TaskTypeReport(name: type.name)].settings = type
+        }
+        for (name, status) in responses {
+            for breaker in status.breakers {
+                let until = breaker.cooldown.map {
+                    Timestamp(milliseconds: node.timestamp.milliseconds + $0.milliseconds)
+                }
+                reports[breaker.taskType]?.breakers.append((name, until))
+            }
+            for stats in status.types {
+                let others = reports[stats.name]?.stats
+                reports[stats.name]?.stats = others?.adding(stats) ?? stats
+            }
+        }
+        return reports.values.sorted { $0.name < $1.name }
+    }
+
+    func deleteTaskType(_ name: String) async -> Bool { await components.workerRequests.deleteType(name) }
+
+    // MARK: Leases
+
+    func reportProgress(_ update: AttemptUpdate, for lease: WorkerLease) async -> AttemptUpdate.Response? {
+        await reportProgress(update, for: lease.holder)
+    }
+
+    /// What the holder of a lease says of its attempt: a worker, or a slot of this node.
+    ///
+    /// - Returns: once a checkpoint is safe; nil: the owner cannot be asked.
+    func reportProgress(_ update: AttemptUpdate, for holder: NodeID) async -> AttemptUpdate.Response? {
+        let deadline = node.now + Limits.ownerRetryTimeout
+        let ledger = update.attempt.ledger
+        while let view = node.view {
+            if ledger < view.nextLedger, view.ledger(ledger) == nil { return .stop(.lost) }
+            if let owner = view.ledger(ledger)?.primary.name {
+                let result = await node.call(
+                    .reportProgress, ProgressRequest(holder: holder, update: update), at: owner,
+                    within: Limits.commitDeadline + .seconds(1))
+                if let response = node.valueOrLog(result, at: .request, "the progress update is delayed") {
+                    return response
+                }
+            }
+            // How far it is will be said again, and soon be something else.
+            guard update.checkpoint != nil, node.now < deadline, !Task.isCancelled else { return nil }
+            await sleep(Limits.ownerRetryDelay)
+        }
+        return nil
+    }
+
+    /// Keeps leases for longer, or for less long.
+    ///
+    /// - Returns: those that are not the worker's any more; nil: an owner cannot be asked.
+    func extendLeases(_ leases: [WorkerLease], by leaseDuration: Duration) async -> [StoppedLease]? {
+        guard let worker = leases.first?.holder.name, let view = node.view else { return nil }
+        var stopped: [StoppedLease] = []
+        for (owner, ownerLeases) in Dictionary(grouping: leases, by: { view.ledger($0.attempt.ledger)?.primary.name }) {
+            guard let owner else {
+                stopped += ownerLeases.map { StoppedLease($0, .lost) }
+                continue
+            }
+            let renewal = WorkerLeaseRequest(
+                worker: worker, leaseMilliseconds: UInt32(clamping: leaseDuration.milliseconds), held: ownerLeases)
+            let response = await node.call(.acquireLeases, renewal, at: owner, within: Limits.ownerLeaseTimeout)
+            guard let grant = node.valueOrLog(response, at: .request, "the worker must repeat its lease request") else {
+                return nil
+            }
+            stopped += grant.stopped
+        }
+        return stopped
+    }
+}
+
+extension Limits {
+    /// Visits without a task after which a worker is told of ready tasks only once a second.
+    static let eagerPollMisses = 2
+    /// How long an owner may take to answer a worker's visit.
+    static let ownerLeaseTimeout = Duration.seconds(3)
+    /// How often a node says again what its workers wait for, while any do.
+    static let demandRenewalInterval = Duration.seconds(1)
+}

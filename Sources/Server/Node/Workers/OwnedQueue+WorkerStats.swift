@@ -1,0 +1,92 @@
+import ApusPrimitives
+import ApusTaskLedger
+import ApusWire
+
+extension OwnedQueue {
+    /// What workers have of this node's tasks, wherever they ask.
+    var leasesByWorker: [WorkerLeaseSummary] {
+        var runs: [NodeName: [WorkerLeaseSummary.Run]] = [:]
+        for ledger in owner.ownedLedgers {
+            for id in owner.copy(of: ledger)?.state.leased ?? [] {
+                // Leases of nodes do not end by silence.
+                guard let record = owner.task(id), let lease = record.lease, lease.workerLeaseMilliseconds != nil else {
+                    continue
+                }
+                runs[lease.holder.name, default: []].append(
+                    WorkerLeaseSummary.Run(
+                        task: id, taskType: record.spec.type,
+                        since: lease.isStarted ? record.startedAt ?? lease.at : lease.at))
+            }
+        }
+        return runs.sorted { $0.key < $1.key }.prefix(Limits.reportedWorkers).map { worker, runs in
+            WorkerLeaseSummary(
+                worker: worker, count: UInt32(clamping: runs.count),
+                runs: Array(runs.sorted { ($0.since, $0.task) < ($1.since, $1.task) }.prefix(Limits.reportedWorkerRuns))
+            )
+        }
+    }
+
+    var workerStats: WorkerStats {
+        let responsive = node.workerPresence.snapshots(at: node.now).filter { !$0.isUnresponsive }
+        return WorkerStats(
+            count: responsive.count, slots: responsive.reduce(0) { $0 + Int($1.info.slots ?? $1.limit) },
+            stuck: responsive.reduce(0) { $0 + Int($1.info.stuck ?? 0) },
+            busy: leasesByWorker.reduce(0) { $0 + Int($1.count) })
+    }
+
+    /// Workers that ask here, and need somebody to look at them.
+    var workerWarnings: (hanging: [String], shared: [String]) {
+        let workers = node.workerPresence.snapshots(at: node.now)
+        return (WorkerWarnings.stuckHandlerWarnings(for: workers), WorkerWarnings.sharedNameWarnings(for: workers))
+    }
+}
+
+/// Sums for the metrics. Those of all nodes add up to the cluster's.
+struct WorkerStats: Sendable {
+    /// Of those that ask here and are not silent.
+    var count = 0
+    var slots = 0
+    var stuck = 0
+    /// Of the tasks of this node.
+    var busy = 0
+}
+
+/// Log messages about workers, one for each kind of problem.
+enum WorkerWarnings {
+    static func stuckHandlerWarnings(for workers: [WorkerSnapshot]) -> [String] {
+        let stuckWorkers = workers.filter { !$0.isUnresponsive && ($0.info.stuck ?? 0) > 0 }
+        guard !stuckWorkers.isEmpty else { return [] }
+        let slotSummary = formatList(stuckWorkers) {
+            "\($0.info.stuck ?? 0) of \($0.info.slots ?? $0.limit) slots on \($0.nameAndHost)"
+        }
+        return [
+            "handlers are still running after their attempts ended, and hold \(slotSummary); the worker's log shows where they are stuck, "
+                + "and restarting the worker frees the slots"
+        ]
+    }
+
+    static func sharedNameWarnings(for workers: [WorkerSnapshot]) -> [String] {
+        let shared = workers.filter(\.isNameShared)
+        guard !shared.isEmpty else { return [] }
+        return [
+            "several worker processes use the same name (\(formatList(shared) { "\($0.name)" })), so they lose each other's leases and tasks run "
+                + "twice; give each process a unique name"
+        ]
+    }
+
+    private static func formatList(_ workers: [WorkerSnapshot], _ text: (WorkerSnapshot) -> String) -> String {
+        let named = workers.sorted { $0.name < $1.name }.prefix(Limits.workersPerWarning).map(text).joined(
+            separator: ", ")
+        let remainder = workers.count - Limits.workersPerWarning
+        return remainder > 0 ? "\(named) and \(remainder) more" : named
+    }
+}
+
+extension WorkerSnapshot {
+    fileprivate var nameAndHost: String { info.host.map { "\(name) (\($0))" } ?? "\(name)" }
+}
+
+extension Limits {
+    /// Workers that one sentence names.
+    fileprivate static let workersPerWarning = 3
+}

@@ -1,0 +1,145 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+/// Workers, which ask at any node, and tasks of this one.
+extension OwnedQueue {
+    /// - Parameter desk: the node at which the worker is. It may only want to hear what this node would give.
+    func handleLeaseRequest(
+        _ leaseRequest: WorkerLeaseRequest, from workerNode: NodeID, _ reply: @escaping @Sendable (WorkerGrant?) -> Void
+    ) {
+        guard leaseRequest.wanted > 0 || !leaseRequest.held.isEmpty || leaseRequest.listsAllLeases else {
+            return reply(
+                WorkerGrant(holder: node.identity, assignments: [], stopped: [], offers: offers(for: leaseRequest)))
+        }
+        let stopped = owner.renewLeases(
+            for: leaseRequest, at: workerNode.name, now: node.now, timestamp: node.timestamp)
+        let holder = NodeID(name: leaseRequest.worker, generation: Generation(leaseSecrets.next()))
+        let tasks = owner.leaseTasks(
+            for: leaseRequest, as: holder, at: workerNode.name, bytes: Limits.leasedBytes, now: node.now,
+            timestamp: node.timestamp)
+        scheduleTurn()
+        let extended = owner.ledgersWithUncommittedExtensions(of: leaseRequest.held)
+        guard !tasks.isEmpty || !extended.isEmpty else {
+            return reply(
+                WorkerGrant(holder: holder, assignments: [], stopped: stopped, offers: offers(for: leaseRequest)))
+        }
+        let ledgers = extended.union(tasks.map(\.ledger)).sorted()
+        let collector = PartCollector(Set<LedgerID>(), of: ledgers.count) { [self] committed in
+            let lost = tasks.filter { !committed.contains($0.ledger) }
+            if !lost.isEmpty { onLoop { $0.revokeLeases(lost) } }
+            let given = tasks.filter { committed.contains($0.ledger) }
+            if given.isEmpty, !extended.isSubset(of: committed) { return reply(nil) }
+            let offers = onLoop {
+                $0.failovers.recordTaskStarts(in: given.lazy.map(\.ledger), at: $0.node.timestamp)
+                return $0.offers(for: leaseRequest, given: given.count)
+            }
+            reply(WorkerGrant(holder: holder, assignments: given, stopped: stopped, offers: offers))
+        }
+        for ledger in ledgers {
+            let request = commits.nextRequestNumber()
+            owner.whenCommitted(request, in: ledger)
+            whenCommitted(request) { isCommitted in collector.add { if isCommitted { $0.insert(ledger) } } }
+        }
+    }
+
+    /// What a worker has chosen may be gone: then its node has to know what there is instead.
+    private func offers(for leaseRequest: WorkerLeaseRequest, given: Int = 0) -> Offers? {
+        let isShort = !leaseRequest.preferredTasks.isEmpty && given < Int(leaseRequest.wanted)
+        let limit = max(leaseRequest.offerLimit, isShort ? Limits.offers.lowerBound : 0)
+        return limit > 0 ? owner.offers(for: leaseRequest, limit: limit, at: node.now) : nil
+    }
+
+    private func revokeLeases(_ tasks: [Assignment]) {
+        owner.revokeUndeliveredLeases(tasks.map(\.attempt), timestamp: node.timestamp)
+        scheduleTurn()
+    }
+
+    /// Workers wait at that node.
+    func handleWorkerInterest(_ interest: WorkerInterest, from workerNode: NodeID) {
+        waitingWorkerNodes.register(workerNode, for: interest, until: node.now + Limits.workerInterestLifetime)
+        scheduleTurn()
+    }
+
+    /// Tells nodes whose workers may find something here, or have to hear of something.
+    func notifyWorkers() {
+        for (workerNode, workers) in owner.takeWorkersToNotify() {
+            guard let process = node.nodeID(named: workerNode) else { continue }
+            node.notify(.wakeWorkers, WorkerWakeup(workers: workers, taskTypes: []), to: process)
+        }
+        for (workerNode, types) in waitingWorkerNodes.takeNodesToNotify(
+            upTo: owner.readyCount, at: node.now, where: { owner.mayHaveReadyTasks([$0]) })
+        {
+            node.notify(.wakeWorkers, WorkerWakeup(workers: [], taskTypes: types), to: workerNode)
+        }
+    }
+
+    /// How attempts of workers ended.
+    func handleWorkerReports(_ reports: [WorkerReport], _ reply: @escaping @Sendable ([WorkerVerdict?]?) -> Void) {
+        let verdicts = PartCollector([WorkerVerdict?](repeating: nil, count: reports.count), of: reports.count) {
+            reply($0)
+        }
+        for (index, report) in reports.enumerated() {
+            let request = commits.nextRequestNumber()
+            let isTaken = owner.receive(
+                report.report, of: report.holder, request: request, at: node.now, timestamp: node.timestamp,
+                into: &effects)
+            guard isTaken else {
+                verdicts.add { _ in }
+                continue
+            }
+            whenCommitted(request) { isCommitted in
+                let verdict = isCommitted ? self.verdict(on: report.report) : nil
+                verdicts.add { $0[index] = verdict }
+            }
+        }
+        scheduleTurn()
+    }
+
+    /// - Parameter reply: a checkpoint is committed; nil: this node cannot say what becomes of it.
+    func handleAttemptUpdate(_ update: ProgressRequest, _ reply: @escaping @Sendable (AttemptUpdate.Response?) -> Void)
+    {
+        let response = owner.handleAttemptUpdate(
+            update.update, from: update.holder, at: node.now, timestamp: node.timestamp)
+        if response == .recorded, update.update.checkpoint != nil {
+            let request = commits.nextRequestNumber()
+            owner.whenCommitted(request, in: update.update.attempt.ledger)
+            whenCommitted(request) { isCommitted in reply(isCommitted ? .recorded : nil) }
+        } else {
+            reply(response)
+        }
+        scheduleTurn()
+    }
+
+    private func verdict(on report: AttemptReport) -> WorkerVerdict {
+        let record = owner.task(report.attempt.id)
+        return WorkerVerdict(
+            isRecorded: report.outcome == .released || owner.hasRecordedOutcome(report.attempt), status: record?.status,
+            due: record?.due)
+    }
+}
+
+/// What comes one after the other, and is handed on together. Only on the loop.
+private final class PartCollector<Value>: @unchecked Sendable {
+    private var value: Value
+    private var remaining: Int
+    private let done: (Value) -> Void
+
+    init(_ value: Value, of count: Int, _ done: @escaping (Value) -> Void) {
+        self.value = value
+        remaining = count
+        self.done = done
+    }
+
+    func add(_ change: (inout Value) -> Void) {
+        change(&value)
+        remaining -= 1
+        if remaining == 0 { done(value) }
+    }
+}
+
+extension Limits {
+    /// Tasks that one answer to a worker has, but for a single one that is larger.
+    static let leasedBytes = 4 << 20
+    /// How long a node counts on workers that wait at another one without hearing of them.
+    static let workerInterestLifetime = Duration.seconds(3)
+}

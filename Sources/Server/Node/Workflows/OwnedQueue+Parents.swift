@@ -1,0 +1,95 @@
+import ApusEventLoop
+import ApusPrimitives
+import ApusTaskLedger
+import ApusWire
+
+/// Tasks that wait for tasks of other owners, and tasks that others wait for (`TaskLedger/Releasing`).
+extension OwnedQueue {
+    /// What this node's tasks wait for is asked of the nodes that have it.
+    func queryParents() {
+        let parents = owner.takeParentsToPoll(at: node.now, timestamp: node.timestamp)
+        guard !parents.isEmpty else { return }
+        let service = NodeService(node)
+        Task.detached(executorPreference: node.handlerExecutor) { [self] in
+            let found = await service.lookUpParents(parents)
+            node.scheduler.execute { self.onLoop { $0.handleParentLookups(found) } }
+        }
+    }
+
+    /// Finds the tasks that now represent the signals of retried tasks.
+    func resolveSignals() {
+        guard owner.hasSignalLookups, case let lookups = owner.takeSignalLookups(at: node.now), !lookups.isEmpty else {
+            return
+        }
+        let service = NodeService(node)
+        Task.detached(executorPreference: node.handlerExecutor) { [self] in
+            let tasks = await service.submitSignalTasks(lookups.flatMap(\.signals)).map { outcome -> TaskID? in
+                if case .accepted(let task) = outcome { task.id } else { nil }
+            }
+            if tasks.contains(nil) { await service.sleep(Limits.parentNotFoundRetryInterval) }
+            node.scheduler.execute {
+                self.onLoop {
+                    $0.owner.finishSignalLookups(lookups, tasks: tasks)
+                    $0.scheduleTurn()
+                }
+            }
+        }
+    }
+
+    private func handleParentLookups(_ found: [(parent: TaskID, look: ParentLookup)]) {
+        for (parent, look) in found {
+            switch look {
+            case .finished(let outcome): owner.handleParentOutcome(parent, outcome, timestamp: node.timestamp)
+            case .unfinished: owner.handleParentFound(parent)
+            case .unknown: owner.handleParentNotFound(parent, at: node.now, timestamp: node.timestamp)
+            // It is asked for again.
+            case .unavailable: break
+            }
+        }
+        scheduleTurn()
+    }
+
+    /// What this node knows of tasks that others wait for.
+    ///
+    /// - Parameter asker: another node is told when those end that have not.
+    func lookUpParents(_ parents: [TaskID], for caller: NodeName) -> [ParentReply] {
+        var bytes = 0
+        return parents.map { id in
+            guard let record = owner.task(id) else { return .unknown }
+            guard isAuthoritative, owner.isVisible(record), var outcome = record.outcome else {
+                owner.markSignalAwaited(id)
+                if caller != node.name, let ledger = owner.ledger(of: id) { watchers.add(caller, of: id, in: ledger) }
+                return .unfinished
+            }
+            bytes += outcome.result?.count ?? 0
+            // It can be asked for by itself.
+            if bytes > Bound.parentUpdates.bytes { outcome.result = nil }
+            return .ended(outcome)
+        }
+    }
+
+    /// Tasks have ended, committed: those who have asked are told.
+    func notifyWatchers(of ended: [TaskRecord]) {
+        var updates: [NodeName: [ParentUpdate]] = [:]
+        for record in ended {
+            let names = watchers.takeWatchers(of: record.id)
+            guard let outcome = record.outcome else { continue }
+            for name in names { updates[name, default: []].append(ParentUpdate(parent: record.id, outcome: outcome)) }
+        }
+        for name in updates.keys.sorted() {
+            guard let peer = node.peers[name], let all = updates[name] else { continue }
+            node.notify(.parentsFinished, all, to: peer, within: .parentUpdates, \.outcome.cost)
+        }
+    }
+
+    /// Somebody who was asked tells.
+    func handleParentUpdates(_ updates: [ParentUpdate]) {
+        for item in updates { owner.handleParentOutcome(item.parent, item.outcome, timestamp: node.timestamp) }
+        scheduleTurn()
+    }
+}
+
+extension Bound {
+    /// Ends in one message about tasks that others wait for.
+    static let parentUpdates = Bound(count: Limits.parentsPerPoll, bytes: 2 << 20)
+}

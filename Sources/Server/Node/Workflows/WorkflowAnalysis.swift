@@ -1,0 +1,138 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// One look at all tasks of a workflow: it counts the steps, and picks the few tasks that may hold the workflow up.
+///
+/// Compensations and callbacks are no steps, but may hold it up as well. Nothing holds up what has completed or was cancelled.
+struct WorkflowAnalysis {
+    /// Tasks that are ready wait for the same reason if they have this in common.
+    struct Lane: Hashable {
+        let queue: String
+        let type: String
+
+        init(_ record: TaskRecord) { (queue, type) = (record.spec.queue, record.spec.type) }
+    }
+
+    private let id: TaskID
+    private var steps = StepCounts()
+    private var failed: TaskRecord?
+    /// The one that has failed most often.
+    private var retrying: TaskRecord?
+    /// The one that began first.
+    private var running: TaskRecord?
+    /// The one that is due first.
+    private var delayed: TaskRecord?
+    private var blocked: TaskRecord?
+    /// The first one of each lane; `Limits.workflowLanes` at most.
+    private(set) var ready: [TaskRecord] = []
+
+    init(_ root: TaskRecord, tasks: some Sequence<TaskRecord>) {
+        id = root.id
+        for group in root.groups { steps.add(group) }
+        for task in tasks {
+            let isStep = task.spec.workflow?.isStep == true
+            if isStep, task.spec.group == nil { steps.addStep(withStatus: task.status) }
+            guard root.status != .completed, root.status != .cancelled else { continue }
+            if task.id == root.failedBy { failed = task } else { classify(task, isStep: isStep) }
+        }
+        // Only what comes after the steps is left to wait for.
+        let isPaused = root.spec.plan?.pausesOnFailure == true && !root.isCancelRequested
+        if !root.status.isFinal, !isPaused, steps.running + steps.waiting == 0 { failed = nil }
+    }
+
+    private mutating func classify(_ task: TaskRecord, isStep: Bool) {
+        switch task.status {
+        case .completed, .cancelled: break
+        case .failed, .expired: if isStep, failed == nil { failed = task }
+        case .blocked:
+            // One that waits for somebody outside says more than those that wait for it.
+            if blocked == nil || task.waitsForExternalEvent && blocked?.waitsForExternalEvent == false {
+                blocked = task
+            }
+        case .pending:
+            if ready.count < Limits.workflowLanes, !ready.contains(where: { Lane($0) == Lane(task) }) {
+                ready.append(task)
+            }
+        case .scheduled, .processing:
+            if task.failures > 0 {
+                if task.failures > retrying?.failures ?? 0 { retrying = task }
+            } else if task.status == .processing {
+                if running == nil || Self.isEarlier(task.startedAt, than: running?.startedAt) { running = task }
+            } else if delayed == nil || Self.isEarlier(task.due, than: delayed?.due) {
+                delayed = task
+            }
+        }
+    }
+
+    private static func isEarlier<Time: Comparable>(_ time: Time?, than other: Time?) -> Bool {
+        guard let time else { return false }
+        return other.map { time < $0 } ?? true
+    }
+
+    /// - Parameter causes: why the tasks of each lane wait.
+    func progress(_ causes: [Lane: WaitCause], at now: Instant, timestamp: Timestamp) -> WorkflowProgress {
+        func describeTiming(_ task: TaskRecord) -> String {
+            guard task.status == .processing else {
+                return "starts in \(MessageText.duration((task.due ?? now) - now))"
+            }
+            return "running for \(MessageText.duration(timestamp - (task.startedAt ?? timestamp)))"
+        }
+        var holds = ready.map { Self.makeHold($0, causes[Lane($0)] ?? .next) }
+        if let failed {
+            holds.append(
+                WorkflowBlocker(.failed, failed, WorkflowBlocker.text(failed.status.name, after: failed.failure)))
+        }
+        if let retrying {
+            let attempt = "attempt \(UInt64(retrying.failures) + 1) of \(Int(retrying.spec.retry.maxRetries) + 1)"
+            let text = WorkflowBlocker.text("\(attempt) \(describeTiming(retrying))", after: retrying.failure)
+            holds.append(WorkflowBlocker(.retrying, retrying, text))
+        }
+        if let running { holds.append(WorkflowBlocker(.running, running, describeTiming(running))) }
+        if let delayed { holds.append(WorkflowBlocker(.delayed, delayed, describeTiming(delayed))) }
+        if let blocked {
+            let text = blocked.waitsForExternalEvent ? blocked.blockerDescription : "other tasks"
+            holds.append(WorkflowBlocker(.others, blocked, "waiting for \(text)"))
+        }
+        return WorkflowProgress(id: id, steps: steps, blockers: holds.worstFirst)
+    }
+
+    private static func makeHold(_ task: TaskRecord, _ cause: WaitCause) -> WorkflowBlocker {
+        let (queue, type) = (task.spec.queue, task.spec.type)
+        return switch cause {
+        case .queuePaused: WorkflowBlocker(.paused, task, "queue \(queue) is paused")
+        case .queueLimited: WorkflowBlocker(.limit, task, "queue \(queue) is at its rate or concurrency limit")
+        case .typeLimited: WorkflowBlocker(.limit, task, "type \(type) is at its concurrency limit")
+        case .breakerOpen: WorkflowBlocker(.breaker, task, "the circuit breaker for type \(type) is open")
+        case .fence, .ownerPaused: WorkflowBlocker(.moving, task, "moving to another node")
+        case .awaitingIsolation, .behind, .next, .ended, .running, .granted, .notDue, .retryBackoff, .dependencies,
+            .order:
+            WorkflowBlocker(.free, task, "waiting for a free slot")
+        }
+    }
+}
+
+extension TaskRecord {
+    fileprivate var waitsForExternalEvent: Bool {
+        isSuspended || spec.isExternalWait && pendingParents.isEmpty || !unsentSignals.isEmpty
+    }
+}
+
+extension WorkflowBlocker {
+    fileprivate init(_ reason: Reason, _ task: TaskRecord, _ text: String) {
+        var name = task.spec.workflow?.ref ?? ""
+        if case .compensation? = task.spec.workflow?.role { name += " (compensation)" }
+        self.init(reason, task: task.id, name: name, taskType: task.spec.type, queue: task.spec.queue, text: text)
+    }
+}
+
+extension [WorkflowBlocker] {
+    var worstFirst: Self { sorted { ($0.reason.rawValue, $0.task) < ($1.reason.rawValue, $1.task) } }
+}
+
+extension Limits {
+    /// Pairs of queue and type in one workflow of which it is asked why they wait.
+    static let workflowLanes = 8
+    /// Those of its lanes, and one of each other kind.
+    static let workflowHolds = workflowLanes + 5
+}

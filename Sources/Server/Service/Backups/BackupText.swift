@@ -1,0 +1,36 @@
+import ApusPrimitives
+
+/// Operations on the lines of a backup that touch every byte. The command line uses them, and is itself not optimized.
+package enum BackupText {
+    package static func lineCount(of bytes: [UInt8]) -> Int { bytes.count { $0 == 0x0A } }
+
+    /// Converts CRLF line endings to LF. A backup is written without any CR, so this restores the original bytes.
+    package static func withoutCarriageReturns(_ bytes: [UInt8]) -> [UInt8] {
+        bytes.contains(0x0D) ? bytes.filter { $0 != 0x0D } : bytes
+    }
+
+    /// Empties the lines whose kind is one of `kinds`. The other lines keep their line numbers.
+    ///
+    /// - Returns: also the number of the remaining lines that are not blank.
+    package static func blankingLines(ofKinds kinds: [String], in bytes: [UInt8]) -> (bytes: [UInt8], count: Int) {
+        let spellings = kinds.map { Array("\"\($0)\"".utf8)[...] }
+        let lines = bytes.split(separator: 0x0A, omittingEmptySubsequences: false).map { line in
+            JSONPullParser.value(at: ["kind"], in: Array(line)).map(spellings.contains) == true ? [] : line
+        }
+        return (Array(lines.joined(separator: [0x0A])), lines.count { $0.contains { $0 > 0x20 } })
+    }
+
+    /// The first line that is neither blank nor JSON.
+    package static func syntaxError(in bytes: [UInt8]) -> (offset: Int, reason: String)? {
+        for line in bytes.split(separator: 0x0A) where line.contains(where: { $0 > 0x20 }) {
+            var parser = JSONPullParser(bytes, in: line.indices, maximumDepth: 4 * Limits.jsonDepth + 1)
+            do {
+                try parser.skipValue()
+                try parser.finish()
+            } catch {
+                return (error.offset, error.reason)
+            }
+        }
+        return nil
+    }
+}

@@ -1,0 +1,285 @@
+public import ApusPrimitives
+public import ApusTaskLedger
+import ApusViews
+
+/// Something that needs a person.
+public struct ClusterAlert: Sendable, Hashable {
+    public enum Name: String, Sendable, CaseIterable {
+        case typeFails = "type_fails"
+        case breakerOpen = "breaker_open"
+        case stuck
+        case paused
+        case atLimit = "at_limit"
+        case tooFewSlots = "too_few_slots"
+        case unserved
+        case workersUnresponsive = "workers_silent"
+        case sharedWorkerName = "shared_worker_name"
+        case stalledKey = "stalled_key"
+        case cluster
+    }
+
+    /// Where the cure is.
+    public enum Cause: String, Sendable, CaseIterable {
+        case code, external = "outside", setting, capacity, cluster
+    }
+
+    public var name: Name
+    public var cause: Cause
+    public var text: String
+    public var since: Timestamp?
+    public var taskType: String?
+    public var queue: String?
+    public var version: String?
+    public var group: ErrorGroupID?
+    /// The task that blocks `orderingKey`.
+    public var task: TaskID?
+    public var orderingKey: String?
+
+    public init(
+        _ name: Name, _ cause: Cause, _ text: String, since: Timestamp? = nil, taskType: String? = nil,
+        queue: String? = nil
+    ) {
+        self.name = name
+        self.cause = cause
+        self.text = text
+        self.since = since
+        self.taskType = taskType
+        self.queue = queue
+    }
+}
+
+public struct AlertReport: Sendable, Hashable {
+    public var alerts: [ClusterAlert]
+    public var missing: [NodeName]
+
+    public init(alerts: [ClusterAlert], missing: [NodeName]) {
+        self.alerts = alerts
+        self.missing = missing
+    }
+}
+
+/// What troubles are made of. Nothing keeps a state: the last minute says whether something is so, and ages say since when.
+public struct AlertEvaluator: Sendable {
+    public struct StalledKeyReport: Sendable {
+        var key: String
+        var head: Blocker
+        var waiting: UInt64
+        var age: Duration
+
+        public init(key: String, head: Blocker, waiting: UInt64, age: Duration) {
+            self.key = key
+            self.head = head
+            self.waiting = waiting
+            self.age = age
+        }
+    }
+
+    public var now: Timestamp
+    public var queues: [QueueSummary] = []
+    public var waiting: [WaitingTasks] = []
+    public var types: [TaskTypeReport] = []
+    public var workerList = WorkerList(nodes: [])
+    /// Of the types that fail.
+    public var errors: [ErrorGroup] = []
+    /// Those of `status`.
+    public var warnings: [String] = []
+    /// The longest-stalled keys, out of `stalledKeyCount`.
+    public var stalledKeys: [StalledKeyReport] = []
+    public var stalledKeyCount: UInt64 = 0
+
+    public init(now: Timestamp) { self.now = now }
+
+    /// The cluster's own come first, since they cause others.
+    public var alerts: [ClusterAlert] {
+        let rows = Dictionary(grouping: waiting, by: \.queue)
+        var alerts = warnings.map { ClusterAlert(.cluster, .cluster, $0) } + types.compactMap(failureAlert)
+        alerts += workerList.workers.compactMap(stuckHandlerAlert) + workerList.workers.compactMap(sharedNameAlert)
+        if let unresponsiveWorkerAlert { alerts.append(unresponsiveWorkerAlert) }
+        return alerts + queues.flatMap { backlogAlerts(for: $0, rows[$0.name] ?? []) } + stalledKeyAlerts
+    }
+
+    // MARK: Code
+
+    private func failureAlert(for type: TaskTypeReport) -> ClusterAlert? {
+        var alert = ClusterAlert(.typeFails, .code, "", taskType: type.name)
+        if !type.breakers.isEmpty {
+            alert.name = .breakerOpen
+            alert.text = "the circuit breaker for type \(type.name) is open"
+        } else if type.isFailing, let stats = type.stats {
+            alert.text = "\(Int(100 * stats.failureRatio))% of attempts of type \(type.name) are failing"
+        } else {
+            return nil
+        }
+        let minute = ErrorGroup.minute(of: now)
+        func recentActivity(_ error: ErrorGroup) -> (UInt64, Timestamp) {
+            ((error.minutes[minute] ?? 0) &+ (error.minutes[minute - 1] ?? 0), error.last)
+        }
+        guard
+            let error = errors.filter({ $0.taskType == type.name }).max(by: { recentActivity($0) < recentActivity($1) })
+        else {
+            return alert
+        }
+        alert.text += "; most frequent error: \(error.type)" + (error.cause.isEmpty ? "" : ": \(error.cause)")
+        alert.text += error.location.map { " (\($0))" } ?? ""
+        alert.cause = Self.isNetworkError(type: error.type, cause: error.cause) ? .external : .code
+        alert.since = error.startOfLatestBurst
+        alert.version = error.versions.count == 1 ? error.versions.first : nil
+        alert.group = error.id
+        return alert
+    }
+
+    private func stuckHandlerAlert(for worker: WorkerSummary) -> ClusterAlert? {
+        guard worker.state != .unresponsive, let stuck = worker.info.stuck, stuck > 0 else { return nil }
+        var alert = ClusterAlert(
+            .stuck, .code,
+            "worker \(worker.name) has \(MessageText.count(stuck, "stuck handler")) still running after the attempt ended; "
+                + "check the worker's log, and restart it to free the slots")
+        alert.version = worker.info.app
+        return alert
+    }
+
+    private var stalledKeyAlerts: [ClusterAlert] {
+        var alerts = stalledKeys.map { stalled in
+            let head = stalled.head
+            let isExternal = head.error.map { Self.isNetworkError(type: $0.type, cause: ErrorCause(of: $0).cause) }
+            var alert = ClusterAlert(
+                .stalledKey, isExternal == true ? .external : .code,
+                "ordering key \"\(stalled.key)\" is blocked by \(head.text); "
+                    + "\(MessageText.count(stalled.waiting, "task")) waiting until it finishes or is cancelled",
+                since: timestamp(ago: stalled.age), taskType: head.taskType, queue: head.queue)
+            (alert.task, alert.orderingKey) = (head.id, stalled.key)
+            return alert
+        }
+        if stalledKeyCount > UInt64(alerts.count), !alerts.isEmpty {
+            let remainder = MessageText.count(stalledKeyCount - UInt64(alerts.count), "more stalled key")
+            alerts[alerts.count - 1].text += " (\(remainder) not listed)"
+        }
+        return alerts
+    }
+
+    /// Whether an error looks like a refused connection or a network timeout. The type `timeout` is the task's own time limit.
+    private static func isNetworkError(type: String, cause: String) -> Bool {
+        let text = (type == "timeout" ? "" : type + " " + cause).lowercased()
+        return ["connect", "refused", "timed out", "timeout", "unreachable", "econn"].contains { text.contains($0) }
+    }
+
+    // MARK: Who runs it
+
+    private func sharedNameAlert(for worker: WorkerSummary) -> ClusterAlert? {
+        guard worker.isNameShared else { return nil }
+        return ClusterAlert(
+            .sharedWorkerName, .setting,
+            "several worker processes use the name \(worker.name), so they lose each other's leases and tasks run twice; "
+                + "give each process a unique name")
+    }
+
+    /// A worker that has ended in order is no trouble, unless tasks miss it.
+    private var unresponsiveWorkerAlert: ClusterAlert? {
+        let unserved = waiting.filter { $0.reason == .unserved }.compactMap(\.kind)
+        let workers = workerList.workers.filter { worker in
+            worker.state == .unresponsive && (worker.busy > 0 || unserved.contains(where: worker.serves))
+        }
+        guard let first = workers.first else { return nil }
+        let subject =
+            workers.count == 1
+            ? "worker \(first.name) has"
+            : "\(first.name) and \(MessageText.count(workers.count - 1, "other worker")) have"
+        return ClusterAlert(
+            .workersUnresponsive, .capacity, "\(subject) stopped responding",
+            since: workers.compactMap(\.timeSinceContact).max().map(timestamp))
+    }
+
+    private func backlogAlerts(for queue: QueueSummary, _ rows: [WaitingTasks]) -> [ClusterAlert] {
+        guard let age = queue.oldestAge else { return [] }
+        func makeAlert(
+            _ name: ClusterAlert.Name, _ cause: ClusterAlert.Cause, for reason: WaitReason, after delay: Duration,
+            _ text: ([TaskKind]) -> String?
+        ) -> ClusterAlert? {
+            let matching = rows.filter { $0.reason == reason }
+            let kinds = Set(matching.compactMap(\.kind)).sorted()
+            let count: UInt64 = matching.reduce(0) { $0 &+ $1.count }
+            guard age > delay, !matching.isEmpty, let text = text(kinds) else {
+                return nil
+            }
+            return ClusterAlert(
+                name, cause, "\(text); \(MessageText.count(count, "task")) waiting", since: timestamp(ago: age),
+                taskType: kinds.count == 1 ? kinds[0].type : nil,
+                queue: queue.name)
+        }
+        return [
+            makeAlert(.paused, .setting, for: .paused, after: Limits.settingAlertDelay) { _ in
+                "queue \(queue.name) is paused"
+            },
+            makeAlert(.atLimit, .setting, for: .limit, after: Limits.settingAlertDelay) { kinds in
+                kinds.contains(where: hasFreeSlot)
+                    ? "queue \(queue.name) is held back by a rate or concurrency limit while slots are free" : nil
+            },
+            makeAlert(.unserved, .capacity, for: .unserved, after: Limits.noWorkerAlertDelay) { kinds in
+                let names = kinds.prefix(3).map(\.type) + (kinds.count > 3 ? ["\(kinds.count - 3) more"] : [])
+                return
+                    "no worker for \(kinds.count == 1 ? "type" : "types") \(MessageText.list(names)) in queue \(queue.name)"
+            },
+            // The oldest task may wait for another reason, so free slots speak against it.
+            makeAlert(.tooFewSlots, .capacity, for: .free, after: Limits.slotAlertDelay) { kinds in
+                kinds.allSatisfy(hasFreeSlot) && (queue.statistics.waits.quantile(0.5) ?? .zero) < Limits.slotAlertDelay
+                    ? nil : "queue \(queue.name) has too few slots\(busiestTypeSuffix)"
+            },
+        ].compactMap(\.self)
+    }
+
+    private func hasFreeSlot(for kind: TaskKind) -> Bool {
+        workerList.nodes.contains { $0.taskTypes.contains(kind.type) && $0.slots.contains { $0.task == nil } }
+            || workerList.workers.contains { $0.state == .alive && $0.serves(kind) && $0.busy < $0.slots ?? 1 }
+    }
+
+    private var busiestTypeSuffix: String {
+        guard let most = types.compactMap(\.stats).max(by: { $0.running < $1.running }), most.running > 0 else {
+            return ""
+        }
+        return " (type \(most.name) is using \(most.running))"
+    }
+
+    private func timestamp(ago age: Duration) -> Timestamp {
+        Timestamp(milliseconds: now.milliseconds &- age.milliseconds)
+    }
+}
+
+extension TaskTypeReport {
+    /// In the last minute.
+    public var isFailing: Bool {
+        guard let stats else { return false }
+        return stats.completed &+ stats.failed >= Limits.minimumAttemptsForAlert && stats.failureRatio >= 0.1
+    }
+}
+
+extension TypeStats {
+    fileprivate var failureRatio: Double { Double(failed) / max(1, Double(failed) + Double(completed)) }
+}
+
+extension WorkerSummary {
+    /// As far as is known: it may serve any of those that are not listed.
+    public func serves(_ kind: TaskKind) -> Bool {
+        (taskTypes.contains(kind.type) || hasMoreTypes)
+            && (queues.isEmpty || queues.contains(kind.queue) || hasMoreQueues)
+    }
+}
+
+extension ErrorGroup {
+    /// Since when it has come without a pause of some minutes.
+    fileprivate var startOfLatestBurst: Timestamp {
+        let times = minutes.keys.sorted()
+        let begin = zip(times.dropFirst(), times).reversed().first { $0 &- $1 > Limits.errorBurstGapMinutes }?.0
+        return begin.map { Timestamp(milliseconds: $0 &* 60_000) } ?? first
+    }
+}
+
+extension Limits {
+    /// Attempts of a minute from which on their share of failures says something.
+    fileprivate static let minimumAttemptsForAlert: UInt64 = 20
+    /// Minutes without an error after which it counts as a new trouble.
+    fileprivate static let errorBurstGapMinutes: Int64 = 5
+    /// How long tasks may wait for a setting, for a slot, and for a worker that is being started again.
+    fileprivate static let settingAlertDelay = Duration.seconds(600)
+    fileprivate static let slotAlertDelay = Duration.seconds(60)
+    fileprivate static let noWorkerAlertDelay = Duration.seconds(10)
+}

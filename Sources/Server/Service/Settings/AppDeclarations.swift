@@ -1,0 +1,75 @@
+public import ApusPrimitives
+public import ApusViews
+
+/// What an app says in its code: see `AppSettings`.
+public struct AppDraft: Sendable, Hashable {
+    public var name: String
+    public var types: [AppSettings.TaskType]
+    public var queues: [AppSettings.Queue]
+    public var schedules: [ScheduleDraft]
+
+    public init(
+        name: String, types: [AppSettings.TaskType] = [], queues: [AppSettings.Queue] = [],
+        schedules: [ScheduleDraft] = []
+    ) {
+        self.name = name
+        self.types = types
+        self.queues = queues
+        self.schedules = schedules
+    }
+}
+
+/// What a declaration has changed, or would. Parts are named as in `schedules/nightly`.
+public struct AppReport: Sendable, Hashable {
+    public var name: String
+    public var added: [String] = []
+    public var changed: [String] = []
+    public var removed: [String] = []
+    public var unchanged: [String] = []
+    /// Of these what was set by hand, or by another app: that goes before.
+    public var overridden: [String] = []
+
+    public init(_ name: String, from before: ClusterSettings, to after: ClusterSettings) {
+        self.name = name
+        let (old, new) = (before.app(name), after.app(name))
+        classifyChanges(
+            "types", old?.types ?? [], new?.types ?? [], \.name,
+            isEffective: { after.defaults(ofType: $0.name) == $0.defaults })
+        classifyChanges(
+            "queues", old?.queues ?? [], new?.queues ?? [], \.name,
+            isEffective: { queue in queue.fields.allSatisfy { after.queue(queue.name).matches($0) } })
+        classifyChanges(
+            "schedules", old?.schedules ?? [], new?.schedules ?? [], \.name,
+            isEffective: { after.schedule($0.name)?.version == $0.version })
+    }
+
+    private mutating func classifyChanges<Part: Equatable>(
+        _ kind: String, _ old: [Part], _ new: [Part], _ name: (Part) -> String, isEffective: (Part) -> Bool
+    ) {
+        let before = Dictionary(old.map { (name($0), $0) }, uniquingKeysWith: { first, _ in first })
+        let names = Set(new.map(name))
+        for part in new {
+            let path = "\(kind)/\(name(part))"
+            if let previous = before[name(part)] {
+                if previous == part { unchanged.append(path) } else { changed.append(path) }
+            } else {
+                added.append(path)
+            }
+            if !isEffective(part) { overridden.append(path) }
+        }
+        removed += old.map(name).filter { !names.contains($0) }.map { "\(kind)/\($0)" }
+    }
+}
+
+public enum AppOutcome: Sendable, Hashable {
+    case applied(AppReport)
+    /// Nobody has declared or served the type that a schedule submits.
+    case unknownTaskType(String, schedule: String, nearest: String?)
+    case unknownTimeZone(String, schedule: String)
+    case callbackUnsigned
+    /// This member could not read it: 409.
+    case memberTooOld(NodeName)
+    case rejected(SettingsRejection)
+    case unavailable(String)
+    case unconfirmed(String)
+}

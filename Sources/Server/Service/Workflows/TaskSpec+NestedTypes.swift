@@ -1,0 +1,42 @@
+import ApusPrimitives
+public import ApusTaskLedger
+
+extension TaskSpec {
+    /// The names under which JSON gives the type of a task.
+    public static let typeFieldNames = ["task_type", "name", "type"]
+
+    /// The task's own type and, for `apus.workflow`, every type that its workflow names.
+    public var requiredTypes: [String] {
+        type == Self.nestedType ? [type] + Self.taskTypes(inWorkflow: payload) : [type]
+    }
+
+    private static func taskTypes(inWorkflow json: [UInt8]) -> [String] {
+        let single = ["gather", "on_success", "on_failure", "always"].compactMap { jsonMember($0, of: json) }
+        let steps = ["tasks", "chain"].compactMap { jsonMember($0, of: json) }.flatMap(jsonElements)
+        return (steps + single).flatMap(taskTypes(inTask:))
+    }
+
+    private static func taskTypes(inTask json: [UInt8]) -> [String] {
+        var parser = JSONPullParser(typeFieldNames.lazy.compactMap { jsonMember($0, of: json) }.first ?? [])
+        // Dropped: the submission parser has reported a task without a valid type.
+        guard let type = try? parser.readString() else { return [] }
+        let task = TaskSpec(type: type, payload: type == nestedType ? jsonMember("payload", of: json) ?? [] : [])
+        return task.requiredTypes + (jsonMember("compensate", of: json).map(taskTypes(inTask:)) ?? [])
+    }
+
+    private static func jsonMember(_ name: String, of json: [UInt8]) -> [UInt8]? {
+        JSONPullParser.value(at: [name[...]], in: json).map(Array.init)
+    }
+
+    private static func jsonElements(of json: [UInt8]) -> [[UInt8]] {
+        var (parser, isFirst, elements) = (JSONPullParser(json), true, [[UInt8]]())
+        do throws(JSONError) {
+            guard try parser.peek() == .array else { return [] }
+            try parser.beginArray()
+            while try parser.nextElement(isFirst: &isFirst) { elements.append(Array(json[try parser.skipValue()])) }
+        } catch {
+            // Dropped: the submission parser has reported malformed JSON.
+        }
+        return elements
+    }
+}

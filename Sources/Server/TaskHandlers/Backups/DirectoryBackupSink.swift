@@ -1,0 +1,85 @@
+import ApusEventLoop
+import ApusTaskExecution
+import Foundation
+
+/// Writes a backup as a file that only the node's user can read. It gets its name when all of it is on the disk, and only then older ones go.
+final class DirectoryBackupSink: BackupSink {
+    private let name: BackupName
+    private let path: String
+    private let keep: Int?
+    private let file: Descriptor
+    private let temporary: String
+
+    init(_ name: BackupName, _ fields: Fields, _ attempt: TaskAttempt, below root: String) throws {
+        self.name = name
+        keep = try fields.integer("keep", in: 1...100_000)
+        let below = try fields.string("folder")
+        guard below.map(Self.isValidSubdirectoryName) ?? true else {
+            throw fields.fieldError(
+                "folder",
+                """
+                must contain only letters, digits, - and _; it names a subdirectory of the node's --backups \
+                directory
+                """)
+        }
+        let directory = URL(fileURLWithPath: root).appending(path: below ?? "").standardizedFileURL
+        path = directory.path
+        temporary = "\(path)/.\(name.text).tmp"
+        try FileManager.default.createDirectory(
+            at: directory, withIntermediateDirectories: true, attributes: [.posixPermissions: 0o700])
+        let work = URL(fileURLWithPath: attempt.workDirectory).resolvingSymlinksInPath().pathComponents
+        guard !directory.resolvingSymlinksInPath().pathComponents.starts(with: work) else {
+            throw HandlerError(
+                type: "file_error",
+                message: """
+                    \(path) is inside the work directory, where any task could read the backup; set --backups to \
+                    another directory
+                    """,
+                isRetryable: false)
+        }
+        file = try Descriptor(open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600), "create", temporary)
+    }
+
+    /// Of an attempt that has failed nothing stays.
+    deinit { unlink(temporary) }
+
+    private static func isValidSubdirectoryName(_ text: String) -> Bool {
+        (1...255).contains(text.utf8.count)
+            && text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || $0 == "-" || $0 == "_") }
+    }
+
+    func add(_ lines: [UInt8]) async throws {
+        try await OffloadPool.shared.run { [file, temporary] _ in try file.write(lines, temporary) }
+    }
+
+    func finish() async throws -> JSONValue.Member {
+        let final = "\(path)/\(name.text)"
+        try await OffloadPool.shared.run { [file, temporary, path, name, keep] _ in
+            guard fdatasync(file.number) == 0 else { throw Descriptor.errnoError("sync", temporary) }
+            guard rename(temporary, final) == 0 else { throw Descriptor.errnoError("rename", temporary) }
+            let directory = try Descriptor(open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC), "open", path)
+            guard DurableFile.sync(openDirectory: directory.number) == 0 else {
+                throw Descriptor.errnoError("sync", path)
+            }
+            try Self.removeOldBackups(path, before: name, keeping: keep)
+        }
+        return .init("file", .string(final))
+    }
+
+    /// Removes the cluster's oldest backups, and what killed nodes left unfinished. The new one stays, whatever the clocks say.
+    private static func removeOldBackups(_ path: String, before name: BackupName, keeping keep: Int?) throws {
+        let all = try FileManager.default.contentsOfDirectory(atPath: path).sorted()
+        let older = all.filter { $0.hasPrefix(name.prefix) && $0.hasSuffix(BackupName.suffix) && $0 < name.text }
+        var filesToRemove = keep.map { Array(older.dropLast($0 - 1)) } ?? []
+        for file in all where file.hasPrefix("." + name.prefix) && file.hasSuffix(".tmp") {
+            var status = stat()
+            // Another schedule may be writing one.
+            if stat("\(path)/\(file)", &status) == 0, time(nil) - status.st_mtim.tv_sec > 3600 {
+                filesToRemove.append(file)
+            }
+        }
+        for file in filesToRemove where unlink("\(path)/\(file)") != 0 && errno != ENOENT {
+            throw Descriptor.errnoError("remove", "\(path)/\(file)")
+        }
+    }
+}

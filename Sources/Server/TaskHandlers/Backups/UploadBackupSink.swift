@@ -1,0 +1,88 @@
+import ApusPrimitives
+import ApusTaskExecution
+import ApusWebClient
+import HTTPTypes
+
+/// Sends a backup to a web server, by PUT, under the rules of the type `http` for addresses, headers and secrets.
+///
+/// A request's body is held in memory. So a large backup needs `{part}` in its address, and goes in parts of whole pages.
+struct UploadBackupSink: BackupSink {
+    static let partBytes = 16 << 20
+    static let maxBodyBytes = 256 << 20
+
+    private let url: String
+    private let headers: JSONValue
+    private let attempt: TaskAttempt
+    private let client: OutboundHTTP
+    private let secrets: SecretDirectory?
+    private var body: [UInt8] = []
+    private var parts = 0
+
+    init(
+        _ name: BackupName, _ fields: Fields, _ attempt: TaskAttempt, _ client: OutboundHTTP,
+        _ secrets: SecretDirectory?
+    ) throws(HandlerError) {
+        url = try fields.required("url", try fields.string("url")).replacing("{name}", with: name.text)
+        headers = fields.value("headers") ?? .null
+        self.attempt = attempt
+        self.client = client
+        self.secrets = secrets
+        // A wrong payload is told before the cluster is gone through.
+        _ = try makeRequest()
+    }
+
+    private func makeRequest() throws(HandlerError) -> (HTTPRequest, SecretMask) {
+        // With zeros before them the numbers sort as texts do.
+        let part = String(String(1_000_001 + parts).dropFirst())
+        let payload = JSONValue.object([
+            .init("url", .string(url.replacing("{part}", with: part))), .init("method", .string("PUT")),
+            .init("headers", headers),
+        ])
+        var attemptSecrets = AttemptSecrets(secrets, for: attempt)
+        return (try HTTPRequest(attempt, payload.bytes, &attemptSecrets), attemptSecrets.mask)
+    }
+
+    mutating func add(_ lines: [UInt8]) async throws {
+        if url.contains("{part}"), body.count >= Self.partBytes { try await uploadPart() }
+        guard body.count + lines.count <= Self.maxBodyBytes else {
+            throw HandlerError(
+                type: "too_large",
+                message:
+                    """
+                    the backup is larger than \(Self.maxBodyBytes) bytes; add {part} to payload.url to upload it in \
+                    parts
+                    """,
+                isRetryable: false)
+        }
+        body += lines
+    }
+
+    mutating func finish() async throws -> JSONValue.Member {
+        try await uploadPart()
+        return .init("parts", .integer(Int64(parts)))
+    }
+
+    private mutating func uploadPart() async throws {
+        let (request, mask) = try makeRequest()
+        var headers = request.headers
+        if !headers.contains(.contentType) { headers[.contentType] = "application/x-ndjson" }
+        // It would name the task, and a server could take the second part for the first one again.
+        headers[.idempotencyKey] = nil
+        let limit = Duration.milliseconds(Int64(attempt.spec.timeout))
+        let response = try await client.send(.put, request.address, headers, body, within: limit)
+        guard (200...299).contains(response.status) else {
+            let excerpt = mask.applied(to: response.body, isTruncated: response.isTruncated).prefix(
+                HandlerLimits.quotedResponseBytes)
+            throw HandlerError(
+                type: "http_status",
+                message:
+                    """
+                    PUT \(request.address.withoutQuery) returned HTTP \(response.status): \
+                    \(String(decoding: excerpt, as: UTF8.self))
+                    """,
+                isRetryable: [408, 409, 425, 429].contains(response.status) || response.status >= 500)
+        }
+        parts += 1
+        body = []
+    }
+}

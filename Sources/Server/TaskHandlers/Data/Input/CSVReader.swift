@@ -1,0 +1,195 @@
+import ApusTaskExecution
+
+/// Reads the records of CSV (RFC 4180), a record at a time.
+///
+/// Beyond the RFC: a record ends with CRLF, LF or CR; the delimiter may be any ASCII character; a quote inside a field that
+/// does not begin with one stands for itself; lines without any character are skipped. Refused, with the line's number:
+/// anything but a delimiter after a closing quote, a quote that is not closed.
+///
+/// A copy goes on where the original is.
+struct CSVReader {
+    let delimiter: UInt8
+    private let location: String
+    private var input: TextInput
+    private var chunk: [UInt8] = []
+    private var position = 0
+    /// Of the next byte, from 1.
+    private(set) var line = 1
+    /// In which the present record begins.
+    private(set) var recordStartLine = 1
+    /// The fields of the present record, one after the other, and where each ends.
+    private var content: [UInt8] = []
+    private var ends: [Int] = []
+
+    init(_ input: TextInput, delimiter: UInt8, at location: String) {
+        self.input = input
+        self.delimiter = delimiter
+        self.location = location
+    }
+
+    // MARK: The present record
+
+    var fieldCount: Int { ends.count }
+
+    subscript(field: Int) -> ArraySlice<UInt8> { content[(field == 0 ? 0 : ends[field - 1])..<ends[field]] }
+
+    /// Whether nothing stands in any of its fields.
+    var isBlank: Bool { content.allSatisfy(Self.isBlank) }
+
+    /// Whether nothing stands in its fields from this one on.
+    func isBlank(from field: Int) -> Bool {
+        field >= ends.count || content[(field == 0 ? 0 : ends[field - 1])...].allSatisfy(Self.isBlank)
+    }
+
+    static func isBlank(_ byte: UInt8) -> Bool { byte == 0x20 || byte == 0x09 }
+
+    /// That it is text; a field that is taken out is checked again.
+    func validateEncoding() throws(HandlerError) {
+        var isPlain = true
+        for byte in content where byte == 0 || byte > 0x7E { isPlain = false }
+        if isPlain { return }
+        if content.contains(0) { throw recordError("contains a NUL character; save the file as UTF-8") }
+        guard String(validating: content, as: UTF8.self) != nil else {
+            throw recordError(
+                """
+                is not valid UTF-8; save the file as UTF-8, or set "encoding": "windows-1252" if it uses that \
+                encoding
+                """)
+        }
+    }
+
+    func text(_ field: Int) throws(HandlerError) -> String {
+        guard let text = String(validating: self[field], as: UTF8.self) else { throw recordError("is not valid UTF-8") }
+        return text
+    }
+
+    func recordError(_ what: String) -> HandlerError {
+        .invalidPayload("\(location): the record on line \(recordStartLine) \(what)")
+    }
+
+    // MARK: Reading
+
+    private mutating func peek() throws(HandlerError) -> UInt8? {
+        while position == chunk.count {
+            guard let next = try input.next() else { return nil }
+            (chunk, position) = (next, 0)
+        }
+        return chunk[position]
+    }
+
+    private static func isLineEnd(_ byte: UInt8?) -> Bool { byte == UInt8(ascii: "\n") || byte == UInt8(ascii: "\r") }
+
+    /// If there is one next.
+    private mutating func skipLineEnd() throws(HandlerError) {
+        guard let byte = try peek(), Self.isLineEnd(byte) else { return }
+        position += 1
+        line += 1
+        if byte == UInt8(ascii: "\r"), try peek() == UInt8(ascii: "\n") { position += 1 }
+    }
+
+    mutating func skipLine() throws(HandlerError) {
+        while let byte = try peek(), !Self.isLineEnd(byte) { position += 1 }
+        try skipLineEnd()
+    }
+
+    /// Goes to the next record; false: there is none.
+    mutating func next() throws(HandlerError) -> Bool {
+        content.removeAll(keepingCapacity: true)
+        ends.removeAll(keepingCapacity: true)
+        while Self.isLineEnd(try peek()) { try skipLineEnd() }
+        guard try peek() != nil else { return false }
+        recordStartLine = line
+        while true {
+            if try peek() == UInt8(ascii: "\"") { try readQuotedField() } else { try readUnquotedField() }
+            ends.append(content.count)
+            guard ends.count <= HandlerLimits.dataColumns else {
+                throw recordError("has more than \(HandlerLimits.dataColumns) fields")
+            }
+            guard try peek() == delimiter else { break }
+            position += 1
+        }
+        try skipLineEnd()
+        return true
+    }
+
+    /// Takes what comes before the next byte that ends a run, or before the end of the chunk.
+    private mutating func appendRun(until ends: (UInt8) -> Bool) throws(HandlerError) {
+        let first = position
+        position = chunk.withUnsafeBufferPointer { chunk in
+            var position = first
+            while position < chunk.count, !ends(chunk[position]) { position += 1 }
+            return position
+        }
+        content += chunk[first..<position]
+        guard content.count <= HandlerLimits.recordBytes else {
+            throw HandlerError(
+                type: "too_large",
+                message:
+                    "\(location): the record on line \(recordStartLine) is longer than \(HandlerLimits.recordBytes) "
+                    + "bytes; check for an unclosed quote", isRetryable: false)
+        }
+    }
+
+    private mutating func readUnquotedField() throws(HandlerError) {
+        let delimiter = delimiter
+        while let byte = try peek(), byte != delimiter, !Self.isLineEnd(byte) {
+            try appendRun { $0 == delimiter || $0 == UInt8(ascii: "\n") || $0 == UInt8(ascii: "\r") }
+        }
+    }
+
+    private mutating func readQuotedField() throws(HandlerError) {
+        position += 1
+        let first = content.count
+        while true {
+            guard let byte = try peek() else { throw recordError("has an unclosed quote") }
+            guard byte == UInt8(ascii: "\"") else {
+                try appendRun { $0 == UInt8(ascii: "\"") }
+                continue
+            }
+            position += 1
+            guard try peek() == UInt8(ascii: "\"") else { break }
+            position += 1
+            content.append(byte)
+        }
+        // Line ends within fields count as well: LF, and CR that no LF follows.
+        var isAfterReturn = false
+        for byte in content[first...] {
+            if byte == UInt8(ascii: "\r") || byte == UInt8(ascii: "\n") && !isAfterReturn { line += 1 }
+            isAfterReturn = byte == UInt8(ascii: "\r")
+        }
+        let next = try peek()
+        guard next == nil || next == delimiter || Self.isLineEnd(next) else {
+            throw recordError("has characters after a closing quote; escape a quote inside a field by doubling it")
+        }
+    }
+}
+
+extension CSVReader {
+    /// At the first record: the delimiter is what is asked for, what the file says itself in a first line `sep=;`, or what
+    /// `Dialect` finds.
+    static func open(
+        _ input: TextInput, delimiter: UInt8?, skipping lines: Int, at location: String
+    ) throws(HandlerError) -> CSVReader {
+        var reader = CSVReader(input, delimiter: delimiter ?? UInt8(ascii: ","), at: location)
+        for _ in 0..<lines { try reader.skipLine() }
+        var head = reader
+        _ = try head.peek()
+        var bytes = head.chunk[head.position...]
+        while bytes.count < HandlerLimits.dialectBytes, let next = try head.input.next() { bytes += next }
+        if bytes.starts(with: "sep=".utf8), bytes.count >= 6, isLineEnd(bytes[bytes.startIndex + 5]) {
+            let declared = bytes[bytes.startIndex + 4]
+            try reader.skipLine()
+            return reader.withDelimiter(delimiter ?? declared)
+        }
+        if delimiter != nil { return reader }
+        let isWhole = bytes.count < HandlerLimits.dialectBytes
+        let start = Array(bytes.prefix(HandlerLimits.dialectBytes))
+        return reader.withDelimiter(try DelimiterDetector.detectDelimiter(of: start, isWhole: isWhole, at: location))
+    }
+
+    private func withDelimiter(_ delimiter: UInt8) -> CSVReader {
+        var reader = CSVReader(input, delimiter: delimiter, at: location)
+        (reader.chunk, reader.position, reader.line) = (chunk, position, line)
+        return reader
+    }
+}

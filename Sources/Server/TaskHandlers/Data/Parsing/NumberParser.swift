@@ -1,0 +1,163 @@
+/// Numbers as people and spreadsheets write them: `1,200.50`, `1.200,50 €`, `1 200`, `1'200`, `12,34,567`, `(5.00)`, `5.00-`,
+/// `12 %`, `1,5E+03`.
+///
+/// The same sign stands between all groups of digits, and a group has three; in India all but the last have two.
+enum NumberParser {
+    /// Digits with signs between them, and what stands before and after.
+    private struct Form {
+        var before: ArraySlice<UInt8>
+        var body: ArraySlice<UInt8>
+        var after: ArraySlice<UInt8>
+
+        init?(_ bytes: [UInt8], _ decimal: UInt8) {
+            guard var first = bytes.firstIndex(where: TokenizedText.isDigit),
+                let last = bytes.lastIndex(where: TokenizedText.isDigit)
+            else { return nil }
+            // `.5`
+            if first > 0, bytes[first - 1] == decimal { first -= 1 }
+            (before, body, after) = (bytes[..<first], bytes[first...last], bytes[(last + 1)...])
+            // `5.`, and `5,-` for no cents.
+            if after.first == decimal {
+                after = after.dropFirst()
+                if body.allSatisfy(TokenizedText.isDigit) || after.first == UInt8(ascii: "-") {
+                    after = after.drop { $0 == UInt8(ascii: "-") }
+                }
+            }
+        }
+    }
+
+    static func parse(_ text: TokenizedText, decimal: UInt8) -> ParsedValue? {
+        guard let form = Form(text.bytes, decimal), let digits = normalizedDigits(form.body, decimal),
+            let (isNegative, unit) = parseSignAndUnit(form.before, form.after),
+            let value = Cell(number: ((isNegative ? [UInt8(ascii: "-")] : []) + digits)[...])
+        else { return nil }
+        return ParsedValue(value: value, unit: unit)
+    }
+
+    /// As JSON writes it, without a sign.
+    private static func normalizedDigits(_ body: ArraySlice<UInt8>, _ decimal: UInt8) -> [UInt8]? {
+        let halves = body.split(omittingEmptySubsequences: false) { $0 | 0x20 == UInt8(ascii: "e") }
+        guard halves.count <= 2 else { return nil }
+        let parts = halves[0].split(separator: decimal, omittingEmptySubsequences: false)
+        guard parts.count <= 2, let whole = integerDigits(parts[0], decimal) else { return nil }
+        var digits = Array(whole.drop { $0 == UInt8(ascii: "0") })
+        if digits.isEmpty { digits = [UInt8(ascii: "0")] }
+        if parts.count == 2 {
+            guard !parts[1].isEmpty, parts[1].allSatisfy(TokenizedText.isDigit) else { return nil }
+            digits += [UInt8(ascii: ".")] + parts[1]
+        }
+        if halves.count == 2 {
+            let exponent = halves[1].first.map { "+-".utf8.contains($0) } == true ? halves[1].dropFirst() : halves[1]
+            guard !exponent.isEmpty, exponent.allSatisfy(TokenizedText.isDigit) else { return nil }
+            digits += [UInt8(ascii: "e")] + halves[1]
+        }
+        return digits
+    }
+
+    /// The digits before the decimal sign; none for `.5`.
+    private static func integerDigits(_ text: ArraySlice<UInt8>, _ decimal: UInt8) -> [UInt8]? {
+        guard let separator = text.first(where: { !TokenizedText.isDigit($0) }) else { return Array(text) }
+        let other = decimal == UInt8(ascii: ",") ? UInt8(ascii: ".") : UInt8(ascii: ",")
+        guard [other, UInt8(ascii: "'"), UInt8(ascii: " ")].contains(separator) else { return nil }
+        let groups = text.split(separator: separator, omittingEmptySubsequences: false)
+        let isIndian = separator == UInt8(ascii: ",") && groups.count > 2 && groups[1].count == 2
+        let size = isIndian ? 2 : 3
+        // In India also `1326,70,930`.
+        guard (1...(isIndian ? 9 : 3)).contains(groups[0].count), groups[0].first != UInt8(ascii: "0"),
+            groups.last?.count == 3,
+            groups.dropFirst().dropLast().allSatisfy({ $0.count == size }),
+            groups.allSatisfy({ $0.allSatisfy(TokenizedText.isDigit) })
+        else { return nil }
+        return groups.flatMap(\.self)
+    }
+
+    /// `1.234`: as a number of JSON, and with a point between groups of digits.
+    static func hasAmbiguousPoint(_ numeral: ArraySlice<UInt8>) -> Bool {
+        let digits = numeral.first == UInt8(ascii: "-") ? numeral.dropFirst() : numeral
+        return (5...7).contains(digits.count) && digits.first != UInt8(ascii: "0")
+            && digits[digits.endIndex - 4] == UInt8(ascii: ".")
+            && digits.suffix(3).allSatisfy(TokenizedText.isDigit)
+            && digits.dropLast(4).allSatisfy(TokenizedText.isDigit)
+    }
+
+    // MARK: Signs and units
+
+    private static func parseSignAndUnit(
+        _ before: ArraySlice<UInt8>, _ after: ArraySlice<UInt8>
+    ) -> (isNegative: Bool, unit: ParsedValue.Unit)? {
+        if before.isEmpty, after.isEmpty { return (false, .none) }
+        let isSpaceSeparated = after.first == 0x20
+        // Words with capitals are a name, and no unit: `12 Market Street`.
+        if after.split(separator: 0x20).count(where: { $0.count > 4 && (0x41...0x5A).contains($0[$0.startIndex]) }) > 1
+        {
+            return nil
+        }
+        var before = before.filter { $0 != 0x20 }
+        var after = after.filter { $0 != 0x20 }
+        var isNegative = false
+        if let opening = before.firstIndex(of: UInt8(ascii: "(")), let closing = after.lastIndex(of: UInt8(ascii: ")"))
+        {
+            before.remove(at: opening)
+            after.remove(at: closing)
+            isNegative = true
+        } else if let sign = before.firstIndex(where: { "+-".utf8.contains($0) }) {
+            isNegative = before.remove(at: sign) == UInt8(ascii: "-")
+        } else if let sign = after.firstIndex(where: { "+-".utf8.contains($0) }), sign == 0 || sign == after.count - 1 {
+            isNegative = after.remove(at: sign) == UInt8(ascii: "-")
+        }
+        if before.isEmpty, after.isEmpty { return (isNegative, .none) }
+        let (prefix, suffix) = (String(decoding: before, as: UTF8.self), String(decoding: after, as: UTF8.self))
+        if prefix.isEmpty ? isCurrency(suffix) : suffix.isEmpty && isCurrency(prefix) {
+            return (isNegative, .currency(prefix + suffix))
+        }
+        guard prefix.isEmpty || isCurrency(prefix) || ["%", "#"].contains(prefix),
+            isUnit(after, isSpaceSeparated: isSpaceSeparated)
+        else {
+            return nil
+        }
+        // Ranks have one unit, though it is spelled in four ways.
+        let isOrdinal = !isSpaceSeparated && ["st", "nd", "rd"].contains(suffix)
+        return (isNegative, .other(prefix + (isOrdinal ? "th" : suffix)))
+    }
+
+    /// `km`, `µg/m³`. A unit comes after its number: before one stands the name of something, as in `A9`; and `9A` may be one, too.
+    private static func isUnit(_ text: [UInt8], isSpaceSeparated: Bool) -> Bool {
+        guard let first = text.first else { return true }
+        func isLetter(_ byte: UInt8) -> Bool { byte >= 0x80 || (0x61...0x7A).contains(byte | 0x20) }
+        return
+            (isSpaceSeparated || !(0x41...0x5A).contains(first)
+            || knownUnits.contains(String(decoding: text, as: UTF8.self).lowercased()))
+            && text.allSatisfy { isLetter($0) || "/.%".utf8.contains($0) }
+    }
+
+    /// Whether texts with this unit are surely numbers, also beside ones with another unit.
+    static func isKnownUnit(_ unit: ParsedValue.Unit) -> Bool {
+        switch unit {
+        case .none, .currency: true
+        case .other(let name):
+            name.unicodeScalars.contains { $0.properties.generalCategory == .currencySymbol }
+                || knownUnits.contains(name.lowercased())
+        }
+    }
+
+    /// Shares, credits and debits, and short forms of large numbers.
+    private static let knownUnits = Set(
+        "% ‰ cr dr k m b t mn bn tn mio mio. mrd mrd. tsd. million billion".split(separator: " ").map(String.init))
+
+    private static func isCurrency(_ text: String) -> Bool {
+        let scalars = text.unicodeScalars
+        // `€`, `US$`
+        if scalars.last?.properties.generalCategory == .currencySymbol {
+            return scalars.count <= 3 && scalars.dropLast().allSatisfy { ("A"..."Z").contains($0) }
+        }
+        return currencyNames.contains(text.lowercased())
+    }
+
+    /// Codes of ISO 4217 for what is traded most, and what people write instead of a sign.
+    private static let currencyNames = Set(
+        """
+        aed ars aud bgn brl cad chf clp cny cop czk dkk egp eur gbp hkd hrk huf idr ils inr isk jpy kes krw mad mxn myr ngn nok \
+        nzd pen php pkr pln qar ron rsd rub sar sek sgd thb try twd uah usd uyu vnd zar \
+        kr kr. zł kč ft fr. sfr. rs rs. lei лв лв. руб. руб грн euro euros
+        """.split(separator: " ").map(String.init))
+}

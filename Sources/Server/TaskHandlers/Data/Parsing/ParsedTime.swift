@@ -1,0 +1,72 @@
+/// A time of a day or a duration: `9:05`, `13:05:00.5`, `9:05 PM`, `14h30`, `27:30:00`.
+struct ParsedTime: Sendable {
+    /// Of `1:30`: hours and minutes beside `9:05:00`, but beside `1:02:30` it may be minutes and seconds.
+    static let twoPartUnit = ParsedValue.Unit.other("minutes")
+
+    /// Two or three; those of `9 PM` are 21 and 0.
+    private var numbers: [Int] = []
+    /// Of a second, as it is written.
+    private(set) var fraction = ""
+    private var hasMeridiem = false
+
+    /// - Parameter parts: of a text: nothing else may stand in it.
+    init?(_ parts: ArraySlice<TokenizedText.Part>) {
+        var remaining = parts
+        guard let hour = remaining.popFirst(), let first = hour.number, [0, 0x20].contains(hour.separator) else {
+            return nil
+        }
+        numbers = [first]
+        while let part = remaining.first, let number = part.number {
+            if part.separator == UInt8(ascii: ":"), numbers.count < 3 {
+                guard part.digits.count <= 2, number < 60 || number == 60 && numbers.count == 2 else { return nil }
+                numbers.append(number)
+            } else if Self.isFraction(part, numbers.count), fraction.isEmpty {
+                fraction = String(decoding: part.digits, as: UTF8.self)
+            } else {
+                return nil
+            }
+            remaining.removeFirst()
+        }
+        if let meridiem = remaining.popFirst() {
+            guard meridiem.word == "am" || meridiem.word == "pm", (1...12).contains(first), remaining.isEmpty else {
+                return nil
+            }
+            hasMeridiem = true
+            numbers[0] = first % 12 + (meridiem.word == "pm" ? 12 : 0)
+            if numbers.count == 1 { numbers.append(0) }
+        }
+        guard numbers.count > 1 else { return nil }
+        // Only seconds have a fraction: `58:30.5` are minutes and seconds.
+        if !fraction.isEmpty, numbers.count == 2 { numbers.insert(0, at: 0) }
+    }
+
+    /// Whether a part is the fraction of a second: `30.5`, `30,5`, `30:989`.
+    private static func isFraction(_ part: TokenizedText.Part, _ count: Int) -> Bool {
+        switch part.separator {
+        case UInt8(ascii: "."), UInt8(ascii: ","): count > 1
+        case UInt8(ascii: ":"): count == 3 && part.digits.count == 3
+        default: false
+        }
+    }
+
+    private func padded(_ number: Int) -> String { number < 10 ? "0\(number)" : "\(number)" }
+
+    /// `13:05:00`, or nil if no day is so long.
+    var timeOfDay: String? {
+        guard numbers[0] < 24 else { return nil }
+        return (numbers + [0]).prefix(3).map(padded).joined(separator: ":") + (fraction.isEmpty ? "" : "." + fraction)
+    }
+
+    var seconds: Int { zip(numbers, [3600, 60, 1]).reduce(0) { $0 + $1.0 * $1.1 } }
+
+    /// Seconds with a fraction, as an exact number.
+    static func value(seconds: Int, fraction: String) -> Cell? {
+        fraction.allSatisfy { $0 == "0" }
+            ? .integer(Int64(seconds)) : Cell(number: Array("\(seconds).\(fraction)".utf8)[...])
+    }
+
+    var parsedValue: ParsedValue? {
+        let unit = hasMeridiem || numbers.count == 3 ? .other("seconds") : Self.twoPartUnit
+        return Self.value(seconds: seconds, fraction: fraction).map { ParsedValue(value: $0, unit: unit) }
+    }
+}

@@ -1,0 +1,85 @@
+/// A short text that may be a number, a date or a time, with one spelling for signs that look alike.
+struct TokenizedText: Sendable {
+    /// A number or a word, and what stands before it.
+    struct Part: Sendable {
+        var digits: [UInt8] = []
+        /// In small letters.
+        var word = ""
+        /// 0: nothing, as in `2024Q1`. Blanks beside another sign do not count. 255: several signs.
+        var separator: UInt8
+
+        /// Nil: a word, or more digits than dates have.
+        var number: Int? { digits.isEmpty || digits.count > 9 ? nil : digits.reduce(0) { $0 * 10 + Int($1 - 0x30) } }
+    }
+
+    /// Without blanks at either end.
+    let bytes: [UInt8]
+    let parts: [Part]
+
+    private static let maxBytes = 64
+
+    /// Nil: there is no digit in it, or too much else.
+    init?(_ text: some Collection<UInt8>) {
+        guard text.count <= Self.maxBytes, text.contains(where: Self.isDigit) else { return nil }
+        var bytes = text.allSatisfy { $0 < 0x80 } ? Array(text) : Self.normalize(text)
+        while bytes.last == 0x20 || bytes.last == 0x09 { bytes.removeLast() }
+        let first = bytes.prefix { $0 == 0x20 || $0 == 0x09 }.count
+        bytes.removeFirst(first)
+        self.bytes = bytes
+        parts = Self.tokenize(bytes)
+    }
+
+    static func isDigit(_ byte: UInt8) -> Bool { (0x30...0x39).contains(byte) }
+
+    private static func normalize(_ text: some Collection<UInt8>) -> [UInt8] {
+        var plain = String.UnicodeScalarView()
+        for scalar in String(decoding: text, as: UTF8.self).unicodeScalars {
+            switch scalar {
+            case "\u{A0}", "\u{2000}"..."\u{200A}", "\u{202F}", "\u{3000}": plain.append(" ")
+            case "\u{2010}"..."\u{2014}", "\u{2212}", "年", "月": plain.append("-")
+            case "\u{2018}", "\u{2019}": plain.append("'")
+            case "日", "\u{200E}", "\u{200F}", "\u{FEFF}": break
+            default: plain.append(scalar)
+            }
+        }
+        return Array(String(plain).utf8)
+    }
+
+    private static func tokenize(_ bytes: [UInt8]) -> [Part] {
+        var parts: [Part] = []
+        var position = 0
+        while true {
+            var separator: UInt8 = 0
+            while position < bytes.count, !isDigit(bytes[position]), !isLetter(bytes[position]) {
+                let sign = bytes[position] == 0x09 ? 0x20 : bytes[position]
+                if separator == 0 || separator == 0x20 { separator = sign } else if sign != 0x20 { separator = 255 }
+                position += 1
+            }
+            // A full stop may end a date.
+            guard position < bytes.count else { return [0, UInt8(ascii: ".")].contains(separator) ? parts : [] }
+            let kind = isDigit(bytes[position]) ? isDigit : isLetter
+            let run = bytes[position...].prefix(while: kind)
+            position += run.count
+            append(run, after: separator, to: &parts)
+        }
+    }
+
+    private static func append(_ run: ArraySlice<UInt8>, after separator: UInt8, to parts: inout [Part]) {
+        let isNumber = run.first.map(isDigit) == true
+        let word = isNumber ? "" : String(decoding: run, as: UTF8.self).lowercased()
+        if let last = parts.last {
+            // `14h30`
+            if isNumber, separator == 0, last.word == "h", parts.count > 1, parts[parts.count - 2].digits.count <= 2 {
+                parts.removeLast()
+                return parts.append(Part(digits: Array(run), separator: UInt8(ascii: ":")))
+            }
+            // `9 a.m.`
+            if word == "m", separator == UInt8(ascii: "."), ["a", "p"].contains(last.word) {
+                return parts[parts.count - 1].word += "m"
+            }
+        }
+        parts.append(isNumber ? Part(digits: Array(run), separator: separator) : Part(word: word, separator: separator))
+    }
+
+    private static func isLetter(_ byte: UInt8) -> Bool { byte >= 0x80 || (0x61...0x7A).contains(byte | 0x20) }
+}

@@ -1,0 +1,122 @@
+/// A figure of cells that come one after the other, in the memory of a few numbers; the median keeps them all.
+enum Accumulator: Sendable {
+    case count(Int)
+    /// Nil: 128 bits do not hold it.
+    case integers(Int128?, CompensatedSum)
+    case sum(CompensatedSum)
+    case mean(Int, CompensatedSum)
+    /// A cell, and what it is compared by.
+    case least(Cell, value: Cell)
+    case greatest(Cell, value: Cell)
+    case median([Double])
+    case variance(Moments)
+
+    /// - Parameters:
+    ///   - cell: a number, or what stands for one; not null.
+    ///   - written: the cell as it is told.
+    mutating func add(_ cell: Cell, written: Cell? = nil) {
+        switch self {
+        case .count(let count): self = .count(count + 1)
+        case .integers(let exact, var total):
+            total.add(cell.double ?? 0)
+            self = .integers(exact.flatMap { Self.exactSum($0, cell) }, total)
+        case .sum(var total):
+            total.add(cell.double ?? 0)
+            self = .sum(total)
+        case .mean(let count, var total):
+            total.add(cell.double ?? 0)
+            self = .mean(count + 1, total)
+        case .least(_, let least): if Cell.precedes(cell, least) { self = .least(written ?? cell, value: cell) }
+        case .greatest(_, let greatest):
+            if greatest.isNull || Cell.precedes(greatest, cell) { self = .greatest(written ?? cell, value: cell) }
+        case .median(var values):
+            // Else the array would be copied to be changed.
+            self = .count(0)
+            values.append(cell.double ?? 0)
+            self = .median(values)
+        case .variance(var moments):
+            moments.add(cell.double ?? 0)
+            self = .variance(moments)
+        }
+    }
+
+    private static func exactSum(_ sum: Int128, _ cell: Cell) -> Int128? {
+        let value: Int128? =
+            switch cell {
+            case .integer(let value): Int128(value)
+            case .numeral(let text): Int128(text)
+            default: nil
+            }
+        guard let value else { return nil }
+        let (result, isOverflow) = sum.addingReportingOverflow(value)
+        return isOverflow ? nil : result
+    }
+
+    /// - Parameter ddof: see `Aggregate`.
+    func resultCell(ddof: Int) -> Cell {
+        switch self {
+        case .count(let count): .integer(Int64(count))
+        case .integers(let exact?, _): Int64(exactly: exact).map { .integer($0) } ?? .numeral(String(exact))
+        case .integers(nil, let total), .sum(let total): .number(total.value)
+        case .mean(let count, let total): count == 0 ? .null : .number(total.value / Double(count))
+        case .least(let cell, _), .greatest(let cell, _): cell
+        case .median(let values): Statistics.median(values).map { .number($0) } ?? .null
+        case .variance(let moments): moments.variance(ddof: ddof).map { .number($0) } ?? .null
+        }
+    }
+}
+
+/// A sum of doubles whose rounding errors are added up beside it (Neumaier, 1974).
+struct CompensatedSum: Sendable {
+    private(set) var sum = 0.0
+    private(set) var compensation = 0.0
+
+    mutating func add(_ value: Double) {
+        let next = sum + value
+        compensation += sum.magnitude >= value.magnitude ? (sum - next) + value : (value - next) + sum
+        sum = next
+    }
+
+    /// After an overflow the lost part is not a number, and the sum says what happened.
+    var value: Double { sum.isFinite ? sum + compensation : sum }
+}
+
+/// What the variance follows from. Squares keep the digits that a double would round away, so that they may cancel.
+struct Moments: Sendable {
+    private var count = 0
+    /// The first value is taken from each: most of what would cancel is gone before.
+    private var origin = 0.0
+    private var first = CompensatedSum()
+    private var second = CompensatedSum()
+
+    mutating func add(_ value: Double) {
+        if count == 0 { origin = value }
+        count += 1
+        let distance = value - origin
+        first.add(distance)
+        addSquare(of: distance)
+    }
+
+    private mutating func addSquare(of value: Double) {
+        let square = value * value
+        second.add(square)
+        let rounded = (-square).addingProduct(value, value)
+        if rounded.isFinite { second.add(rounded) }
+    }
+
+    /// Nil unless there are more than `ddof` values.
+    func variance(ddof: Int) -> Double? {
+        guard count > ddof else { return nil }
+        let count = Double(count)
+        // count * second - first * first, each as a sum of two doubles.
+        let (a, b) = (count * second.sum, first.sum * first.sum)
+        var difference = CompensatedSum()
+        for part in [
+            a, -b, (-a).addingProduct(count, second.sum), -(-b).addingProduct(first.sum, first.sum),
+            count * second.compensation,
+            -2 * first.sum * first.compensation,
+        ] { difference.add(part) }
+        guard difference.value.isFinite else { return .infinity }
+        return max(0, difference.value) / count / (count - Double(ddof))
+    }
+}

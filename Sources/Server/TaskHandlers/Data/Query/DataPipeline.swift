@@ -1,0 +1,224 @@
+import ApusPrimitives
+import ApusTaskExecution
+
+/// Takes the rows of a query through its steps in a fixed order: filter, group and aggregate, sort, limit, select. `sort`
+/// and `select` name columns of what the steps before them made. Rows that compare equal keep their order.
+///
+/// Rows come one at a time. Kept are groups, or the rows that no filter takes out, up to `HandlerLimits.dataRows`.
+struct DataPipeline {
+    let query: DataQuery
+    let workDirectory: WorkDirectory
+    let flag: CancellationFlag
+    /// The content of `DataQuery.storedFile`.
+    var stored: [UInt8] = []
+
+    /// `{"columns": [...], "rows": [{...}], "input_rows": n}`, and `"warnings"` if there are any.
+    func run() throws -> [UInt8] {
+        try flag.throwIfCancelled()
+        let source = try openSource()
+        var warnings = DataWarnings(query.typing)
+        let table =
+            query.aggregates.isEmpty ? try collectRows(of: source, &warnings) : try aggregateRows(of: source, &warnings)
+        try flag.throwIfCancelled()
+        var order = try sortedRowIndices(table)
+        if let limit = query.limit { order = Array(order.prefix(limit)) }
+        return try encodeResult(table, order, inputRows: source.rowCount, warnings: warnings.messages)
+    }
+
+    private func openSource() throws -> any RowSource {
+        let rows: [JSONValue]
+        switch query.source {
+        case .csv(let format, let content):
+            return try CSVTable(
+                try self.openContent(content), format, typing: query.typing, footerRows: query.footerRows,
+                wanted: query.usedColumns, at: "CSV input", flag)
+        case .json(let content, let encoding, let recordPath):
+            var input = try TextInput(try self.openContent(content), encoding, at: "the JSON input")
+            let documents = try JSONParser.parseDocuments(try input.readAll(upTo: HandlerLimits.inputFileBytes))
+            rows = try JSONTable.rows(in: documents, recordPath: recordPath)
+        case .rows(let given): rows = given
+        }
+        return try JSONTable.table(of: rows.dropLast(query.footerRows), query.typing, wanted: query.usedColumns, flag)
+    }
+
+    private func openContent(_ content: DataQuery.Content) throws -> TextInput.Content {
+        switch content {
+        case .text(let bytes): .bytes(bytes)
+        case .stored: .bytes(stored)
+        case .file(let name): .file(try workDirectory.open(name, at: "payload.input.file"))
+        }
+    }
+
+    /// The columns that are taken from each row, and where they stand in it.
+    private struct Layout {
+        let columns: [Column]
+        private(set) var wanted: [Int] = []
+
+        init(_ columns: [Column]) { self.columns = columns }
+
+        mutating func selectColumn(named name: String, _ place: String) throws(HandlerError) -> (
+            column: Column, place: Int
+        ) {
+            let index = try Column.index(of: name, in: columns, place)
+            if let position = wanted.firstIndex(of: index) { return (columns[index], position) }
+            wanted.append(index)
+            return (columns[index], wanted.count - 1)
+        }
+    }
+
+    private func bindFilters(_ layout: inout Layout) throws(HandlerError) -> [(filter: Filter, place: Int)] {
+        var filters: [(Filter, Int)] = []
+        for filter in query.filters {
+            let (column, place) = try layout.selectColumn(named: filter.column, filter.location)
+            filters.append((try filter.bound(to: column), place))
+        }
+        return filters
+    }
+
+    /// Calls `body` for each row that passes the filters, with its number from 1, until `body` returns false.
+    private func forEachMatch(
+        in source: any RowSource, _ layout: Layout, _ filters: [(filter: Filter, place: Int)],
+        _ warnings: inout DataWarnings, _ body: ([Cell], Int, inout DataWarnings) throws -> Bool
+    ) throws {
+        let labeled = source.totalRows.labeled
+        // For each equality filter, the first cell that was equal to each of its values.
+        var firstEqual = filters.map { $0.filter.values.map { _ in Cell.null } }
+        var number = 0
+        try source.forEachRow(layout.wanted, flag) { row in
+            number += 1
+            for (index, (filter, place)) in filters.enumerated() where !filter.isOrdered && row[place].double != nil {
+                guard let value = filter.values.firstIndex(of: row[place]) else { continue }
+                if firstEqual[index][value].isNull { firstEqual[index][value] = row[place] }
+                warnings.warnIfSpelledDifferently(
+                    firstEqual[index][value], row[place], in: layout.columns[layout.wanted[place]])
+            }
+            guard filters.allSatisfy({ $0.filter.matches(row[$0.place]) }) else { return true }
+            if let total = labeled.first(where: { $0.row == number }) {
+                warnings.warnAboutTotal(
+                    row: number, of: source.rowCount, because: "it is labeled \(total.cell.displayText)")
+            }
+            return try body(row, number, &warnings)
+        }
+    }
+
+    private func aggregateRows(of source: any RowSource, _ warnings: inout DataWarnings) throws -> Table {
+        var layout = Layout(source.columns)
+        let filters = try bindFilters(&layout)
+        var keys: [(Column, Int)] = []
+        for name in query.groupBy { keys.append(try layout.selectColumn(named: name, "payload.group_by")) }
+        var sources: [(Column, Int)?] = []
+        for aggregate in query.aggregates {
+            let source = try aggregate.column.map { name throws(HandlerError) in
+                try layout.selectColumn(named: name, "\(aggregate.location).column")
+            }
+            if let source { try aggregate.validateColumn(source.column) }
+            sources.append(source)
+        }
+        var groups = Groups(query, keys: keys, sources: sources)
+        var lastRow = 0
+        try forEachMatch(in: source, layout, filters, &warnings) { row, number, warnings in
+            try groups.add(row, &warnings)
+            lastRow = number
+            return true
+        }
+        // 1, 2, 3 is too common to be suspicious by itself.
+        let terms = source.totalRows.endsWithoutLabel ? 2 : 3
+        if lastRow == source.rowCount, let column = groups.columnEndingWithTotal(ofAtLeast: terms) {
+            warnings.warnAboutTotal(
+                row: lastRow, of: lastRow, because: "its \"\(column.name)\" value is the sum of the rows above")
+        }
+        return try groups.table()
+    }
+
+    private func collectRows(of source: any RowSource, _ warnings: inout DataWarnings) throws -> Table {
+        var layout = Layout(source.columns)
+        var kept: [(column: Column, place: Int)] = []
+        let names = query.select.isEmpty ? source.columns.map(\.name) : query.select
+        for name in names { kept.append(try layout.selectColumn(named: name, "payload.select")) }
+        for (number, key) in query.sort.enumerated() {
+            let found = try layout.selectColumn(named: key.column, "payload.sort[\(number)]")
+            if !kept.contains(where: { $0.place == found.place }) { kept.append(found) }
+        }
+        let filters = try bindFilters(&layout)
+        var table = Table(columns: kept.map(\.column), cells: kept.map { _ in [] }, rowCount: 0)
+        // Only the first ones of an order are wanted: the others go now and then.
+        let bound = query.limit.map { query.sort.isEmpty ? $0 : 2 * $0 + HandlerLimits.dataRows / 10 } ?? .max
+        if bound == 0 { return table }
+        try forEachMatch(in: source, layout, filters, &warnings) { row, _, _ in
+            table.append(kept.lazy.map { row[$0.place] })
+            if table.rowCount >= bound {
+                if query.sort.isEmpty { return false }
+                table = table.selectingRows(try sortedRowIndices(table).prefix(query.limit ?? 0).sorted())
+            }
+            guard table.rowCount <= HandlerLimits.dataRows,
+                table.rowCount * table.columns.count <= HandlerLimits.dataCells
+            else {
+                throw HandlerError(
+                    type: "too_large",
+                    message:
+                        "the output has more than \(HandlerLimits.dataRows) rows or "
+                        + "\(HandlerLimits.dataCells) cells; reduce it with filter, limit, select or aggregate",
+                    isRetryable: false)
+            }
+            return true
+        }
+        return table
+    }
+
+    private func sortedRowIndices(_ table: Table) throws(HandlerError) -> [Int] {
+        let rows = Array(0..<table.rowCount)
+        guard !query.sort.isEmpty else { return rows }
+        var keys: [(cells: [Cell], isDescending: Bool)] = []
+        for (number, key) in query.sort.enumerated() {
+            let place = "payload.sort[\(number)]"
+            let index = try Column.index(of: key.column, in: table.columns, place)
+            try table.columns[index].requireUnambiguousOrder(place)
+            let column = table.columns[index]
+            let hasCollation = column.collation != nil
+            keys.append(
+                (hasCollation ? table.cells[index].map(column.comparableValue) : table.cells[index], key.isDescending))
+        }
+        // Swift's sort is stable in practice but does not promise it: the row's number decides last.
+        return rows.sorted { a, b in
+            for key in keys {
+                let (first, second) = (key.cells[a], key.cells[b])
+                // Nulls are last in either direction.
+                if first.isNull != second.isNull { return second.isNull }
+                if Cell.precedes(first, second) { return !key.isDescending }
+                if Cell.precedes(second, first) { return key.isDescending }
+            }
+            return a < b
+        }
+    }
+
+    private func encodeResult(_ table: Table, _ rows: [Int], inputRows: Int, warnings: [String]) throws -> [UInt8] {
+        var columns = Array(zip(table.columns, table.cells))
+        if !query.select.isEmpty {
+            columns = []
+            for name in query.select {
+                let index = try Column.index(of: name, in: table.columns, "payload.select")
+                columns.append((table.columns[index], table.cells[index]))
+            }
+        }
+        // A lower bound, so that a result that cannot fit is not built first.
+        let minimumBytes = rows.count * columns.reduce(2) { $0 + $1.0.name.utf8.count + 5 }
+        var bytes: [UInt8] = []
+        if minimumBytes <= Limits.resultBytes {
+            var members: [JSONValue.Member] = [
+                .init("columns", .array(columns.map { .string($0.0.name) })),
+                .init("rows", .array(rows.map { row in .object(columns.map { .init($0.0.name, $0.1[row].json) }) })),
+                .init("input_rows", .integer(Int64(inputRows))),
+            ]
+            if !warnings.isEmpty { members.append(.init("warnings", .array(warnings.map { .string($0) }))) }
+            bytes = JSONValue.object(members).bytes
+        }
+        guard minimumBytes <= Limits.resultBytes, bytes.count <= Limits.resultBytes else {
+            throw HandlerError(
+                type: "too_large",
+                message: "the output (\(rows.count) rows, \(columns.count) columns) exceeds the result limit of "
+                    + "\(Limits.resultBytes) bytes; reduce it with filter, limit, select or aggregate",
+                isRetryable: false)
+        }
+        return bytes
+    }
+}

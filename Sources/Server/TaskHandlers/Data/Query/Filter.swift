@@ -1,0 +1,122 @@
+import ApusTaskExecution
+
+/// Keeps the rows whose cell of one column fulfils a condition.
+///
+/// `==` and `!=` compare any two values, null included (1 equals 1.0), and texts as they are written; `<`, `<=`, `>` and `>=` compare
+/// numbers with numbers, and texts by what they mean (`Scale`), else by their Unicode scalars; `contains` looks for a part of a text; `in` takes an array of
+/// values. Null fulfils nothing but `== null`, `!=` and an `in` that lists it. A value of another kind than the
+/// column's is an error, except in a column of mixed kinds, where such cells are just different.
+struct Filter: Sendable {
+    enum Operation: String, CaseIterable, Sendable {
+        case equal = "=="
+        case notEqual = "!="
+        case less = "<"
+        case lessOrEqual = "<="
+        case greater = ">"
+        case greaterOrEqual = ">="
+        case contains
+        case isIn = "in"
+    }
+
+    let location: String
+    let column: String
+    let operation: Operation
+    /// One value; for `in` any number of them.
+    private(set) var values: [Cell]
+    /// By which the cells are compared.
+    private var collation: Collation?
+
+    init(_ value: JSONValue, at location: String) throws(HandlerError) {
+        // `null` is a value here, which `Fields` takes for absent.
+        let fields = try Fields(value, at: location, known: ["column", "op", "value"])
+        self.location = location
+        column = try fields.required("column", try fields.string("column"))
+        operation = try fields.required("op", try fields.choice("op", Operation.self))
+        guard case .object(let members) = value, members.contains(where: { $0.name == "value" }) else {
+            throw fields.fieldError("value", "is required")
+        }
+        switch (operation, fields.value("value") ?? .null) {
+        case (.isIn, .array(let elements)):
+            var cells: [Cell] = []
+            for (index, element) in elements.enumerated() {
+                guard let cell = Cell(element) else {
+                    throw fields.fieldError("value[\(index)]", "is \(element.kind), expected a single value")
+                }
+                cells.append(cell)
+            }
+            values = cells
+        case (.isIn, let other): throw fields.fieldError("value", "is \(other.kind), expected an array for \"in\"")
+        case (_, let other):
+            guard let cell = Cell(other) else {
+                throw fields.fieldError("value", "is \(other.kind), expected a single value")
+            }
+            values = [cell]
+        }
+        try checkOperand(fields)
+    }
+
+    private func checkOperand(_ fields: Fields) throws(HandlerError) {
+        switch operation {
+        case .equal, .notEqual, .isIn: return
+        case .contains:
+            if case .text = values[0] { return }
+            throw fields.fieldError("value", "is \(values[0].json.kind), expected a string for \"contains\"")
+        case .less, .lessOrEqual, .greater, .greaterOrEqual:
+            if values[0].double != nil { return }
+            if case .text = values[0] { return }
+            throw fields.fieldError("value", "is \(values[0].json.kind), expected a number or a string")
+        }
+    }
+
+    var isOrdered: Bool { [.less, .lessOrEqual, .greater, .greaterOrEqual].contains(operation) }
+
+    /// For a column whose values can be compared with those of the filter.
+    func bound(to column: Column) throws(HandlerError) -> Filter {
+        if isOrdered {
+            try column.requireUnambiguousOrder(location)
+            if let collation = column.collation {
+                guard let value = collation.filterOperand(values[0]) else {
+                    throw typeMismatchError(column, "\(collation.format.family)")
+                }
+                var filter = self
+                (filter.values, filter.collation) = ([value], collation)
+                return filter
+            }
+        }
+        for value in values where !value.isNull {
+            let fits =
+                switch (column.kind, value) {
+                case (.mixed, _), (.empty, _), (.text, .text), (.boolean, .boolean): true
+                case (.integer, _), (.number, _): value.double != nil
+                default: false
+                }
+            guard fits else { throw typeMismatchError(column, "\(column.kind) values") }
+        }
+        return self
+    }
+
+    private func typeMismatchError(_ column: Column, _ kind: String) -> HandlerError {
+        let shown = column.outlier.map { ", such as \($0.displayText)" } ?? ""
+        return .invalidPayload(
+            "\(location).value is \(values[0].displayText), but column \"\(column.name)\" contains \(kind)\(shown)")
+    }
+
+    func matches(_ cell: Cell) -> Bool {
+        let cell = collation?.comparableValue(of: cell) ?? cell
+        func compareToOperand(_ compare: (Cell, Cell) -> Bool) -> Bool {
+            cell.isComparable(to: values[0]) && compare(cell, values[0])
+        }
+        switch operation {
+        case .equal: return cell == values[0]
+        case .notEqual: return cell != values[0]
+        case .less: return compareToOperand { Cell.precedes($0, $1) }
+        case .lessOrEqual: return compareToOperand { !Cell.precedes($1, $0) }
+        case .greater: return compareToOperand { Cell.precedes($1, $0) }
+        case .greaterOrEqual: return compareToOperand { !Cell.precedes($0, $1) }
+        case .contains:
+            guard case .text(let text) = cell, case .text(let part) = values[0] else { return false }
+            return part.isEmpty || text.contains(part)
+        case .isIn: return values.contains(cell)
+        }
+    }
+}

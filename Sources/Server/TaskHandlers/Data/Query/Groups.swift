@@ -1,0 +1,97 @@
+import ApusTaskExecution
+
+/// Groups rows by some of their cells, and keeps the figures of each group. Groups stand in the order in which their first rows
+/// came.
+struct Groups {
+    private let query: DataQuery
+    private let keys: [(column: Column, place: Int)]
+    /// Where the cells of each aggregate stand in a row; nil: it counts rows.
+    private let sources: [(column: Column, place: Int)?]
+    private var indexByKey: [[Cell]: Int] = [:]  // Bound: `HandlerLimits.dataGroups`.
+    private var key: [Cell] = []
+    private var firstKeys: [[Cell]] = []
+    /// Of the first group, then of the second ...
+    private var accumulators: [Accumulator] = []
+    /// Values that are kept for medians.
+    private var medianValueCount = 0
+    /// One for each aggregate, over all groups.
+    private var sums: [RunningSum]
+
+    init(_ query: DataQuery, keys: [(column: Column, place: Int)], sources: [(column: Column, place: Int)?]) {
+        self.query = query
+        self.keys = keys
+        self.sources = sources
+        sums = sources.map { _ in RunningSum() }
+        // Without group_by everything is one group, also when there are no rows.
+        if keys.isEmpty { addGroup() }
+    }
+
+    private mutating func addGroup() {
+        indexByKey[key] = firstKeys.count
+        firstKeys.append(key)
+        for (aggregate, source) in zip(query.aggregates, sources) {
+            accumulators.append(aggregate.makeAccumulator(for: source?.column))
+        }
+    }
+
+    /// An aggregated column whose last value is the sum of at least `terms` earlier values.
+    func columnEndingWithTotal(ofAtLeast terms: Int) -> Column? {
+        zip(sums, sources).first { $0.0.endsWithTotal && $0.0.termCount >= terms }?.1?.column
+    }
+
+    mutating func add(_ row: [Cell], _ warnings: inout DataWarnings) throws(HandlerError) {
+        key.removeAll(keepingCapacity: true)
+        for (_, place) in keys { key.append(row[place]) }
+        var number = indexByKey[key] ?? firstKeys.count
+        if number == firstKeys.count {
+            guard number < HandlerLimits.dataGroups, accumulators.count < HandlerLimits.dataCells else {
+                throw Self.tooLarge("payload.group_by produces more than \(number) groups")
+            }
+            addGroup()
+        } else {
+            for index in key.indices {
+                warnings.warnIfSpelledDifferently(firstKeys[number][index], key[index], in: keys[index].column)
+            }
+        }
+        number *= sources.count
+        for (offset, source) in sources.enumerated() {
+            guard let source else {
+                accumulators[number + offset].add(.boolean(true))
+                continue
+            }
+            let cell = row[source.place]
+            let value = query.aggregates[offset].operation == .count ? cell : source.column.comparableValue(of: cell)
+            sums[offset].add(value.double ?? 0)
+            if value.isNull { continue }
+            accumulators[number + offset].add(value, written: cell)
+            if case .median = query.aggregates[offset].operation {
+                medianValueCount += 1
+                guard medianValueCount <= HandlerLimits.dataCells else {
+                    throw Self.tooLarge(
+                        "median is limited to \(HandlerLimits.dataCells) values, because it keeps them all in memory")
+                }
+            }
+        }
+    }
+
+    private static func tooLarge(_ message: String) -> HandlerError {
+        HandlerError(type: "too_large", message: message, isRetryable: false)
+    }
+
+    /// A row for each group: its key, then its figures.
+    func table() throws(HandlerError) -> Table {
+        var columns = keys.map(\.column)
+        var cells = keys.indices.map { key in firstKeys.map { $0[key] } }
+        for (offset, aggregate) in query.aggregates.enumerated() {
+            var results: [Cell] = []
+            for group in firstKeys.indices {
+                results.append(try aggregate.resultCell(accumulators[group * sources.count + offset]))
+            }
+            var column = Column(name: aggregate.name, of: results)
+            if [.min, .max].contains(aggregate.operation) { column.collation = sources[offset]?.column.collation }
+            columns.append(column)
+            cells.append(results)
+        }
+        return Table(columns: columns, cells: cells, rowCount: firstKeys.count)
+    }
+}

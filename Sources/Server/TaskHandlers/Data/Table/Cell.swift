@@ -1,0 +1,128 @@
+/// One value of a table.
+///
+/// Two cells are equal if they mean the same: 1 equals 1.0, and composed letters equal decomposed ones.
+enum Cell: Sendable {
+    case null
+    case boolean(Bool)
+    case integer(Int64)
+    /// Always finite.
+    case number(Double)
+    /// A number as it was written, which a double would not give back: `1.10`, or more digits than it has.
+    case numeral(String)
+    case text(String)
+
+    /// Nil for arrays and objects.
+    init?(_ value: JSONValue) {
+        switch value {
+        case .null: self = .null
+        case .boolean(let value): self = .boolean(value)
+        case .integer(let value): self = .integer(value)
+        case .number(let value): self = .number(value)
+        case .numeral(let text): self = .numeral(text)
+        case .string(let value): self = .text(value)
+        case .array, .object: return nil
+        }
+    }
+
+    /// A number as JSON writes it; nil if the bytes are none.
+    init?(number bytes: ArraySlice<UInt8>) {
+        guard let form = Numeral.form(of: bytes),
+            let value = JSONValue.number(written: String(decoding: bytes, as: UTF8.self), form)
+        else { return nil }
+        self.init(value)
+    }
+
+    var json: JSONValue {
+        switch self {
+        case .null: .null
+        case .boolean(let value): .boolean(value)
+        case .integer(let value): .integer(value)
+        case .number(let value): .number(value)
+        case .numeral(let text): .numeral(text)
+        case .text(let value): .string(value)
+        }
+    }
+
+    var isNull: Bool { if case .null = self { true } else { false } }
+
+    var double: Double? {
+        switch self {
+        case .integer(let value): Double(value)
+        case .number(let value): value
+        case .numeral(let text): Double(text)
+        case .null, .boolean, .text: nil
+        }
+    }
+
+    /// The value as it is written in the input, without JSON's quotes. Empty for null.
+    var spelling: String {
+        switch self {
+        case .null: ""
+        case .text(let text), .numeral(let text): text
+        case .boolean(let value): String(value)
+        case .integer(let value): String(value)
+        case .number(let value): String(value)
+        }
+    }
+
+    /// For messages, cut to what a reader needs.
+    var displayText: String {
+        let text = String(decoding: json.bytes, as: UTF8.self)
+        return text.count > 40 ? text.prefix(40) + "..." : text
+    }
+
+    /// What kinds of cells compare with each other: null with nothing, integers with numbers.
+    private var rank: Int {
+        switch self {
+        case .null: 3
+        case .boolean: 0
+        case .integer, .number, .numeral: 1
+        case .text: 2
+        }
+    }
+
+    func isComparable(to other: Cell) -> Bool { !isNull && rank == other.rank }
+
+    /// A total order: false, true, then numbers, then texts by their Unicode scalars (of composed letters), then null.
+    static func precedes(_ a: Cell, _ b: Cell) -> Bool {
+        switch (a, b) {
+        case (.integer(let a), .integer(let b)): a < b
+        case (.number(let a), .number(let b)): a < b
+        case (.boolean(let a), .boolean(let b)): !a && b
+        case (.text(let a), .text(let b)): a < b
+        default: a.rank == 1 && b.rank == 1 ? compare(a, b) < 0 : a.rank < b.rank
+        }
+    }
+
+    /// The sign of the difference between two numbers.
+    private static func compare(_ a: Cell, _ b: Cell) -> Int {
+        guard let first = a.double, let second = b.double else { return 0 }
+        if first != second { return first < second ? -1 : 1 }
+        // Doubles that are equal may stand for numbers that are not.
+        return Numeral.compare(
+            String(decoding: a.json.bytes, as: UTF8.self), String(decoding: b.json.bytes, as: UTF8.self))
+    }
+}
+
+extension Cell: Hashable {
+    static func == (_ a: Cell, _ b: Cell) -> Bool {
+        switch (a, b) {
+        case (.null, .null): true
+        case (.integer(let a), .integer(let b)): a == b
+        case (.number(let a), .number(let b)): a == b
+        case (.boolean(let a), .boolean(let b)): a == b
+        case (.text(let a), .text(let b)): a == b
+        default: a.rank == 1 && b.rank == 1 && compare(a, b) == 0
+        }
+    }
+
+    func hash(into hasher: inout Hasher) {
+        switch self {
+        case .null: break
+        case .boolean(let value): hasher.combine(value)
+        case .text(let value): hasher.combine(value)
+        // Equal numbers are equal doubles, whatever their form.
+        case .integer, .number, .numeral: hasher.combine(double)
+        }
+    }
+}

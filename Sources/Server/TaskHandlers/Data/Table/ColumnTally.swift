@@ -1,0 +1,289 @@
+/// What is learned of a column before its cells are taken: what all of its texts can be read as.
+struct ColumnTally {
+    /// What is said of a whole file; nil: each column shows it.
+    struct Conventions: Sendable {
+        var decimal: ValueFormat?
+        var dates: ValueFormat?
+        /// Of those that are written with two digits.
+        var firstYear: Int?
+
+        /// Where the cells do not show it.
+        func defaultFormat(for type: ColumnType) -> ValueFormat {
+            switch type {
+            case .number, .text: decimal ?? .decimalPoint
+            case .date: dates ?? .yearFirst
+            case .time: .time
+            }
+        }
+    }
+
+    private struct Candidate {
+        let format: ValueFormat
+        var unit: ParsedValue.Unit?
+
+        /// Nil: it reads no column that has this, too.
+        func merged(with unit: ParsedValue.Unit) -> Candidate? {
+            guard let own = self.unit else { return Candidate(format: format, unit: unit) }
+            return own.merged(with: unit).map { Candidate(format: format, unit: $0) }
+        }
+    }
+
+    /// A text that says one thing in one reading, and another thing in another.
+    private struct FormatConflict {
+        let formats: [ValueFormat]
+        let cell: Column.Example
+    }
+
+    var name: String
+    let type: ColumnType?
+    let isWanted: Bool
+
+    private var integers = 0
+    private var numbers = 0
+    private var texts = 0
+    /// Texts that are numbers, dates or times by themselves.
+    private var familyCounts = ValueFormat.Family.allCases.map { _ in 0 }
+    /// Texts that say that there is no value.
+    private var missingMarkerCount = 0
+    private var hasDays = false
+    /// The first cell with `0` for each digit; empty if another one differs in more than its digits.
+    private var shape: [UInt8] = []
+    private var candidates: [Candidate]
+    private let firstYear: Int?
+    private var ambiguousCenturyCell: Column.Example?
+    private var conflicts: [FormatConflict] = []  // Bound: one for each pair of readings.
+
+    private(set) var first: Column.Example?
+    /// The first cell of each family.
+    private var examples: [Column.Example?] = Array(repeating: nil, count: ValueFormat.Family.allCases.count)
+    /// The first different texts that nothing can be read from.
+    private var outliers: [Column.Example] = []
+    /// After which no reading was left.
+    private var eliminatingCell: Column.Example?
+
+    var isEmpty: Bool { integers + numbers + texts == 0 }
+
+    init(name: String, type: ColumnType?, isWanted: Bool, _ conventions: Conventions) {
+        (self.name, self.type, self.isWanted, firstYear) = (name, type, isWanted, conventions.firstYear)
+        let declared = type == .number ? conventions.decimal : type == .date ? conventions.dates : nil
+        let formats = declared.map { [$0] } ?? type?.candidateFormats ?? ValueFormat.allCases
+        candidates = formats.map { Candidate(format: $0) }
+    }
+
+    // MARK: Cells
+
+    /// - Parameter field: without blanks at its ends, and not empty.
+    mutating func add(_ field: ArraySlice<UInt8>, row: Int) {
+        func example() -> Column.Example {
+            Column.Example(cell: .text(String(decoding: field, as: UTF8.self)), row: row)
+        }
+        func shapeByte(_ byte: UInt8) -> UInt8 { TokenizedText.isDigit(byte) ? UInt8(ascii: "0") : byte }
+        if first == nil {
+            (first, shape) = (example(), field.map(shapeByte))
+        } else if !shape.isEmpty, shape.count != field.count || !zip(shape, field).allSatisfy({ $0 == shapeByte($1) }) {
+            shape = []
+        }
+        switch type == nil ? Numeral.form(of: field) : nil {
+        case .integer:
+            integers += 1
+            recordExample(.numbers, example)
+        // Beyond a double: nobody can compute with it.
+        case .number where Cell(number: field) == nil:
+            texts += 1
+            candidates = []
+            recordExample(nil, example)
+        case .number:
+            numbers += 1
+            recordExample(.numbers, example)
+            // The point may stand between groups of digits. Where it is known to be uncertain, another such number says nothing.
+            if candidates.count > 1, conflicts.isEmpty || !NumberParser.hasAmbiguousPoint(field) {
+                narrowCandidates(by: TokenizedText(field), example)
+            }
+        case nil:
+            texts += 1
+            if type != .text { addText(field, example) }
+        }
+    }
+
+    /// - Parameter family: nil: nothing can be read from it.
+    private mutating func recordExample(_ family: ValueFormat.Family?, _ example: () -> Column.Example) {
+        if let family {
+            if examples[family.rawValue] == nil { examples[family.rawValue] = example() }
+        } else if outliers.count < HandlerLimits.exampleCells {
+            let new = example()
+            if !outliers.contains(where: { $0.cell == new.cell }) { outliers.append(new) }
+        }
+    }
+
+    private mutating func addText(_ field: ArraySlice<UInt8>, _ example: () -> Column.Example) {
+        // Most dates are such: only the others are read.
+        if type == nil, ParsedDate.isISODay(field) {
+            familyCounts[ValueFormat.Family.dates.rawValue] += 1
+            recordExample(.dates, example)
+            return narrowCandidatesToDays(example)
+        }
+        // Most texts of a long column have told what it is.
+        if candidates.isEmpty, texts > 1000, (familyCounts.reduce(0, +) + missingMarkerCount) * 4 < texts { return }
+        // A code.
+        if type == nil, field.first == UInt8(ascii: "0"), field.count > 1, field.allSatisfy(TokenizedText.isDigit) {
+            candidates = []
+            return recordExample(nil, example)
+        }
+        let text = TokenizedText(field)
+        narrowCandidates(by: text, example)
+        let family = text.flatMap(Self.family)
+        recordExample(family, example)
+        if let family {
+            familyCounts[family.rawValue] += 1
+        } else if Self.isMissingValueMarker(field) {
+            missingMarkerCount += 1
+        }
+    }
+
+    /// As `2024-02-01` does.
+    private mutating func narrowCandidatesToDays(_ example: () -> Column.Example) {
+        if hasDays || candidates.isEmpty { return }
+        hasDays = true
+        candidates = candidates.compactMap { $0.format.family == .dates ? $0.merged(with: ParsedDate.days) : nil }
+        if candidates.isEmpty { eliminatingCell = example() }
+    }
+
+    /// Leaves the readings in which the text has a meaning that goes with those of the others.
+    private mutating func narrowCandidates(by text: TokenizedText?, _ example: () -> Column.Example) {
+        if candidates.isEmpty { return }
+        var remainingCandidates: [(Candidate, Cell)] = []
+        if let text {
+            for candidate in candidates {
+                guard let parsed = candidate.format.parse(text, firstYear: firstYear) else { continue }
+                if parsed.hasAmbiguousCentury, ambiguousCenturyCell == nil { ambiguousCenturyCell = example() }
+                // Who says that a column has times says that `1:30` are hours and minutes.
+                let unit = type == .time ? .none : parsed.unit
+                if let joined = candidate.merged(with: unit) { remainingCandidates.append((joined, parsed.value)) }
+            }
+        }
+        candidates = remainingCandidates.map(\.0)
+        if remainingCandidates.isEmpty { eliminatingCell = example() }
+        for (index, one) in remainingCandidates.enumerated() {
+            for other in remainingCandidates[..<index] where one.1 != other.1 {
+                let formats = [other.0.format, one.0.format]
+                if !conflicts.contains(where: { $0.formats == formats }) {
+                    conflicts.append(FormatConflict(formats: formats, cell: example()))
+                }
+            }
+        }
+    }
+
+    private static func family(of text: TokenizedText) -> ValueFormat.Family? {
+        for format in [.time, .dayFirst, .monthFirst, .yearFirst, .decimalPoint, .decimalComma] as [ValueFormat] {
+            guard let parsed = format.parse(text) else { continue }
+            if format.family != .numbers { return format.family }
+            // 192.168.100.200 is an address.
+            let isAddress = text.parts.count == 4 && text.parts.allSatisfy { $0.number.map { $0 < 256 } == true }
+            return NumberParser.isKnownUnit(parsed.unit) && !isAddress ? .numbers : nil
+        }
+        return resemblesDate(text) ? .dates : nil
+    }
+
+    /// Whether it would be a date if the rest of it could be read: `28.06.2013 CET`, `5-Φεβ-24`.
+    private static func resemblesDate(_ text: TokenizedText) -> Bool {
+        let parts = text.parts
+        if parts.count == 3, parts[1].digits.isEmpty, let day = parts[0].number, parts[2].number != nil {
+            return (1...31).contains(day) && parts[1].separator == parts[2].separator
+                && "-/.".utf8.contains(parts[1].separator)
+        }
+        guard let blank = text.bytes.firstIndex(of: 0x20) else { return false }
+        return TokenizedText(text.bytes[..<blank]).flatMap { ParsedDate($0, .dayFirst) ?? ParsedDate($0, .monthFirst) }
+            != nil
+    }
+
+    /// `-`, `..`, `n/a`: how tables say that there is no value.
+    private static func isMissingValueMarker(_ field: ArraySlice<UInt8>) -> Bool {
+        let letters = field.filter { (0x61...0x7A).contains($0 | 0x20) || $0 >= 0x80 }
+        if letters.isEmpty { return !field.contains(where: TokenizedText.isDigit) }
+        let words = ["na", "nan", "null", "none", "nil", "nd", "ka", "x", "…", "–", "—"]
+        return letters.count <= 4 && words.contains(String(decoding: letters, as: UTF8.self).lowercased())
+    }
+
+    // MARK: What it is
+
+    /// Whether a comma is the only sign that can be the decimal one.
+    var hasDecimalComma: Bool { texts > 0 && remainingCandidates.map(\.format) == [.decimalComma] }
+
+    /// Whether the points of all its numbers may stand between groups of digits.
+    var hasUncertainPoint: Bool { texts == 0 && firstConflict(among: remainingCandidates) != nil }
+
+    /// What reads all cells, those of JSON included.
+    private var remainingCandidates: [Candidate] {
+        var remainingCandidates = candidates
+        if integers + numbers > 0 {
+            remainingCandidates = remainingCandidates.filter { $0.format.family == .numbers }.compactMap {
+                $0.merged(with: .none)
+            }
+        }
+        // `9 PM` is a time, and no number of PM.
+        if remainingCandidates.contains(where: { $0.format.family != .numbers }) {
+            remainingCandidates.removeAll { $0.format.family == .numbers }
+        }
+        return remainingCandidates
+    }
+
+    /// - Parameters:
+    ///   - conventions: of the file.
+    ///   - besideCommas: whether another column has the decimal sign `,`.
+    func inferColumn(_ conventions: Conventions, hasDecimalCommaElsewhere: Bool) -> Column {
+        if isEmpty { return Column(name: name, kind: .empty) }
+        var column = Column(name: name, kind: .text, outlier: outliers.first ?? eliminatingCell ?? first)
+        if type == .text { return column }
+        if type == .number { column.kind = .number }
+        if type == nil, texts == 0 {
+            column = Column(name: name, kind: numbers == 0 ? .integer : .number)
+            if conventions.decimal == .decimalComma || conventions.decimal == nil && hasDecimalCommaElsewhere {
+                column.ambiguity = firstConflict(among: remainingCandidates).map { .ambiguous($0.formats, $0.cell) }
+            }
+            return column
+        }
+        // By letters is right, whatever they are.
+        if !shape.isEmpty, shape.allSatisfy({ $0 == UInt8(ascii: "0") }) { return column }
+        if ParsedDate.sortsLexically(shape) {
+            column.collation = Collation(format: .yearFirst, unit: .none, sortsLexically: true)
+            return column
+        }
+
+        var remainingCandidates = remainingCandidates
+        for declared in [conventions.decimal, conventions.dates]
+        where remainingCandidates.contains(where: { $0.format == declared }) {
+            remainingCandidates.removeAll { $0.format.family == declared?.family && $0.format != declared }
+        }
+        if let best = remainingCandidates.first {
+            column.collation = Collation(format: best.format, unit: best.unit ?? .none, firstYear: firstYear)
+            if let conflict = firstConflict(among: remainingCandidates), type != .number {
+                column.ambiguity = .ambiguous(conflict.formats, conflict.cell)
+            } else if best.format.family == .dates {
+                column.ambiguity = ambiguousCenturyCell.map { .century($0) }
+            }
+        } else {
+            column.ambiguity = mixedValuesAmbiguity
+        }
+        return column
+    }
+
+    private func firstConflict(among candidates: [Candidate]) -> FormatConflict? {
+        let remainingCandidates = candidates.map(\.format)
+        return conflicts.first { $0.formats.allSatisfy(remainingCandidates.contains) }
+    }
+
+    /// Most of the values are of one family, and not all.
+    private var mixedValuesAmbiguity: Column.Ambiguity? {
+        let numerals = integers + numbers
+        func count(_ family: ValueFormat.Family) -> Int {
+            familyCounts[family.rawValue] + (family == .numbers ? numerals : 0)
+        }
+        let most = ValueFormat.Family.allCases.max { count($0) < count($1) }
+        guard let family = type?.candidateFormats.first?.family ?? most,
+            type != nil || count(family) * 2 > numerals + texts - missingMarkerCount
+        else { return nil }
+        if !outliers.isEmpty { return .mixed(family, outliers) }
+        let others = examples.enumerated().filter { $0.offset != family.rawValue }.compactMap(\.element)
+        return (others.last ?? eliminatingCell).map { .mixed(family, [$0]) }
+    }
+}

@@ -1,0 +1,61 @@
+/// Finds rows that a spreadsheet or report has labeled as totals. Aggregating them counts the other rows twice.
+struct TotalRows {
+    /// The first such rows, with their labels.
+    private(set) var labeled: [Column.Example] = []  // Bound: `HandlerLimits.oddCells`.
+    /// Whether the first cell of the last row is blank, as it often is in a total without a label.
+    private(set) var endsWithoutLabel = false
+
+    /// A label is looked for in this many leading fields.
+    private static let labelFields = 3
+    private static let labelBytes = 32
+    private static let words: Set<String> = [
+        "total", "totals", "subtotal", "sum", "summe", "gesamt", "gesamtsumme", "zwischensumme", "insgesamt", "totale",
+        "totaal", "totaux", "totalt", "somme", "suma", "summa", "razem", "итого", "всего", "合計", "合计", "总计",
+    ]
+    private static let qualifiers: Set<String> = ["grand", "sub", "overall", "general", "général"]
+    /// The first two bytes of each word, which rule out most fields without decoding them.
+    private static let prefixKeys = Set(words.union(qualifiers).compactMap { prefixKey(of: Array($0.utf8)[...]) })
+
+    mutating func inspect(row: Int, fieldCount: Int, field: (Int) -> ArraySlice<UInt8>) {
+        endsWithoutLabel = fieldCount > 1 && field(0).allSatisfy(CSVReader.isBlank)
+        guard labeled.count < HandlerLimits.exampleCells else { return }
+        for index in 0..<min(fieldCount, Self.labelFields) where Self.isLabel(field(index)) {
+            return labeled.append(Column.Example(cell: .text(String(decoding: field(index), as: UTF8.self)), row: row))
+        }
+    }
+
+    /// `Total`, `TOTAL:`, `Grand total`, `Total 2026`; not `Total Energies`.
+    private static func isLabel(_ field: ArraySlice<UInt8>) -> Bool {
+        guard field.count <= labelBytes, let key = prefixKey(of: field.drop(while: CSVReader.isBlank)),
+            prefixKeys.contains(key)
+        else { return false }
+        let parts = String(decoding: field, as: UTF8.self).lowercased().split { !$0.isLetter }.map(String.init)
+        return parts.contains(where: words.contains)
+            && parts.allSatisfy { words.contains($0) || qualifiers.contains($0) }
+    }
+
+    /// Ignores the case of the letters that these words begin with.
+    private static func prefixKey(of text: ArraySlice<UInt8>) -> Int? {
+        guard text.count >= 2, let first = text.first, first >= UInt8(ascii: "A") else { return nil }
+        return Int(first | 0x20) << 8 | Int(text[text.startIndex + 1] | 0x20)
+    }
+}
+
+/// Detects a total by its value: the last number of a column equals the sum of those before it.
+struct RunningSum {
+    private var earlier = CompensatedSum()
+    /// How many of the numbers before the last one are not zero.
+    private(set) var termCount = 0
+    private var last = 0.0
+
+    /// - Parameter value: 0 for a row without a number.
+    mutating func add(_ value: Double) {
+        if last != 0 {
+            earlier.add(last)
+            termCount += 1
+        }
+        last = value
+    }
+
+    var endsWithTotal: Bool { last != 0 && abs(earlier.value - last) <= abs(last) * 1e-12 }
+}

@@ -1,0 +1,69 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskExecution
+import Foundation
+
+/// Results of earlier tasks in the payload of an `http` task, if it has `"fill": true`:
+///
+///     {"url": "https://example.com/charges/{{result.body.id}}/refunds", "json": {"amount": "{{result.body.amount}}"}, "fill": true}
+///
+/// `result` is that of the one task that this one waited for, or that it undoes; `results.0`, `results.1` ... are those of
+/// several, in the order of `depends_on`. What is not there fails the task for good. In `url` values are percent-encoded.
+enum ResultPlaceholders {
+    static func filledPayload(of attempt: TaskAttempt) async throws -> [UInt8] {
+        let members = try JSONParser.rawMembers(of: attempt.payload)
+        guard let fill = members["fill"], fill.elementsEqual("true".utf8) else { return attempt.payload }
+        var results: [Int: [UInt8]] = [:]
+        for path in PayloadTemplate(attempt.payload).placeholderPaths {
+            guard let number = dependencyIndex(path, of: attempt.parents.count) else {
+                throw HandlerError.invalidPayload(
+                    "cannot resolve {{\(path)}} in the payload (dependencies with results: "
+                        + "\(attempt.parents.count)); use {{result...}} for a single dependency, or "
+                        + "{{results.N...}} to select one, counting from 0")
+            }
+            if results[number] == nil { results[number] = try await attempt.result(of: attempt.parents[number]) }
+        }
+        var filled = Array("{".utf8)
+        for (name, value) in members.sorted(by: { $0.key < $1.key }) {
+            if filled.count > 1 { filled.append(UInt8(ascii: ",")) }
+            filled += JSONValue.string(name).bytes + [UInt8(ascii: ":")]
+            let limit = Limits.resultBytes - filled.count
+            let part = try PayloadTemplate(Array(value)).rendered(upTo: limit) { path throws(HandlerError) in
+                let steps = path.split(separator: ".").dropFirst(path.hasPrefix("results") ? 2 : 1)
+                guard let number = dependencyIndex(path, of: attempt.parents.count), let result = results[number],
+                    let value = JSONPullParser.value(at: steps, in: result)
+                else {
+                    throw .invalidPayload(
+                        "the payload refers to {{\(path)}}, which does not exist in the dependency's result")
+                }
+                return name == "url" ? percentEncoded(value) : value
+            }
+            guard let part else {
+                throw HandlerError(
+                    type: "too_large",
+                    message: """
+                        the payload exceeds \(Limits.resultBytes) bytes after substituting the results of its \
+                        dependencies
+                        """,
+                    isRetryable: false)
+            }
+            filled += part
+        }
+        return filled + [UInt8(ascii: "}")]
+    }
+
+    /// Whose result a path means.
+    private static func dependencyIndex(_ path: String, of count: Int) -> Int? {
+        let steps = path.split(separator: ".")
+        if steps.first == "result" { return count == 1 ? 0 : nil }
+        guard steps.first == "results", steps.count > 1, let number = Int(steps[1]) else { return nil }
+        return (0..<count).contains(number) ? number : nil
+    }
+
+    private static func percentEncoded(_ value: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
+        var text = String(decoding: value, as: UTF8.self)
+        // Dropped: what is no text stands for itself.
+        if case .string(let content)? = try? JSONParser.parse(Array(value)) { text = content }
+        return JSONValue.string(text.urlEscaped).bytes[...]
+    }
+}

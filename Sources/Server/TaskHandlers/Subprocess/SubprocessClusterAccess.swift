@@ -1,0 +1,66 @@
+import ApusPrimitives
+import ApusTaskExecution
+import ApusTaskLedger
+import ApusWire
+import Synchronization
+
+/// The cluster, as an attempt in a process of its own has it.
+///
+/// The first question without an answer ends the attempt. Its node asks, and begins it again with one more answer. So a handler has to
+/// ask the same in the same order each time, and before it does what must not be done twice.
+final class SubprocessClusterAccess: ClusterAccess {
+    private let state: Mutex<(responses: ArraySlice<[UInt8]>, open: SubprocessClusterRequest?)>
+
+    init(responses: [[UInt8]]) { state = Mutex((responses[...], nil)) }
+
+    /// What has ended the attempt; nil: no question has.
+    var pendingRequest: SubprocessClusterRequest? { state.withLock { $0.open } }
+
+    func add(_ tasks: [ChildTask]) throws(HandlerError) -> [TaskID] {
+        try replayResponse(.add(tasks)) { reader throws(WireError) in
+            try reader.readArray(upTo: .max, "tasks") { reader throws(WireError) in try reader.readTaskID() }
+        }
+    }
+
+    func result(of task: TaskID) -> [UInt8]? {
+        // Dropped: the handler fails for want of it, and the question is open.
+        try? replayResponse(.result(task)) { reader throws(WireError) in try reader.readByteString(upTo: .max, "result")
+        }
+    }
+
+    func fetchFile(_ id: TaskID) async throws(HandlerError) -> StoredFile {
+        try replayResponse(.file(id)) { reader throws(WireError) in try reader.storedFile() }
+    }
+
+    func storeFile(_ file: StoredFile, for milliseconds: UInt64) async throws(HandlerError) -> TaskID {
+        try replayResponse(.store(file, milliseconds: milliseconds)) { reader throws(WireError) in
+            try reader.readTaskID()
+        }
+    }
+
+    func parents(of task: TaskID, after cursor: TaskID?) async throws(HandlerError) -> ParentPage {
+        try replayResponse(.parents(of: task, after: cursor)) { reader throws(WireError) in
+            guard let page = try reader.readParentPage() else { throw .invalid("page") }
+            return page
+        }
+    }
+
+    private func replayResponse<Value>(
+        _ request: SubprocessClusterRequest, _ read: (inout ByteReader) throws(WireError) -> Value
+    ) throws(HandlerError) -> Value {
+        let response: [UInt8]? = state.withLock { state in
+            if let response = state.responses.popFirst() { return response }
+            state.open = state.open ?? request
+            return nil
+        }
+        guard let response else {
+            throw HandlerError(
+                type: "asked",
+                message:
+                    "the task's subprocess needs a response from the cluster; the attempt restarts when it arrives",
+                isRetryable: false)
+        }
+        var reader = ByteReader(response)
+        do { return try read(&reader) } catch { throw SubprocessOutput.invalidMessageError }
+    }
+}

@@ -1,0 +1,142 @@
+import ApusPrimitives
+import ApusTaskLedger
+import Foundation
+
+/// Judges who was told of the ends of tasks and workflows, when all is over. (That no run has two entries which tell of it is judged as
+/// they are committed: `LedgerHistory`.)
+///
+/// - What has a callback and has ended has its delivery, in its ledger or in the registry.
+/// - A delivery that has completed has told somebody.
+/// - Each run is told under one id, and as what clients were told.
+/// - Nobody is told of what has no callback.
+struct CallbackChecker {
+    private let world: World
+    private let inspector: ClusterInspector
+    private let submissions: Submissions
+    private let responseChecker: ResponseChecker
+    private let hasRedisLostData: Bool
+
+    /// How long an end may wait for its commit and its turn.
+    private static let maxDelay = Duration.seconds(2)
+
+    private struct Message: Decodable {
+        struct Content: Decodable {
+            struct Ended: Decodable {
+                var id: TaskID
+                var run: UInt32
+                var status: String
+            }
+
+            var type: String
+            var data: Ended
+        }
+
+        var url: String
+        var message: Content
+    }
+
+    private struct TaskRun: Hashable {
+        var task: TaskID
+        var run: UInt32
+    }
+
+    /// What somebody may be told of.
+    private struct Subject {
+        var url: String?
+        var sentAt: Instant?
+        /// How each run ended, as clients were told; nil: they were not.
+        var reportedStatus: (UInt32) -> String? = { _ in nil }
+    }
+
+    init(_ checker: FinalChecker) {
+        world = checker.world
+        inspector = checker.inspector
+        submissions = checker.submissions
+        responseChecker = checker.responseChecker
+        hasRedisLostData = checker.hasRedisLostData
+    }
+
+    func firstViolation(in records: [TaskID: TaskRecord]) -> Violation? {
+        var reported: [TaskRun: (id: TaskID, status: String)] = [:]
+        for (id, payload) in world.observations.callbacks {
+            // Dropped: it is reported here.
+            guard let message = try? JSONDecoder().decode(Message.self, from: Data(payload)) else {
+                return makeViolation("the payload of \(id) is no message")
+            }
+            let content = message.message.data
+            guard let subject = subject(content.id, records[content.id]) else {
+                // A part of a workflow that only the registry has tells nothing of its callback. One that is gone may have been
+                // a dead letter.
+                if submissions.isBulkPurgeRequested(nil) || submissions.sendTime(content.id) != nil
+                    || world.redis?.results[content.id] != nil
+                    || inspector.isExempt(content.id, since: nil) || hasRedisLostData
+                {
+                    continue
+                }
+                return makeViolation("\(id) tells of \(content.id), which nobody has submitted")
+            }
+            guard !inspector.isExempt(content.id, since: subject.sentAt) else { continue }
+            guard subject.url == message.url else {
+                return makeViolation("\(message.url) is told of \(content.id), which says \(subject.url ?? "nobody")")
+            }
+            let run = TaskRun(task: content.id, run: content.run)
+            if let before = reported[run], before.id != id || before.status != content.status {
+                return makeViolation(
+                    "run \(content.run) of \(content.id) is told as \(content.status) by \(id), and as \(before.status) by "
+                        + "\(before.id)")
+            }
+            reported[run] = (id, content.status)
+            if let reportedStatus = subject.reportedStatus(content.run), reportedStatus != content.status {
+                return makeViolation(
+                    "\(id) tells that \(content.id) is \(content.status); clients were told \(reportedStatus)")
+            }
+        }
+        let parts = records.keys.filter { records[$0]?.spec.workflow != nil }.sorted()
+        for id in submissions.ids + parts {
+            guard let subject = subject(id, records[id]), subject.url != nil,
+                !inspector.isExempt(id, since: subject.sentAt)
+            else { continue }
+            let stored = world.redis?.results[id].flatMap { ReportedOutcome(document: $0.document) }
+            guard let outcome = records[id].flatMap({ ReportedOutcome($0) }) ?? stored, let end = outcome.finishedAt,
+                !mayHaveJustEnded(id, at: end)
+            else { continue }
+            let delivery = TaskID(after: id, run: outcome.run, endedAt: Timestamp(milliseconds: end))
+            let isThere = records[delivery] != nil || world.redis?.results[delivery] != nil
+            guard
+                isThere || submissions.isBulkPurgeRequested(TaskSpec.deliveryQueue)
+                    || hasRedisLostData && responseChecker.isOnlyInRegistry(delivery)
+            else {
+                return makeViolation("\(id) is \(outcome), and there is no \(delivery) that tells of it")
+            }
+            guard records[delivery]?.status == .completed else { continue }
+            guard reported[TaskRun(task: id, run: outcome.run)]?.id == delivery else {
+                return makeViolation("\(delivery) has completed, and has not told of \(id), \(outcome)")
+            }
+        }
+        return nil
+    }
+
+    /// What has only just ended may be told in the next turn. The clock that its end was noted by may be behind.
+    private func mayHaveJustEnded(_ id: TaskID, at end: Int64) -> Bool {
+        VirtualClock.trueTimestamp(world.now).milliseconds - end < Self.maxDelay.milliseconds
+            || world.observations.runs(of: id).contains { world.now - ($0.ended ?? world.now) < Self.maxDelay }
+    }
+
+    private func subject(_ id: TaskID, _ record: TaskRecord?) -> Subject? {
+        if let known = submissions[id] {
+            return Subject(url: known.task.spec.callbackURL, sentAt: known.sentAt) {
+                known.reportedOutcomes[$0]?.outcome.status.name
+            }
+        }
+        if let known = submissions.workflows[id] {
+            return Subject(url: known.draft.callbackURL, sentAt: known.sentAt) {
+                $0 == 1 ? known.reportedStatus?.name : nil
+            }
+        }
+        guard let record, let part = record.spec.workflow else { return nil }
+        return Subject(
+            url: record.spec.callbackURL, sentAt: submissions.sendTime(id) ?? submissions.sendTime(part.workflow))
+    }
+
+    private func makeViolation(_ detail: String) -> Violation { Violation(.falseCallback, detail, at: world.now) }
+}

@@ -1,0 +1,41 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// Judges what is left of a customer's tasks after all of them were cancelled.
+///
+/// If nothing has changed owners meanwhile, no task that was acknowledged before is open, but for those that were asked to stop.
+struct CancelAllChecker {
+    let customer: String
+    let requestedAt: Instant
+    let world: World
+    let groundTruth: GroundTruth
+    let submissions: Submissions
+
+    func violation(after outcome: CancelAllOutcome, isExempt: (TaskID) -> Bool) -> Violation? {
+        guard outcome.missing.isEmpty, submissions.lastBulkRetry == nil,
+            groundTruth.viewSince + .seconds(5) < requestedAt,
+            groundTruth.damagedLedgers.isEmpty
+        else { return nil }
+        for node in world.nodes where node.isUp && !groundTruth.wasAffectedByFault(node.index, since: requestedAt) {
+            let open = StepMeter.withoutCounting {
+                node.inspect { core in
+                    core.servedLedgers.flatMap { served in served.copy.state.tasks.filter(shouldHaveBeenCancelled) }
+                }
+            }
+            guard let remaining = open?.first(where: { !isExempt($0.id) }) else { continue }
+            return Violation(
+                .changeLost,
+                "\(remaining.id) is \(remaining.status.name) at node \(node.index), though all tasks of the customer \(customer) "
+                    + "were cancelled", at: world.now)
+        }
+        return nil
+    }
+
+    private func shouldHaveBeenCancelled(_ record: TaskRecord) -> Bool {
+        guard !record.status.isFinal, !record.isCancelRequested, let known = submissions[record.id],
+            PlannedTask.customer(of: known.serial) == customer, !known.isRetryRequested
+        else { return false }
+        return known.acceptedAt.map { $0 < requestedAt } ?? false
+    }
+}

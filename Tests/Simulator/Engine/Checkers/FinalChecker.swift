@@ -1,0 +1,221 @@
+import ApusNodeCore
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+
+/// Judges whether the cluster is well again, long after everything was healed.
+struct FinalChecker {
+    let world: World
+    let groundTruth: GroundTruth
+    let inspector: ClusterInspector
+    let submissions: Submissions
+    let responseChecker: ResponseChecker
+    let clients: Clients
+    let hasRedisLostData: Bool
+    /// Faults may destroy what cannot be made up for.
+    let allowsDataLoss: Bool
+
+    /// Why the nodes are not in one complete view; nil: they are.
+    var viewDisagreement: String? {
+        guard let view = groundTruth.view else { return "there is no view" }
+        var living: Set<NodeID> = []
+        for node in world.nodes where !groundTruth.machines[node.index].isOutOfService {
+            guard node.state == .up else { return "node \(node.index) is \(node.state)" }
+        }
+        for node in world.nodes where node.isUp {
+            let (identity, installed, isConfirmed) =
+                node.inspect { ($0.identity, $0.view, $0.isConfirmed) } ?? (nil, nil, false)
+            guard let identity else { continue }
+            living.insert(identity)
+            guard installed == view else {
+                return "node \(node.index) is in view \(installed?.number ?? 0), and there is a view \(view.number)"
+            }
+            guard isConfirmed else { return "node \(node.index) does not know that its view \(view.number) is current" }
+        }
+        let members = Set(view.members.map(\.id))
+        guard members == living else {
+            return "view \(view.number) has the members \(view.members.map(\.id)), and \(living.sorted()) live"
+        }
+        for ledger in view.ledgers
+        where groundTruth.exemptLedgers[ledger.id] == nil || ledger.replicas.contains(where: isMember) {
+            if let problem = replicationProblem(of: ledger, view) { return problem }
+        }
+        for member in view.members
+        where !view.ledgers.contains(where: { $0.founder == member.replica && $0.primary == $0.founder }) {
+            return "\(member.id) has no ledger of its own"
+        }
+        return nil
+    }
+
+    private func isMember(_ replica: StoreHolder) -> Bool {
+        groundTruth.view?.members.contains { $0.replica == replica } ?? false
+    }
+
+    private func replicationProblem(of ledger: LedgerAssignment, _ view: View) -> String? {
+        guard let node = groundTruth.nodeIndex(named: ledger.primary.name) else {
+            return "\(ledger.id) has an unknown primary"
+        }
+        let served = world.nodes[node].inspect { core in core.servedLedgers.first { $0.copy.id == ledger.id } } ?? nil
+        guard let served, served.term == ledger.term else {
+            return "\(ledger.id) is not served by node \(node), its primary in term \(ledger.term)"
+        }
+        guard served.committed == served.copy.last.sequence else {
+            return "\(ledger.id) is committed up to \(served.committed) of \(served.copy.last)"
+        }
+        let wanted = min(Int(view.settings.copies), view.members.count)
+        // A drained one is about to go.
+        guard ledger.replicas.count >= wanted || served.copy.state.tasks.isEmpty else {
+            return "\(ledger.id) has \(ledger.replicas.count) copies of \(wanted)"
+        }
+        return nil
+    }
+
+    /// Open tasks, if there are any.
+    var openTasksDescription: String? {
+        for node in world.nodes {
+            let open =
+                node.inspect { core in
+                    core.servedLedgers.lazy.filter { $0.copy.state.unfinishedCount > 0 }.compactMap { served in
+                        served.copy.state.tasks.filter { !$0.status.isFinal }.min { $0.id < $1.id }
+                            .map { (served.copy.id, served.copy.state.unfinishedCount, $0) }
+                    }.first
+                } ?? nil
+            guard let (ledger, count, task) = open else { continue }
+            let cause = node.inspect { $0.waitCause(of: task.id) }.flatMap(\.self)
+            return "\(count) tasks of \(ledger) at node \(node.index) are open: \(task.id) (\(task.spec.type)) is "
+                + "\(task.status.name), \(cause.map { "\($0)" } ?? "for no cause"), "
+                + "in \(String(describing: groundTruth.view?.settings.queue(task.spec.queue))), "
+                + "attempt \(task.attempts), \(task.interruptions) interruptions, lease \(task.lease.map { "\($0)" } ?? "none"); "
+                + task.transitions(acceptedBy: nil).map { "\($0.kind) \($0.run)/\($0.attempt ?? 0) \($0.at)" }
+                .joined(separator: ", ")
+        }
+        return nil
+    }
+
+    /// Every task that was acknowledged has its outcome, and the one that it should have.
+    func firstViolation() -> Violation? {
+        let now = world.now
+        if let call = clients.findOverdueCall() { return Violation(.noResponse, call, at: now) }
+        // Every disk that knew of the cluster was destroyed: nothing is left to go on with.
+        if allowsDataLoss,
+            world.nodes.allSatisfy({ $0.inspect { $0.view } ?? nil == nil }) || groundTruth.hasLostAllMembers
+        {
+            return nil
+        }
+        if let problem = viewDisagreement { return Violation(.disagreement, problem, at: now) }
+        if let problem = openTasksDescription { return Violation(.notDrained, problem, at: now) }
+        var records: [TaskID: TaskRecord] = [:]
+        for node in world.nodes {
+            node.inspect { core in
+                for record in core.servedLedgers.flatMap(\.copy.state.tasks) where records[record.id] == nil {
+                    records[record.id] = record
+                }
+            }
+        }
+        let registry = world.redis?.results ?? [:]
+        for id in submissions.ids {
+            guard let known = submissions[id], !inspector.isExempt(id, since: known.sentAt) else { continue }
+            if let violation = checkFinalOutcome(id, known, records[id], registry[id]?.document) { return violation }
+            // Of two under one key: nothing has happened to either, and both are there.
+            guard known.task.spec.idempotency != nil, let first = submissions.id(of: known.serial), first != id,
+                !inspector.isKeyExempt(first, since: known.sentAt), records[id] != nil || registry[id] != nil,
+                records[first] != nil || registry[first] != nil
+            else { continue }
+            return Violation(.keyTwice, "\(known.serial) is there as \(first) and as \(id)", at: now)
+        }
+        let results = ResultChecker(world: world, groundTruth: groundTruth) { [inspector, submissions] id in
+            inspector.isExempt(id, since: submissions[id]?.sentAt)
+        }
+        if let violation = results.firstViolation(in: records) { return violation }
+        if let violation = WorkflowChecker(self).firstViolation(in: records) { return violation }
+        if let violation = TopicChecker(self).firstViolation(in: records) { return violation }
+        if let violation = CallbackChecker(self).firstViolation(in: records) { return violation }
+        return checkRegistryWrites()
+    }
+
+    /// A task was told of those that it waited for what clients were told.
+    private func checkParents(of record: TaskRecord) -> Violation? {
+        guard submissions.lastBulkRetry == nil else { return nil }
+        for (parent, outcome) in zip(record.spec.dependencies.parents, record.parents) {
+            guard let outcome, let known = submissions[parent], !known.isRetryRequested,
+                !responseChecker.mayBePurged(parent),
+                !inspector.isExempt(parent, since: known.sentAt)
+            else { continue }
+            if outcome.end == .lost, responseChecker.mayBeLostWithRegistry(parent) { continue }
+            let reported = known.reportedOutcomes[1]?.outcome.status.name
+            guard outcome.end == .lost || reported != nil && reported != outcome.end.name else { continue }
+            return Violation(
+                .falseParent,
+                "\(record.id) was told that \(parent) is \(outcome.end.name); clients were told \(reported ?? "nothing")",
+                at: world.now)
+        }
+        return nil
+    }
+
+    /// Only what was committed has ever been written to the registry, even if something else has replaced it since.
+    private func checkRegistryWrites() -> Violation? {
+        for (id, token) in world.redis?.writes ?? [] {
+            guard let history = inspector.history(of: id),
+                let end = token.run == history.run ? history.end?.token : history.earlierEnds[token.run], end != token,
+                !inspector.isExempt(id, since: submissions[id]?.sentAt)
+            else { continue }
+            return Violation(
+                .registryDiffers, "\(id) has ended under \(end), and was in the registry under \(token)", at: world.now)
+        }
+        return nil
+    }
+
+    private func isResultLost(_ record: TaskRecord) -> Bool {
+        guard let (id, detached) = record.detachedResult else { return false }
+        return !detached.holders.contains { holder in
+            groundTruth.nodeIndex(named: holder.name).map { world.nodes[$0].hasIntactResult(id, detached) } ?? false
+        }
+    }
+
+    /// What nobody has run may have ended just now.
+    private func hasEndedLongAgo(_ id: TaskID) -> Bool {
+        world.observations.runs(of: id).last?.ended.map { world.now - $0 > .seconds(30) } ?? false
+    }
+
+    private func checkFinalOutcome(
+        _ id: TaskID, _ known: Submissions.KnownTask, _ record: TaskRecord?, _ document: [UInt8]?
+    ) -> Violation? {
+        let now = world.now
+        var stored = document.flatMap { ReportedOutcome(document: $0) }
+        // Whether a result may be gone is judged by `ResultChecker`.
+        if stored?.failure == "result_lost", record.map(isResultLost) ?? false { stored?.failure = nil }
+        let recorded = record.flatMap { ReportedOutcome($0) }
+        if let stored, let recorded, stored.contradicts(recorded) {
+            return Violation(.registryDiffers, "\(id) is \(recorded), and in the registry \(stored)", at: now)
+        }
+        if let recorded, stored.map({ $0.run < recorded.run }) ?? true, world.redis?.evicted.contains(id) == false,
+            hasEndedLongAgo(id)
+        {
+            return Violation(.notArchived, "\(id) has ended, and the registry does not know", at: now)
+        }
+        guard let outcome = recorded ?? stored else {
+            guard known.acceptedAt != nil else { return nil }
+            if responseChecker.mayBePurged(id) || responseChecker.mayBeLostWithRegistry(id) { return nil }
+            return Violation(.lost, "\(id) (\(known.serial)) was accepted, and is nowhere", at: now)
+        }
+        // What the registry has of an earlier run stays there when a later one is purged.
+        if let reported = known.runReportedAt, outcome.run < known.run,
+            recorded != nil || !responseChecker.mayBePurged(id)
+        {
+            return Violation(
+                .changeLost, "\(id) is \(outcome), and was told to be in run \(known.run) at \(reported)", at: now)
+        }
+        if let violation = submissions.checkReportedOutcome(id, outcome, at: now)
+            ?? responseChecker.checkOutcomeIsPossible(id, outcome)
+        {
+            return violation
+        }
+        if let record, let violation = checkParents(of: record) { return violation }
+        if let record, record.status == .completed, let token = record.finalToken,
+            !world.observations.runs(of: id).contains(where: { $0.token == token && $0.end == .completed })
+        {
+            return Violation(.impossibleOutcome, "\(id) is completed by \(token), which completed nothing", at: now)
+        }
+        return nil
+    }
+}

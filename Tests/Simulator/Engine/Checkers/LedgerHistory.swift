@@ -1,0 +1,516 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+/// One ledger as its primaries have committed it, put together from what is seen of them: entry by entry, of all primaries. An
+/// independent fold of the same events checks what the owner's machine decides.
+///
+/// - One entry at a place: what one primary has committed no other replaces.
+/// - One node commits in a term.
+/// - A task is accepted once, and each of its runs ends once; no token is granted twice, and tokens name the term in
+///   which they are granted.
+/// - A failure, a retry and an interruption are of the attempt that has the lease.
+/// - A task that is to be cancelled is not leased again.
+/// - A task that waits for others is not leased before enough of them are recorded to have ended as its policy wants.
+/// - A new run follows the run before, which has ended; nothing of another run is granted. What runs is not changed.
+///
+/// - The steps of a workflow have different names. It ends when all its tasks have, and takes none after that.
+///
+/// Entries are compared without their times, which each node has on its own clock.
+struct LedgerHistory {
+    private struct Entry {
+        var place: LogPosition
+        var digest: UInt64
+    }
+
+    struct History {
+        var lease: FencingToken?
+        /// Tokens of the leases, ascending by time.
+        var leases: [FencingToken] = []
+        /// Of the present run.
+        var end: (token: FencingToken?, kind: String)?
+        var run: UInt32 = 1
+        /// Under which the runs before have ended.
+        var earlierEnds: [UInt32: FencingToken] = [:]
+        var isEvicted = false
+        var isCancelRequested = false
+        var dependencies = TaskDependencies.none
+        var isFailing = false
+        var isScenarioTask = false
+        /// The ref of a step that another step has added: the retry of its workflow may remove it.
+        var removableRef: String?
+        var isWorkflow = false
+        /// A client or the owner may fail it, without a lease.
+        var canFailWithoutLease = false
+        /// What its last attempt has ended by waiting for, and it was not told of.
+        var awaited: Set<TaskID> = []
+        /// Runs that have completed, and were followed by another one.
+        var undoneRuns = 0
+        /// The run that somebody was told the end of; 0: none.
+        var calledBackRun: UInt32 = 0
+        /// That it is a part of.
+        var workflow: TaskID?
+        /// Those whose end is not recorded.
+        var openParents: [TaskID] = []
+        /// Never iterated.
+        var parentEnds: [TaskID: ParentOutcome.End] = [:]
+
+        mutating func recordSpec(_ spec: TaskSpec) {
+            isScenarioTask = spec.isScenarioTask
+            removableRef = spec.addedBy == nil ? nil : spec.workflow?.ref
+            isWorkflow = spec.isWorkflow
+            canFailWithoutLease = spec.isExternalWait || spec.join?.group != nil
+        }
+
+        /// Why it must not start; nil: it may.
+        var blockedReason: String? {
+            let completed = dependencies.parents.count { parentEnds[$0] == .completed }
+            if completed >= min(Int(dependencies.needed ?? .max), dependencies.parents.count) { return nil }
+            if dependencies.onFailure == .run, openParents.isEmpty { return nil }
+            return
+                "\(completed) of its \(dependencies.parents.count) parents are recorded as completed, \(openParents.count) as open"
+        }
+    }
+
+    struct ScenarioEntry {
+        var event: LedgerEvent
+        /// How the present run of its task has ended, by this entry or before.
+        var end: String?
+    }
+
+    let id: LedgerID
+    /// The entries about errands, for `ErrandChecker`.
+    private(set) var scenarioEntries: [ScenarioEntry] = []
+    /// The first entry that Apus 1.1 cannot read.
+    private(set) var firstExtendedEntry: LogPosition?
+    /// By sequence number, from `first` on.
+    private var entries: [Entry] = []
+    private var firstSequence: UInt64 = 1
+    /// Who commits in a term. Never iterated.
+    private var committers: [Term: Int] = [:]
+    private(set) var tasks: [TaskID: History] = [:]
+    /// The tasks of a workflow. Never iterated, but to name one.
+    private struct WorkflowMembers {
+        var refs: Set<String> = []
+        var open: Set<TaskID> = []
+    }
+
+    private var workflowMembers: [TaskID: WorkflowMembers] = [:]
+    /// Tasks that were there when the history began anew: nobody knows which of their entries are committed.
+    private var preexisting: Set<TaskID> = []
+    /// Tasks that were taken in from a ledger that is none any more: they were leased there, if at all.
+    private var adopted: Set<TaskID> = []
+    private(set) var entryCount = 0
+    /// No entry was missed: a primary that starts from a snapshot may not have those that it committed last.
+    private(set) var isComplete = true
+
+    init(id: LedgerID) { self.id = id }
+
+    /// The newest place that is known to be committed.
+    var last: LogPosition { entries.last?.place ?? .start }
+    /// The end of what its primary had when it was looked at last, committed or not.
+    private(set) var newest = LogPosition.start
+
+    /// Where the history is not whole: begins anew with what is there. For ledgers whose every copy was destroyed.
+    mutating func reset() {
+        isComplete = false
+        entries = []
+        firstSequence = .max
+        tasks = [:]
+        workflowMembers = [:]
+        preexisting = []
+        adopted = []
+    }
+
+    /// Takes what a node says is committed.
+    /// - Returns: what must not be.
+    mutating func appendCommittedEntries(_ served: ServedLedger, at node: Int) -> (Invariant, String)? {
+        let copy = served.copy
+        newest = copy.last
+        if firstSequence == .max {
+            firstSequence = copy.last.sequence + 1
+            for record in copy.state.tasks {
+                let id = record.id
+                tasks[id] = History(
+                    lease: record.lease?.token, leases: [],
+                    end: record.status.isFinal ? (record.finalToken, "earlier") : nil, run: record.run)
+                preexisting.insert(id)
+                tasks[id]?.recordSpec(record.spec)
+            }
+            return nil
+        }
+        let known = firstSequence + UInt64(entries.count) - 1
+        if let conflict = findConflict(copy, upTo: min(known, served.committed), at: node) { return conflict }
+        guard served.committed > known else { return nil }
+        guard let new = copy.entries(after: known) else {
+            // It was trimmed before it was seen. The state goes on from what the copy says.
+            reset()
+            return appendCommittedEntries(served, at: node)
+        }
+        for entry in new.prefix(Int(served.committed - known)) {
+            let term = entry.position.term
+            if term == served.term {
+                if let other = committers[term], other != node {
+                    return (.twoPrimaries, "nodes \(other) and \(node) commit in term \(term) of \(id)")
+                }
+                committers[term] = node
+            }
+            if let last = entries.last,
+                entry.position.term < last.place.term || entry.position.sequence != last.place.sequence + 1
+            {
+                return (.conflictingCommits, "\(id) goes on with \(entry.position) after \(last.place)")
+            }
+            entries.append(Entry(place: entry.position, digest: Self.digest(entry.event)))
+            entryCount += 1
+            if let problem = apply(entry) { return (problem.0, "\(id) \(entry.position): \(problem.1)") }
+        }
+        return nil
+    }
+
+    /// The last entries that both know.
+    private func findConflict(_ copy: LedgerCopy, upTo end: UInt64, at node: Int) -> (Invariant, String)? {
+        guard end >= firstSequence, let held = copy.recentEntries.first?.position.sequence, held <= end else {
+            return nil
+        }
+        for sequence in max(held, firstSequence, end > 7 ? end - 7 : 1)...end {
+            let mine = entries[Int(sequence - firstSequence)]
+            let theirs = copy.recentEntries[Int(sequence - held)]
+            guard theirs.position == mine.place, Self.digest(theirs.event) == mine.digest else {
+                return (
+                    .conflictingCommits,
+                    "node \(node) has committed \(theirs.position) in \(id) where \(mine.place) was committed: \(theirs.event)"
+                )
+            }
+        }
+        return nil
+    }
+
+    // MARK: Folding
+
+    private mutating func apply(_ entry: LedgerEntry) -> (Invariant, String)? {
+        if case .acceptedTogether(let acceptances) = entry.event {
+            for acceptance in acceptances {
+                if let problem = apply(LedgerEntry(position: entry.position, event: .accepted(acceptance))) {
+                    return problem
+                }
+            }
+            return nil
+        }
+        if case .callbackCreated(let id, let delivery) = entry.event {
+            if let problem = recordCallback(id) { return problem }
+            return apply(LedgerEntry(position: entry.position, event: .accepted(delivery)))
+        }
+        if case .keysBound(let bindings) = entry.event {
+            for binding in bindings
+            where binding.name == OrphanedCopy.adoptionMarker(of: binding.task, in: binding.name.shard) {
+                adopted.insert(binding.task)
+                adopted.formUnion(workflowMembers[binding.task]?.open ?? [])
+            }
+        }
+        guard let id = entry.event.task else { return nil }
+        var history = tasks[id] ?? History()
+        let isKnown = tasks[id] != nil
+        defer {
+            tasks[id] = history
+            if history.isScenarioTask {
+                scenarioEntries.append(ScenarioEntry(event: entry.event, end: history.end?.kind))
+            }
+        }
+        if firstExtendedEntry == nil, Self.needsExtendedFormat(entry.event, history) {
+            firstExtendedEntry = entry.position
+        }
+        switch entry.event {
+        case .accepted(let acceptance):
+            guard !isKnown || preexisting.contains(id) else { return (.resurrected, "\(id) is accepted again") }
+            history.recordSpec(acceptance.spec)
+            history.dependencies = acceptance.spec.dependencies
+            history.openParents = acceptance.spec.dependencies.parents
+            if let part = acceptance.spec.workflow, part.workflow != id { return addToWorkflow(part, &history, id) }
+        case .leased(_, let lease):
+            // An end that was there when the history began anew may never have been committed.
+            if history.end?.kind == "earlier" { history.end = nil }
+            guard history.end == nil else { return (.tokenTwice, "\(id) is leased though it has ended") }
+            guard !history.isCancelRequested else {
+                return (.cancelIgnored, "\(id) is leased under \(lease.token) though it was to be cancelled")
+            }
+            guard !history.leases.contains(lease.token) else {
+                return (.tokenTwice, "\(lease.token) of \(id) is granted twice")
+            }
+            guard history.leases.allSatisfy({ $0 < lease.token }), lease.token.term == entry.position.term else {
+                return (
+                    .tokenTwice,
+                    "\(lease.token) of \(id) is granted in term \(entry.position.term), after \(history.leases)"
+                )
+            }
+            guard lease.token.run == history.run else {
+                return (.tokenTwice, "\(lease.token) of \(id) is granted in its run \(history.run)")
+            }
+            if let reason = history.blockedReason { return (.startedBlocked, "\(id) is leased, and \(reason)") }
+            history.awaited = []
+            history.lease = lease.token
+            history.leases.append(lease.token)
+        case .restored: return (.resurrected, "\(id) is restored into the cluster that has had it")
+        case .cancelRequested: history.isCancelRequested = true
+        case .started, .duplicateDiscarded, .resultMoved, .callbackCreated, .keysBound:
+            break
+        case .checkpointSaved(_, let token, _):
+            guard history.lease == token || isLeaseUnknown(id, history) else {
+                return (
+                    .staleFailure,
+                    "\(id) has a checkpoint of \(token), and \(Self.describe(history.lease)) has the lease"
+                )
+            }
+        case .completed(_, let token, _, _, _):
+            guard token.run == history.run || preexisting.contains(id) else {
+                return (.staleFailure, "\(id) is completed by \(token), in its run \(history.run)")
+            }
+            return recordEnd(&history, id, token, "completed")
+        case .failed(_, let token, _, _, _):
+            guard
+                history.lease == token || history.end != nil || history.canFailWithoutLease && history.lease == nil
+                    || isLeaseUnknown(id, history)
+            else {
+                return (.staleFailure, "\(id) is failed by \(token), and \(Self.describe(history.lease)) has the lease")
+            }
+            return recordEnd(&history, id, token, "failed")
+        case .rescheduled(_, let token, _, _, _), .interrupted(_, let token, _, _), .suspended(_, let token, _, _, _):
+            guard history.lease == token && history.end == nil || isLeaseUnknown(id, history) else {
+                return (
+                    .staleFailure,
+                    "\(id): \(entry.event) names \(token), and \(Self.describe(history.lease)) has the lease"
+                )
+            }
+            history.lease = nil
+            if case .suspended(_, _, let suspension, _, _) = entry.event {
+                history.awaited = Set(suspension.awaited.map(\.id))
+            }
+        case .released: history.awaited = []
+        case .amended(_, let change): for parent in change.staleParents { history.parentEnds[parent] = nil }
+        case .cancelled: return recordEnd(&history, id, history.lease, "cancelled")
+        case .expired: return recordEnd(&history, id, history.lease, "expired")
+        case .evicted:
+            history.isEvicted = true
+            if let workflow = history.workflow, let ref = history.removableRef {
+                workflowMembers[workflow]?.refs.remove(ref)
+            }
+        case .changed:
+            // What was there when the history began anew may not have been committed, nor what has ended it.
+            guard history.lease == nil, history.end == nil || preexisting.contains(id) else {
+                return (.impossibleChange, "\(id) is changed, and \(Self.describe(history.lease)) has the lease")
+            }
+        case .retried(_, let run, _, _, _):
+            guard history.end != nil || history.isWorkflow || preexisting.contains(id), run == history.run + 1 else {
+                return (.impossibleChange, "run \(run) of \(id) begins, after run \(history.run)")
+            }
+            if let token = history.end?.token { history.earlierEnds[history.run] = token }
+            if history.end?.kind == "completed" { history.undoneRuns += 1 }
+            if let workflow = history.workflow { workflowMembers[workflow]?.open.insert(id) }
+            history.isFailing = false
+            history.awaited = []
+            history.run = run
+            history.end = nil
+            history.lease = nil
+            history.isCancelRequested = false
+            history.openParents = history.dependencies.parents.filter { history.parentEnds[$0] != .completed }
+            history.openParents.forEach { history.parentEnds[$0] = nil }
+        case .acceptedTogether: break
+        case .workflowFailing(_, by: let step, _):
+            guard !history.isFailing || preexisting.contains(id) else {
+                return (.falseWorkflow, "\(id) is failing by \(step), and was before")
+            }
+            history.isFailing = true
+        case .workflowEnded(_, let status, _, _, _):
+            if let open = workflowMembers[id]?.open.min(), !preexisting.contains(id) {
+                return (.falseWorkflow, "\(id) is \(status.name), and its task \(open) has not ended")
+            }
+            return recordEnd(&history, id, nil, status.name)
+        case .dependencyEnded(_, let parent, let outcome, _):
+            return recordParentEnd(&history, id, parent, outcome.end)
+        }
+        return nil
+    }
+
+    /// Somebody is told of the end of a task.
+    private mutating func recordCallback(_ id: TaskID) -> (Invariant, String)? {
+        guard let history = tasks[id], !preexisting.contains(id) else { return nil }
+        guard history.end != nil else { return (.falseCallback, "\(id) is called back, and has not ended") }
+        guard history.calledBackRun < history.run else {
+            return (.falseCallback, "\(id) is called back twice in its run \(history.run)")
+        }
+        tasks[id]?.calledBackRun = history.run
+        return nil
+    }
+
+    /// A task that another one waits for has ended. By that the waiting one may end.
+    private mutating func recordParentEnd(
+        _ history: inout History, _ id: TaskID, _ parent: TaskID, _ end: ParentOutcome.End
+    ) -> (Invariant, String)? {
+        guard !preexisting.contains(id), history.awaited.remove(parent) == nil else { return nil }
+        guard history.dependencies.parents.contains(parent) else {
+            return (.startedBlocked, "\(id) is told of \(parent), for which it does not wait")
+        }
+        guard history.openParents.contains(parent) else {
+            return (.startedBlocked, "\(id) is told twice of \(parent)")
+        }
+        let wasWaiting = history.blockedReason != nil
+        history.openParents.removeAll { $0 == parent }
+        history.parentEnds[parent] = end
+        let needed = min(Int(history.dependencies.needed ?? .max), history.dependencies.parents.count)
+        let completed = history.dependencies.parents.count { history.parentEnds[$0] == .completed }
+        guard wasWaiting, history.end == nil, history.dependencies.onFailure != .run,
+            completed + history.openParents.count < needed
+        else { return nil }
+        return self.recordEnd(&history, id, nil, history.dependencies.onFailure == .fail ? "failed" : "cancelled")
+    }
+
+    private mutating func recordEnd(
+        _ history: inout History, _ id: TaskID, _ token: FencingToken?, _ kind: String
+    ) -> (Invariant, String)? {
+        // What was there when the history began anew may never have been committed.
+        if let before = history.end, before.kind != "earlier" {
+            return (.twoOutcomes, "\(id) is recorded as \(kind), after \(before.kind)")
+        }
+        history.end = (token, kind)
+        history.lease = nil
+        if let workflow = history.workflow { workflowMembers[workflow]?.open.remove(id) }
+        return nil
+    }
+
+    /// A task of a workflow is accepted.
+    private mutating func addToWorkflow(_ part: WorkflowPart, _ history: inout History, _ id: TaskID) -> (
+        Invariant, String
+    )? {
+        let root = part.workflow
+        history.workflow = root
+        guard !preexisting.contains(root) else { return nil }
+        guard let workflow = tasks[root], workflow.end == nil else {
+            return (.falseWorkflow, "\(id) is added to \(root), which has ended, or is not there")
+        }
+        workflowMembers[root, default: WorkflowMembers()].open.insert(id)
+        guard !part.isStep || workflowMembers[root]?.refs.insert(part.ref).inserted == true else {
+            return (.falseWorkflow, "\(id) is added to \(root), which has a step \(part.ref)")
+        }
+        return nil
+    }
+
+    private static func needsExtendedFormat(_ event: LedgerEvent, _ history: History) -> Bool {
+        switch event {
+        case .amended, .suspended, .released, .restored: true
+        case .accepted(let acceptance): acceptance.spec.needsNewFeatureLevel
+        case .retried: history.isWorkflow
+        default: false
+        }
+    }
+
+    private static func describe(_ token: FencingToken?) -> String { token.map { "\($0)" } ?? "nobody" }
+
+    /// Its lease was there when the history began anew, and may be another one; or it was granted in another ledger.
+    private func isLeaseUnknown(_ id: TaskID, _ history: History) -> Bool {
+        (preexisting.contains(id) || adopted.contains(id)) && history.leases.isEmpty
+    }
+
+    // MARK: Comparing
+
+    /// Whether a copy holds what is known to be committed; nil if it cannot be told.
+    func isContained(in copy: LedgerCopy) -> Bool? {
+        guard let last = entries.last else { return true }
+        if copy.last.sequence < last.place.sequence { return false }
+        if copy.last.sequence == last.place.sequence { return copy.last == last.place }
+        guard let held = copy.recentEntries.first?.position.sequence, held <= last.place.sequence else { return nil }
+        return copy.recentEntries[Int(last.place.sequence - held)].position == last.place
+    }
+
+    /// What an entry says, without its times.
+    private static func digest(_ event: LedgerEvent) -> UInt64 {
+        var hash: UInt64 = 0xcbf2_9ce4_8422_2325
+        func mix(_ word: UInt64) {
+            hash = (hash ^ word) &* 0x9E37_79B9_7F4A_7C15
+            hash ^= hash >> 29
+        }
+        func mix(_ token: FencingToken) {
+            mix(UInt64(token.run) << 32 | UInt64(token.attempt))
+            mix(token.term.rawValue)
+        }
+        if let task = event.task {
+            mix(task.high)
+            mix(task.low)
+        }
+        switch event {
+        case .accepted(let acceptance):
+            mix(1)
+            mix(UInt64(acceptance.spec.payload.count))
+        case .leased(_, let lease):
+            mix(2)
+            mix(lease.token)
+            mix(lease.holder.generation.rawValue)
+        case .started(_, let token, _, _):
+            mix(3)
+            mix(token)
+        case .checkpointSaved(_, let token, let checkpoint):
+            mix(23)
+            mix(token)
+            for byte in checkpoint { mix(UInt64(byte)) }
+        case .completed(_, let token, let result, _, let at):
+            mix(4)
+            mix(token)
+            mix(UInt64(result.byteCount))
+            mix(UInt64(bitPattern: at.milliseconds))
+        case .failed(_, let token, _, _, let at):
+            mix(5)
+            mix(token)
+            mix(UInt64(bitPattern: at.milliseconds))
+        case .rescheduled(_, let token, _, _, _):
+            mix(6)
+            mix(token)
+        case .interrupted(_, let token, let isBlamed, _):
+            mix(isBlamed ? 7 : 8)
+            mix(token)
+        case .keysBound(let bindings):
+            mix(17)
+            for binding in bindings { mix(binding.task.low) }
+        case .restored: mix(40)
+        case .cancelRequested: mix(9)
+        case .amended(_, let change):
+            mix(24)
+            for byte in change.payload?.bytes ?? [] { mix(UInt64(byte)) }
+        case .suspended(_, let token, _, _, _):
+            mix(25)
+            mix(token)
+        case .released: mix(26)
+        case .cancelled: mix(10)
+        case .expired: mix(11)
+        case .duplicateDiscarded: mix(12)
+        case .evicted: mix(13)
+        case .acceptedTogether(let acceptances):
+            mix(18)
+            for acceptance in acceptances { mix(acceptance.id.low) }
+        case .workflowFailing(_, let step, _):
+            mix(19)
+            mix(step.low)
+        case .workflowEnded(_, let status, _, _, _):
+            mix(20)
+            mix(UInt64(status.rawValue))
+        case .resultMoved(_, let token, let holders):
+            mix(21)
+            mix(token)
+            for holder in holders { mix(holder.store.rawValue) }
+        case .callbackCreated(_, let delivery):
+            mix(22)
+            mix(delivery.id.high)
+            mix(delivery.id.low)
+        case .dependencyEnded(_, let parent, let outcome, _):
+            mix(17)
+            mix(parent.low)
+            mix(UInt64(outcome.end.rawValue))
+            mix(UInt64(outcome.resultBytes))
+        case .changed(_, let priority, let due, let at):
+            mix(due == nil ? 14 : 15)
+            mix(UInt64(priority.rawValue))
+            mix(UInt64(bitPattern: at.milliseconds))
+        case .retried(_, let run, _, let at, _):
+            mix(16)
+            mix(UInt64(run))
+            mix(UInt64(bitPattern: at.milliseconds))
+        }
+        return hash
+    }
+}

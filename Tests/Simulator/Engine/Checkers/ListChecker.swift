@@ -1,0 +1,47 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// Judges a list of all tasks of a customer.
+///
+/// Unless it names somebody whose tasks are missing, it has each that was acknowledged before and is open, and each once. That
+/// holds while ledgers change owners, too.
+struct ListChecker {
+    let customer: String
+    let requestedAt: Instant
+    let world: World
+    let groundTruth: GroundTruth
+    let submissions: Submissions
+
+    func violation(after page: TaskPage, by node: Int, isExempt: (TaskID) -> Bool) -> Violation? {
+        let listed = Set(page.tasks.map(\.id))
+        if listed.count < page.tasks.count {
+            return Violation(.falseList, "node \(node) lists a task twice", at: world.now)
+        }
+        guard page.missing.isEmpty, page.next == nil, submissions.lastBulkRetry == nil,
+            groundTruth.damagedLedgers.isEmpty
+        else {
+            return nil
+        }
+        for node in world.nodes where node.isUp && !groundTruth.wasAffectedByFault(node.index, since: requestedAt) {
+            let open = StepMeter.withoutCounting {
+                node.inspect { core in
+                    core.servedLedgers.flatMap { served in served.copy.state.tasks.filter(mustBeListed) }
+                }
+            }
+            guard let missing = open?.first(where: { !listed.contains($0.id) && !isExempt($0.id) }) else { continue }
+            return Violation(
+                .falseList,
+                "\(missing.id) is \(missing.status.name) at node \(node.index), and is not among the \(listed.count) tasks that are "
+                    + "listed of the customer \(customer)", at: world.now)
+        }
+        return nil
+    }
+
+    private func mustBeListed(_ record: TaskRecord) -> Bool {
+        guard !record.status.isFinal, let known = submissions[record.id],
+            PlannedTask.customer(of: known.serial) == customer, !known.isRetryRequested
+        else { return false }
+        return known.acceptedAt.map { $0 < requestedAt } ?? false
+    }
+}

@@ -1,0 +1,470 @@
+import ApusNodeCore
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+
+/// Judges what clients are told, at once.
+///
+/// - A receipt names nodes that hold the task (as far as they run).
+/// - What was acknowledged is never denied: not found before its time is up (404, 410).
+/// - An outcome, once told, stays; and whatever is told has been brought about.
+///
+/// `@unchecked`: only touched by the world's thread.
+final class ResponseChecker: @unchecked Sendable {
+    private let world: World
+    private let groundTruth: GroundTruth
+    private let inspector: ClusterInspector
+    private let submissions: Submissions
+    /// Redis has lost what it had, at some time.
+    var hasRedisLostData: () -> Bool = { false }
+    private(set) var liveStatsChecker = LiveStatsChecker()
+    private(set) var receiptCount = 0
+    private(set) var outcomeCount = 0
+    private(set) var diagnosisCount = 0
+    /// States at an earlier time that were judged, and how many of them of a time in which nothing was wrong.
+    private(set) var earlierStateCount = 0
+    private(set) var faultFreeEarlierStateCount = 0
+
+    init(_ groundTruth: GroundTruth, _ inspector: ClusterInspector, _ submissions: Submissions) {
+        self.groundTruth = groundTruth
+        self.inspector = inspector
+        self.submissions = submissions
+        world = groundTruth.world
+    }
+
+    func checkResponse(_ response: Clients.Response) -> Violation? {
+        switch response {
+        case .accepted(let tasks, _): checkReceipt(tasks)
+        case .repeated(let first, let second, let node): checkRepeatedKey(first, second, "by the same request", node)
+        case .wrongTaskForKey(let id, let node):
+            Violation(.falseKey, "node \(node) answers a request with \(id), which has another key", at: world.now)
+        case .full(let count, let node): checkCapacityRejection(for: count, at: node)
+        case .keysFull(let home): checkKeyCapacityRejection(of: home)
+        case .overwritten(let bound, let id, let node): checkRepeatedKey(bound, id, "by another request", node)
+        case .task(let id, .found(let snapshot), let node, let requestedAt):
+            checkSnapshot(id, snapshot, from: node, requestedAt)
+        case .task(let id, .archived(let document), let node, _): checkArchivedDocument(id, document, from: node)
+        case .task(let id, .unknown, let node, let requestedAt): checkNotFound(id, "unknown", by: node, requestedAt)
+        case .task(let id, .expired, let node, let requestedAt): checkNotFound(id, "expired", by: node, requestedAt)
+        case .task(_, .unavailable, _, _): nil
+        case .cancel(let id, .success(.cancelled(let snapshot)), let node, let requestedAt),
+            .cancel(let id, .success(.finished(let snapshot)), let node, let requestedAt):
+            checkSnapshot(id, snapshot, from: node, requestedAt)
+        case .cancel(let id, .failure(.unknown), let node, let requestedAt):
+            checkNotFound(id, "unknown", by: node, requestedAt)
+        case .cancel: nil
+        case .change(let change, let id, let outcome, let node, let requestedAt):
+            checkChange(change, id, outcome, from: node, requestedAt)
+        case .diagnosis(let id, .success(let diagnosis), let node, let requestedAt):
+            checkDiagnosis(diagnosis, id, from: node, requestedAt)
+        case .diagnosis(let id, .failure(.unknown), let node, let requestedAt):
+            checkNotFound(id, "unknown", by: node, requestedAt)
+        case .diagnosis(let id, .failure(.expired), let node, let requestedAt):
+            checkNotFound(id, "expired", by: node, requestedAt)
+        case .diagnosis: nil
+        case .workflow(let id, let lookup, let node, let requestedAt):
+            checkWorkflowLookup(lookup, id, by: node, requestedAt)
+        case .added(let addition): checkAddition(addition)
+        case .bulkChange(let bulkChange, let outcome, _, let requestedAt):
+            recordBulkPurge(bulkChange, outcome, requestedAt)
+        case .bulkCancel(let customer, let outcome, _, let requestedAt):
+            CancelAllChecker(
+                customer: customer, requestedAt: requestedAt, world: world, groundTruth: groundTruth,
+                submissions: submissions
+            )
+            .violation(after: outcome, isExempt: isExempt)
+        case .backup(let checker): checker.firstViolation()
+        case .revoked(let digest): checkRevocation(of: digest)
+        case .list(let customer, let page, let node, let requestedAt):
+            ListChecker(
+                customer: customer, requestedAt: requestedAt, world: world, groundTruth: groundTruth,
+                submissions: submissions
+            )
+            .violation(after: page, by: node, isExempt: isExempt)
+        case .earlierState(let id, _, .failure(.unknown), let node, let requestedAt):
+            checkNotFound(id, "unknown", by: node, requestedAt)
+        case .earlierState(let id, _, .failure(.expired), let node, let requestedAt):
+            checkNotFound(id, "expired", by: node, requestedAt)
+        case .earlierState(let id, let at, let lookup, let node, _): checkEarlierState(of: id, at: at, lookup, by: node)
+        case .liveStats(let stats, let past, let requestedAt):
+            liveStatsChecker.clusterStatsProblem(of: stats, history: past, requestedAt: requestedAt, at: world.now).map
+            {
+                Violation(.falseLiveStats, $0, at: world.now)
+            }
+        case .status(let report):
+            CountChecker.countMismatch(in: report).map { Violation(.falseLiveStats, $0, at: world.now) }
+        case .message(let topic, let publication, let node, let sent):
+            submissions.topics.checkPublication(
+                publication, topic, by: node, sent: sent, at: world.now, exemptUntil: groundTruth.exemptUntil
+            ) { [inspector] id, since in inspector.isKeyExempt(id, since: since) }
+        }
+    }
+
+    /// Open tasks take a node's room, and nothing else: not what has ended and waits for the registry.
+    private func checkCapacityRejection(for count: Int, at node: Int) -> Violation? {
+        let open = world.nodes[node].inspect { core in
+            core.servedLedgers.reduce(0) { $0 + $1.copy.state.unfinishedCount }
+        }
+        guard let open, open + count < world.settings.maxQueued / 2,
+            !groundTruth.wasAffectedByFault(node, since: world.now),
+            !groundTruth.mayExitOnDiskFault(node), world.now - groundTruth.viewSince > .seconds(5)
+        else { return nil }
+        return Violation(
+            .rejectedDespiteCapacity,
+            "node \(node) has no room for \(count) tasks; \(open) are open there, of \(world.settings.maxQueued)",
+            at: world.now)
+    }
+
+    private func checkKeyCapacityRejection(of home: NodeName) -> Violation? {
+        guard let node = groundTruth.nodeIndex(named: home), let limit = world.settings.maxKeyBytes else {
+            return Violation(.rejectedDespiteCapacity, "\(home) has no room for some idempotency keys", at: world.now)
+        }
+        let keys = world.nodes[node].inspect { core in core.servedLedgers.map(\.copy.state.keys.cost).max() ?? 0 }
+        guard let keys, keys < limit / 2, !groundTruth.wasAffectedByFault(node, since: world.now),
+            !groundTruth.mayExitOnDiskFault(node),
+            world.now - groundTruth.viewSince > .seconds(5)
+        else { return nil }
+        return Violation(
+            .rejectedDespiteCapacity,
+            "\(home) has no room for another idempotency key; they take \(keys) bytes of \(limit)",
+            at: world.now)
+    }
+
+    private func checkRepeatedKey(_ first: TaskID, _ second: TaskID, _ how: String, _ node: Int) -> Violation? {
+        guard first != second || how == "by another request",
+            !inspector.isKeyExempt(first, since: submissions.sendTime(first))
+        else { return nil }
+        return Violation(
+            .keyTwice, "\(first) was accepted under a key, and \(second) \(how) at node \(node)", at: world.now)
+    }
+
+    // MARK: Wishes
+
+    private func checkChange(
+        _ change: TaskChange, _ id: TaskID, _ outcome: Result<TaskChangeOutcome, TaskLookupError>, from node: Int,
+        _ requestedAt: Instant
+    ) -> Violation? {
+        switch outcome {
+        case .success(.applied(let snapshot?)):
+            if case .change(let priority, let delay) = change {
+                submissions.recordConfirmedChange(
+                    id, priority: priority, delay: delay, requestedAt: requestedAt, at: world.now)
+            }
+            // It may have ended again meanwhile.
+            return checkSnapshot(id, snapshot, from: node, requestedAt, isAcknowledged: true)
+        case .success(.rejected(_, let snapshot?)): return checkSnapshot(id, snapshot, from: node, requestedAt)
+        case .failure(.unknown): return checkNotFound(id, "unknown", by: node, requestedAt)
+        case .success(.applied(nil)) where change == .purge:
+            submissions.recordPurge(id, at: world.now)
+            return nil
+        case .success(.applied(nil)), .success(.rejected(_, nil)), .failure: return nil
+        }
+    }
+
+    /// Whether a client has wanted the task to be forgotten: by its name, or since it has failed.
+    func mayBePurged(_ id: TaskID) -> Bool {
+        guard let known = submissions[id] else { return submissions.isBulkPurgeRequested(nil) }
+        if known.isPurgeRequested { return true }
+        guard submissions.isBulkPurgeRequested(known.task.spec.queue) else { return false }
+        // What waited for one that has failed so is called after it.
+        return known.task.style == .dependent
+            || world.observations.runs(of: id).contains { if case .failed? = $0.end { true } else { false } }
+    }
+
+    /// If nothing has changed owners meanwhile, nothing is left of the dead letters that were told to be there.
+    private func recordBulkPurge(
+        _ bulkChange: DeadLetterChange, _ outcome: DeadLetterChangeOutcome, _ requestedAt: Instant
+    ) -> Violation? {
+        guard bulkChange.isPurge, outcome.missing.isEmpty, outcome.remaining == 0, submissions.lastBulkRetry == nil,
+            groundTruth.viewSince + .seconds(5) < requestedAt
+        else { return nil }
+        for id in submissions.deadLetters {
+            guard let known = submissions[id], !known.isRetryRequested, !isExempt(id),
+                bulkChange.queue == nil || bulkChange.queue == known.task.spec.queue,
+                let (reported, at) = known.reportedOutcomes[1], at < requestedAt,
+                reported.status == .failed, reported.failure == bulkChange.error
+            else { continue }
+            submissions.recordPurge(id, at: world.now)
+        }
+        return nil
+    }
+
+    /// A workflow that was acknowledged is not denied, and stays as it has ended.
+    private func checkWorkflowLookup(
+        _ lookup: Result<WorkflowSnapshot, TaskLookupError>, _ id: TaskID, by node: Int, _ requestedAt: Instant
+    )
+        -> Violation?
+    {
+        guard let known = submissions.workflows[id], let accepted = known.acceptedAt, accepted < requestedAt,
+            !inspector.isExempt(id, since: known.sentAt)
+        else { return nil }
+        switch lookup {
+        case .failure(.unknown), .failure(.expired):
+            if mayBeLostWithRegistry(id) { return nil }
+            return Violation(.denied, "node \(node) says that the workflow \(id) is unknown", at: world.now)
+        case .success(let workflow):
+            guard workflow.root.status.isFinal else { return nil }
+            return submissions.workflows.checkReportedStatus(id, workflow.root.status, at: world.now)
+        case .failure: return nil
+        }
+    }
+
+    /// A history begins with the acceptance, its runs ascend, and no attempt is told twice.
+    private func checkDiagnosis(_ diagnosis: TaskDiagnosis, _ id: TaskID, from node: Int, _ requestedAt: Instant)
+        -> Violation?
+    {
+        diagnosisCount += 1
+        if isExempt(id) { return nil }
+        var leases: Set<[UInt64]> = []
+        var run: UInt32 = 1
+        for (number, transition) in diagnosis.transitions.enumerated() {
+            let isFirst = number == 0
+            let lease = [UInt64(transition.run), transition.term?.rawValue ?? 0, UInt64(transition.attempt ?? 0)]
+            let isDuplicateLease = transition.kind == .leased && !leases.insert(lease).inserted
+            if (transition.kind == .accepted) != isFirst || transition.run < run || isDuplicateLease {
+                let kinds = diagnosis.transitions.map { "\($0.kind) \($0.run)/\($0.attempt ?? 0)" }
+                return Violation(.impossibleOutcome, "node \(node) tells of \(id): \(kinds)", at: world.now)
+            }
+            run = transition.run
+        }
+        if let problem = blockerProblem(diagnosis) {
+            return Violation(.impossibleOutcome, "node \(node) explains \(id) wrongly: \(problem)", at: world.now)
+        }
+        return submissions.checkReportedState(
+            id, run: diagnosis.task.run, isCommitted: diagnosis.task.status.isFinal,
+            priority: diagnosis.task.spec.priority,
+            requestedAt: requestedAt, at: world.now)
+    }
+
+    /// An explanation names its blocker in `blockers` and in `detail`, and the blocker is related to the task.
+    private func blockerProblem(_ diagnosis: TaskDiagnosis) -> String? {
+        let (task, explanation) = (diagnosis.task, diagnosis.explanation)
+        switch explanation.reason {
+        case .order where explanation.ahead != 0:
+            guard let head = explanation.blockers.first?.id, head != task.id, explanation.blockers.count == 1 else {
+                return "it names no other task as the head of the ordering key"
+            }
+            if let known = submissions[head], let key = known.task.spec.orderingKey, key != task.spec.orderingKey {
+                return "\(head) has the ordering key \(key)"
+            }
+        case .dependencies:
+            guard !explanation.waitsFor.isEmpty else { return nil }
+            if explanation.blockers.isEmpty { return "it names no dependency" }
+        case .queuePaused, .rateLimit, .concurrency, .typeLimit, .breakerOpen:
+            return explanation.blockers.map(\.name) == [explanation.reason.rawValue]
+                ? nil : "it does not name the limit"
+        default: return nil
+        }
+        return explanation.blockers.first.flatMap {
+            explanation.detail.contains($0.text) ? nil : "the detail omits \($0.text)"
+        }
+    }
+
+    private func checkEarlierState(
+        of id: TaskID, at time: Instant, _ lookup: Result<HistoricalLookup, TaskLookupError>, by node: Int
+    )
+        -> Violation?
+    {
+        guard let known = submissions[id], !isExempt(id) else { return nil }
+        groundTruth.updateClockError()
+        let past = EarlierStateChecker(id: id, known: known, time: time, world: world, groundTruth: groundTruth)
+        earlierStateCount += 1
+        if past.isFaultFree { faultFreeEarlierStateCount += 1 }
+        return past.lookupProblem(of: lookup, mayBeRetried: known.isRetryRequested || submissions.lastBulkRetry != nil)
+            .map {
+                problem in
+                Violation(
+                    .falseEarlierState,
+                    "node \(node) tells of \(id) at \(time) (\(past.timestamp.milliseconds)) that it \(problem)",
+                    at: world.now)
+            }
+    }
+
+    /// The first task of a batch stands for all: they are entries of one ledger, side by side.
+    private func checkReceipt(_ tasks: [AcceptedTask]) -> Violation? {
+        guard let task = tasks.last else { return nil }
+        receiptCount += 1
+        // One that was stopped or cut off tells late what was true when it was committed.
+        let isLate =
+            groundTruth.nodeIndex(named: task.owner).map { groundTruth.wasAffectedByFault($0, since: world.now) }
+            ?? true
+        if task.durability == .replicated, task.holders.count < Int(world.settings.copies) {
+            return Violation(.falseReceipt, "\(task.id) is called replicated, at \(task.holders)", at: world.now)
+        }
+        for name in task.holders {
+            guard let node = groundTruth.nodeIndex(named: name).map({ world.nodes[$0] }), node.isUp else { continue }
+            let hasTask = node.inspect { core in
+                core.servedLedgers.contains { $0.copy.state[task.id] != nil }
+                    || core.copies.contains { $0.state[task.id] != nil }
+            }
+            // Another view may have relieved it between the commit and the answer, and a disk may have been lost.
+            guard hasTask == false, !isLate, !isExempt(task.id), groundTruth.damagedLedgers.isEmpty,
+                world.now - groundTruth.viewSince > .seconds(1), !groundTruth.hasRecentDataLoss(name)
+            else { continue }
+            // A view that has relieved it may have come since anybody looked.
+            if let violation = inspector.inspectAllNodes() { return violation }
+            guard world.now - groundTruth.viewSince > .seconds(1) else { continue }
+            // A ledger that is to drain keeps nothing that the registry has.
+            if inspector.history(of: task.id)?.isEvicted == true || world.redis?.results[task.id] != nil { continue }
+            return Violation(.falseReceipt, "\(task.id) is said to be at node \(node.index), and is not", at: world.now)
+        }
+        return nil
+    }
+
+    /// What was added is at every node that the newest view lists for the workflow's ledger. The last one stands for all.
+    private func checkAddition(_ addition: Observations.Addition) -> Violation? {
+        guard let id = addition.ids.last, let ledger = inspector.ledger(of: addition.workflow),
+            let assignment = groundTruth.view?.ledger(ledger), groundTruth.damagedLedgers.isEmpty,
+            groundTruth.exemptLedgers[ledger] == nil
+        else { return nil }
+        for replica in assignment.replicas {
+            guard let index = groundTruth.nodeIndex(named: replica.name), world.nodes[index].isUp,
+                !groundTruth.hasRecentDataLoss(replica.name)
+            else { continue }
+            let hasTask = world.nodes[index].inspect { core in
+                core.servedLedgers.contains { $0.copy.state[id] != nil } || core.copies.contains { $0.state[id] != nil }
+            }
+            guard hasTask == false, !groundTruth.wasAffectedByFault(index, since: world.now) else { continue }
+            // A view that has relieved it may have come since anybody looked.
+            if let violation = inspector.inspectAllNodes() { return violation }
+            guard world.now - groundTruth.viewSince > .seconds(1) else { return nil }
+            if world.redis?.results[id] != nil || isOnlyInRegistry(id) { continue }
+            return Violation(
+                .falseWorkflow,
+                "\(addition.task) was told to have added \(id) to \(addition.workflow), and node \(index) does not have it",
+                at: world.now)
+        }
+        return nil
+    }
+
+    /// - Parameter isAcknowledged: it answers a change. Otherwise an open run may not be committed yet (rule R5).
+    private func checkSnapshot(
+        _ id: TaskID, _ snapshot: TaskSnapshot, from node: Int, _ requestedAt: Instant, isAcknowledged: Bool = false
+    ) -> Violation? {
+        // Clients of a run know ids that nobody was told: of such a task one may hear that is not committed.
+        if let violation = submissions.checkLedgerTask(id, snapshot.spec, at: world.now, isCommitted: false) {
+            return violation
+        }
+        if !isExempt(id),
+            let violation = submissions.checkReportedState(
+                id, run: snapshot.run, isCommitted: isAcknowledged || snapshot.status.isFinal,
+                priority: snapshot.spec.priority, requestedAt: requestedAt, at: world.now)
+        {
+            return violation
+        }
+        guard let outcome = ReportedOutcome(snapshot) else {
+            guard let (reported, at) = submissions[id]?.reportedOutcomes[snapshot.run], at < requestedAt, !isExempt(id)
+            else { return nil }
+            return Violation(
+                .twoOutcomes, "node \(node) says that \(id) is \(snapshot.status.name); it was told to be \(reported)",
+                at: world.now)
+        }
+        return checkOutcome(id, outcome, from: node)
+    }
+
+    private func checkArchivedDocument(_ id: TaskID, _ document: [UInt8], from node: Int) -> Violation? {
+        guard let outcome = ReportedOutcome(document: document) else {
+            return Violation(
+                .impossibleOutcome, "what node \(node) finds in the registry for \(id) is no outcome", at: world.now)
+        }
+        return checkOutcome(id, outcome, from: node)
+    }
+
+    private func checkOutcome(_ id: TaskID, _ outcome: ReportedOutcome, from node: Int) -> Violation? {
+        outcomeCount += 1
+        if isExempt(id) { return nil }
+        if let violation = submissions.checkReportedOutcome(id, outcome, at: world.now) { return violation }
+        return checkOutcomeIsPossible(id, outcome)
+    }
+
+    private func isExempt(_ id: TaskID) -> Bool { inspector.isExempt(id, since: submissions[id]?.sentAt) }
+
+    /// An outcome has to come from what a handler did, or from what the task asked for.
+    func checkOutcomeIsPossible(_ id: TaskID, _ outcome: ReportedOutcome) -> Violation? {
+        guard let known = submissions[id], !isExempt(id) else { return nil }
+        let runs = world.observations.runs(of: id).filter { $0.token.run == outcome.run }
+        let isPossible: Bool
+        switch outcome.status {
+        case .completed:
+            isPossible = runs.contains { $0.end == .completed }
+        case .failed:
+            switch outcome.failure {
+            case "scripted":
+                isPossible =
+                    runs.contains { if case .failed? = $0.end { true } else { false } }
+                    && (known.task.script.outcome == .failsPermanently || hasNoRetryLeft(known.task.spec, runs.count))
+            case "timeout": isPossible = hasNoRetryLeft(known.task.spec, runs.count)
+            case "interrupted": isPossible = known.task.spec.delivery == .atMostOnce
+            // As long as a disk takes nothing and no other node can be reached.
+            case "result_not_kept":
+                isPossible =
+                    runs.contains { $0.end == .completed } && hasNoRetryLeft(known.task.spec, runs.count)
+                    && groundTruth.machines.contains { $0.activeDiskFaults > 0 || $0.lastDiskFaultEnd != nil }
+            case "dependency_failed": isPossible = runs.isEmpty && known.task.spec.dependencies.onFailure == .fail
+            // A run that ends right before its process does counts as interrupted, and so does a start just before it.
+            case "poison": isPossible = runs.count >= 3
+            default: isPossible = false
+            }
+        case .cancelled:
+            isPossible =
+                submissions.isCancelRequested(known)
+                || known.task.spec.dependencies.onFailure == .cancel && runs.isEmpty
+        case .expired: isPossible = known.task.spec.expiry != nil
+        case .scheduled, .blocked, .pending, .processing: isPossible = false
+        }
+        guard !isPossible else { return nil }
+        let ends = runs.map { "\($0.token): \($0.end.map { "\($0)" } ?? "runs")" }
+        return Violation(
+            .impossibleOutcome, "\(id) (\(known.task.style.rawValue)) is said to be \(outcome); its runs: \(ends)",
+            at: world.now)
+    }
+
+    /// Each failure that counts is one of another attempt that has begun.
+    /// The time of one may also be up whose lease a worker never got, and that nobody has missed.
+    private func hasNoRetryLeft(_ spec: TaskSpec, _ runs: Int) -> Bool {
+        spec.type == SimulatedWorkers.taskType || runs > (spec.delivery == .atMostOnce ? 0 : Int(spec.retry.maxRetries))
+    }
+
+    private func checkNotFound(_ id: TaskID, _ how: String, by node: Int, _ requestedAt: Instant) -> Violation? {
+        guard let known = submissions[id], let accepted = known.acceptedAt, accepted < requestedAt, !isExempt(id) else {
+            return nil
+        }
+        if mayBePurged(id) { return nil }
+        // What the ledger had handed over to Redis went with it.
+        if mayBeLostWithRegistry(id) { return nil }
+        return Violation(
+            .denied,
+            "node \(node) says that \(id) is \(how); it was accepted \((requestedAt - accepted).milliseconds) ms before"
+                + (known.reportedOutcomes[known.run].map { ", and told to be \($0.outcome)" } ?? ""), at: world.now)
+    }
+
+    /// What only Redis had, it may have lost. But ledgers keep what has ended, also when they change hands, unless they are many.
+    func mayBeLostWithRegistry(_ id: TaskID) -> Bool {
+        // Where a disk was full, outcomes with files had to go.
+        let hadDiskSpace = groundTruth.machines.allSatisfy { $0.activeDiskFaults == 0 && $0.lastDiskFaultEnd == nil }
+        let isKept =
+            hadDiskSpace && !world.settings.hasShortRetention
+            && groundTruth.view.map { Int($0.nextLedger.rawValue) <= Limits.rememberedLedgers } ?? false
+        return hasRedisLostData() && !isKept && isOnlyInRegistry(id)
+    }
+
+    /// Its ledger has forgotten it, or was retired, once the outcome was in Redis.
+    func isOnlyInRegistry(_ id: TaskID) -> Bool {
+        if inspector.history(of: id)?.isEvicted == true || inspector.isEvicted(id) { return true }
+        return inspector.ledger(of: id).map { groundTruth.view?.ledger($0) == nil } ?? false
+    }
+}
+
+extension ResponseChecker {
+    /// No node that has a permit may still have the token. With every copy of something the settings may have been lost as well.
+    private func checkRevocation(of digest: [UInt8]) -> Violation? {
+        let acceptingNode = world.nodes.firstIndex { node in
+            node.inspect { $0.service.hasLatestSettings && $0.service.tokenRules?.token(withDigest: digest) != nil }
+                == true
+        }
+        guard let acceptingNode, groundTruth.exemptUntil == nil else { return nil }
+        return Violation(
+            .revokedToken, "node \(acceptingNode) has a permit, and a token that was revoked", at: world.now)
+    }
+}

@@ -1,0 +1,58 @@
+import ApusNodeCore
+import ApusPrimitives
+import ApusTaskLedger
+
+/// Judges whether the large results of completed tasks are where their ledgers say, long after everything was healed.
+struct ResultChecker {
+    let world: World
+    let groundTruth: GroundTruth
+    let isExempt: (TaskID) -> Bool
+
+    /// - Parameter records: of all tasks that are in a ledger.
+    func firstViolation(in records: [TaskID: TaskRecord]) -> Violation? {
+        guard let view = groundTruth.view else { return nil }
+        for id in records.keys.sorted() {
+            guard let (result, detached) = records[id]?.detachedResult, !isExempt(id) else { continue }
+            var intact: [StoreHolder] = []
+            var damaged: [StoreHolder] = []
+            for holder in detached.holders {
+                guard let index = groundTruth.nodeIndex(named: holder.name) else { continue }
+                let disk = world.nodes[index].disk
+                if world.nodes[index].hasIntactResult(result, detached) {
+                    intact.append(holder)
+                } else if disk.counters.wipes + disk.counters.flips > 0 || world.settings.sync != .always
+                    || world.nodes.contains(where: { $0.name == holder.name && $0.index != index })
+                {
+                    damaged.append(holder)
+                } else {
+                    return Violation(
+                        .resultLost, "\(result): \(holder) does not keep it, though its disk was never harmed",
+                        at: world.now)
+                }
+            }
+            func isMember(_ holder: StoreHolder) -> Bool { view.members.contains { $0.replica == holder } }
+            // As long as one of them has it, the others get it again.
+            guard intact.contains(where: isMember) else { continue }
+            let wanted = min(Int(view.settings.copies), view.members.count)
+            guard intact.count(where: isMember) >= wanted, !damaged.contains(where: isMember) else {
+                return Violation(
+                    .resultLost,
+                    "\(result) is kept by \(intact), and should be by \(wanted) members; the copies of \(damaged) are damaged",
+                    at: world.now)
+            }
+        }
+        return nil
+    }
+}
+
+extension SimulatedNode {
+    /// Whether its disk has the result, undamaged.
+    func hasIntactResult(_ id: ResultID, _ result: DetachedResult) -> Bool {
+        disk.contents(ResultFile.name(id, Int(result.byteCount))).map(ResultFile.checksum) == result.checksum
+    }
+}
+
+extension World {
+    /// Files with large results, on all disks.
+    var largeResultCount: Int { nodes.reduce(0) { $0 + $1.disk.files.count { ResultFile.parse($0.name) != nil } } }
+}

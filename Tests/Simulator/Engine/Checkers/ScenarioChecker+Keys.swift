@@ -1,0 +1,120 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+/// Unique keys, answers and signals.
+///
+/// - No task is accepted while another one of its key could take its request in.
+/// - No request goes into the task of an earlier window.
+/// - A payload that was acknowledged is in the task that the answer names, and in no other. One that was refused is in none.
+/// - A task that waits for a client ends with what one of them has sent. Only that one is told that it was recorded.
+/// - A signal has one task, unless that expires. No signal or file is forgotten before its lifetime is over.
+extension ScenarioChecker {
+    /// Less than a home remembers a request without an idempotency key.
+    private static let repeatWindow = Duration.seconds(20)
+
+    func checkUniqueKey(of acceptance: Acceptance, in ledger: LedgerID) throws(Violation) {
+        guard let unique = acceptance.spec.unique, !acceptance.spec.isSignal else { return }
+        for id in ids {
+            guard let other = committedTasks[id], other.spec.orderingKey == acceptance.spec.orderingKey else {
+                continue
+            }
+            let isOpen = other.ledger == ledger && other.end == nil
+            let counts =
+                switch unique.until {
+                case .start:
+                    isOpen && !other.wasLeased && unique.window <= other.spec.unique?.window ?? 0
+                        && other.payload.count < unique.size ?? .max
+                case .end: isOpen
+                case .period(let time):
+                    wereAcceptedWithin(
+                        time, other.allRequests + ScenarioTask.decodeAll(from: acceptance.spec.payload).map(\.number))
+                }
+            if counts {
+                throw makeViolation(.uniqueTwice, "\(acceptance.id) is accepted, and \(id) has the key \(unique.key)")
+            }
+        }
+    }
+
+    /// Whether these requests were all sent and answered in less time.
+    private func wereAcceptedWithin(_ milliseconds: UInt64, _ numbers: [Int]) -> Bool {
+        let times = numbers.flatMap { [sent.requests[$0]?.sentAt, sent.requests[$0]?.acceptedAt] }.compactMap(\.self)
+        guard times.count == 2 * numbers.count, let first = times.min(), let last = times.max() else { return false }
+        return isCertainlyShorter(last - first, than: milliseconds)
+    }
+
+    func checkUniqueKeyRequests() throws(Violation) {
+        var tasksByRequest: [Int: [TaskID]] = [:]
+        for id in ids {
+            for number in committedTasks[id]?.allRequests ?? [] { tasksByRequest[number, default: []].append(id) }
+        }
+        for (number, request) in sent.requests.sorted(by: { $0.key < $1.key }) {
+            let tasks = tasksByRequest[number] ?? []
+            if request.isRejected, let task = tasks.first {
+                throw makeViolation(.rejectedButAccepted, "the request \(number) was refused, and is in \(task)")
+            }
+            if let task = tasks.first(where: {
+                committedTasks[$0]?.spec.unique?.window ?? 0 < request.spec.unique?.window ?? 0
+            }) {
+                throw makeViolation(.tooEarly, "the request \(number) is in \(task), whose window ends before its own")
+            }
+            let isRemembered =
+                request.spec.idempotency != nil
+                || request.acceptedAt.map { $0 - request.sentAt < Self.repeatWindow } ?? false
+            if isRemembered, tasks.count > 1 {
+                throw makeViolation(.payloadLost, "the request \(number) is in \(tasks)")
+            }
+            guard let reported = request.tasks.first else { continue }
+            guard request.tasks.allSatisfy({ $0 == reported }) else {
+                throw makeViolation(.keyTwice, "the request \(number) was answered with \(request.tasks)")
+            }
+            guard request.spec.unique?.onRepeat != .keep, !tasks.contains(reported),
+                isLedgerFullyObserved(of: reported) || committedTasks[reported]?.end != nil
+            else { continue }
+            throw makeViolation(.payloadLost, "the request \(number) was told to be in \(reported), and is in \(tasks)")
+        }
+    }
+
+    func checkExternalCompletions() throws(Violation) {
+        var signals: [String: TaskID] = [:]
+        for id in ids {
+            guard let state = committedTasks[id], state.spec.isExternalWait, state.spec.queue != TaskSpec.fileQueue
+            else {
+                continue
+            }
+            let name = state.spec.unique?.key
+            if let name, state.end?.kind != "expired", let other = signals.updateValue(id, forKey: name) {
+                throw makeViolation(.falseSignal, "the \(name) is \(other), and \(id) as well")
+            }
+            let target: SubmittedScenarios.Target = name.map { .signal($0) } ?? .task(id)
+            // The answer to a step may be recorded in one run, and its client be told of the next.
+            let possible = sent.completions.filter {
+                $0.target == target && ($0.isRecorded != false || state.ends.count > 1)
+            }
+            for (_, event) in state.ends {
+                guard let given = Self.completionSize(in: event), !possible.contains(where: { $0.bytes == given })
+                else {
+                    continue
+                }
+                throw makeViolation(
+                    .falseSignal, "\(id) has ended with an answer of \(given ?? 0) bytes that nobody has given")
+            }
+        }
+        for completion in sent.completions {
+            guard let (id, status) = completion.reportedEnd, isLedgerFullyObserved(of: id) else { continue }
+            let ends = committedTasks[id]?.ends.filter { $0.kind == status.name } ?? []
+            let isOwn = ends.contains { Self.completionSize(in: $0.event) == .some(completion.bytes) }
+            guard ends.isEmpty || completion.isRecorded == true && !isOwn else { continue }
+            throw makeViolation(
+                .falseSignal, "a client was told that \(id) is \(status.name), by its answer or before; it is not")
+        }
+    }
+
+    /// The size of a value, or none for a failure; nil: no client has ended the task so.
+    private static func completionSize(in event: LedgerEvent) -> Int?? {
+        switch event {
+        case .completed(_, _, let result, _, _): result.byteCount
+        case .failed(_, _, let failure, _, _) where failure.type == SubmittedScenarios.declined: .some(nil)
+        default: .none
+        }
+    }
+}

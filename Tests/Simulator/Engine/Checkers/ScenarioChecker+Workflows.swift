@@ -1,0 +1,156 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+/// Workflows with groups, and their mending, entry by entry.
+///
+/// - A step that joins a group is released when the gate has completed and the group has ended, or its patience is over.
+/// - No step is leased while one that it needs has not completed, or is undone.
+/// - Mending leaves no step that had ended without success, none that is undone, and none that came after such a one.
+/// - Each run of a workflow ends as its steps say, with compensations and callbacks of its own. One that pauses does not fail.
+/// - No task of an open workflow is forgotten.
+/// - An `apus.workflow` task starts at most one workflow, and completes only if that has.
+extension ScenarioChecker {
+    struct Workflow {
+        var steps: [TaskID] = []
+        /// The compensations and callbacks of the present run.
+        var followUps: [WorkflowPart.Role] = []
+        /// By which entry each step was undone last. Never iterated.
+        var undone: [TaskID: Int] = [:]
+        var retries = 0
+        /// By which entry the present run began.
+        var runStartPosition = 0
+    }
+
+    /// - Parameter course: of the task, after the event.
+    mutating func applyWorkflowEvent(_ event: LedgerEvent, _ position: Int, _ id: TaskID, _ state: CommittedTask)
+        throws(Violation)
+    {
+        guard let part = state.spec.workflow else { return }
+        let root = part.workflow
+        var workflow = workflows[root] ?? Workflow()
+        var problem: String?
+        switch (event, part.role) {
+        case (.accepted, .step): workflow.steps.append(id)
+        case (.accepted, .compensation), (.accepted, .callback): workflow.followUps.append(part.role)
+        case (.completed, .compensation(let step)): workflow.undone[step] = position
+        case (.retried, .root):
+            workflow.retries += 1
+            workflow.runStartPosition = position
+            workflow.followUps = []
+        case (.released, .root): problem = retryProblem(of: workflow)
+        case (.workflowEnded(_, let status, _, _, _), .root(let plan)):
+            problem = endProblem(of: root, workflow, status, plan)
+        case (.released, .step) where state.pause == nil: try checkJoin(of: id, state, workflow)
+        case (.leased, .step): try checkParents(of: id, state, workflow)
+        case (.evicted, .step) where committedTasks[root]?.end == nil:
+            problem = "is open, and its step \(id) is forgotten"
+        default: break
+        }
+        workflows[root] = workflow
+        if let problem { throw makeViolation(.falseWorkflow, "the workflow \(root) \(problem)") }
+    }
+
+    func checkWorkflowRetries() throws(Violation) {
+        for id in ids where committedTasks[id]?.spec.isWorkflow == true && isLedgerFullyObserved(of: id) {
+            let (reported, retries) = (sent.workflows[id] ?? .init(), workflows[id]?.retries ?? 0)
+            guard retries < reported.retriesConfirmed || retries > reported.retriesRequested else { continue }
+            throw makeViolation(
+                .changeLost,
+                "\(id) was mended \(retries) times; \(reported.retriesConfirmed) of \(reported.retriesRequested) were answered"
+            )
+        }
+    }
+
+    func checkNestedWorkflows() throws(Violation) {
+        var started: [TaskID: TaskID] = [:]
+        for id in ids {
+            guard let task = committedTasks[id]?.spec.startingTask else { continue }
+            if let other = started.updateValue(id, forKey: task) {
+                throw makeViolation(.falseWorkflow, "\(task) has started both \(other) and \(id)")
+            }
+            if committedTasks[task]?.end?.kind == "completed", isLedgerFullyObserved(of: id),
+                committedTasks[id]?.end?.kind != "completed"
+            {
+                throw makeViolation(.falseWorkflow, "\(task) has completed, and its workflow \(id) has not")
+            }
+        }
+    }
+
+    /// It has completed, and was not undone since.
+    private func isCompletedAndNotUndone(_ step: TaskID, in workflow: Workflow) -> Bool {
+        guard let end = committedTasks[step]?.end else { return false }
+        return end.kind == "completed" && end.position > workflow.undone[step] ?? -1
+    }
+
+    private func checkJoin(of id: TaskID, _ state: CommittedTask, _ workflow: Workflow) throws(Violation) {
+        guard let join = state.spec.join else { return }
+        let awaited = workflow.steps.first { step in
+            guard let other = committedTasks[step], other.spec.isGate || other.spec.group == join.group else {
+                return false
+            }
+            return join.onFailure == .run && !other.spec.isGate
+                ? other.end == nil : !isCompletedAndNotUndone(step, in: workflow)
+        }
+        guard let awaited else { return }
+        guard let timeout = join.timeoutMilliseconds else {
+            throw makeViolation(.startedBlocked, "\(id) is released from its group, and \(awaited) holds it back")
+        }
+        let name = state.spec.workflow.flatMap { committedTasks[$0.workflow]?.spec.metadata.first?.value }
+        guard let sentAt = name.flatMap({ sent.sentAt[$0] }), workflow.retries == 0,
+            let began = world.observations.runs(of: id).first?.began, isCertainlyShorter(began - sentAt, than: timeout)
+        else { return }
+        throw makeViolation(
+            .tooEarly, "\(id) starts after \((began - sentAt).milliseconds) of \(timeout) ms without \(awaited)")
+    }
+
+    private func checkParents(of id: TaskID, _ state: CommittedTask, _ workflow: Workflow) throws(Violation) {
+        if state.spec.join != nil, state.pause == nil, !state.isReleased {
+            throw makeViolation(.startedBlocked, "\(id) is leased, and was not released from its group")
+        }
+        guard state.spec.dependencies.onFailure != .run else { return }
+        for parent in state.spec.dependencies.parents where workflow.steps.contains(parent) {
+            guard !isCompletedAndNotUndone(parent, in: workflow) else { continue }
+            throw makeViolation(.startedBlocked, "\(id) is leased, and \(parent) has not completed, or is undone")
+        }
+    }
+
+    private func retryProblem(of workflow: Workflow) -> String? {
+        for step in workflow.steps {
+            guard let state = committedTasks[step], let end = state.end, end.position < workflow.runStartPosition else {
+                continue
+            }
+            guard isCompletedAndNotUndone(step, in: workflow) else {
+                return "is mended without \(step), which is \(end.kind), or undone"
+            }
+            let parent = state.spec.dependencies.parents.first { workflow.undone[$0] ?? -1 > end.position }
+            if let parent { return "is mended without \(step), after the undone \(parent)" }
+        }
+        return nil
+    }
+
+    private func endProblem(of root: TaskID, _ workflow: Workflow, _ status: TaskStatus, _ plan: WorkflowPlan)
+        -> String?
+    {
+        let completed = workflow.steps.filter { committedTasks[$0]?.end?.kind == "completed" }
+        let joins = workflow.steps.compactMap { committedTasks[$0]?.spec.join }
+        let toleratesGroup =
+            !joins.isEmpty && joins.allSatisfy { $0.timeoutMilliseconds != nil && $0.onFailure == .run }
+        let isComplete = workflow.steps.allSatisfy {
+            isCompletedAndNotUndone($0, in: workflow) || toleratesGroup && committedTasks[$0]?.spec.group != nil
+        }
+        guard (status == .completed) == isComplete else {
+            return "is \(status.name), with \(completed.count) completed steps of \(workflow.steps.count)"
+        }
+        if status == .failed, plan.pausesOnFailure { return "has failed, and was to pause" }
+        if status == .cancelled,
+            sent.workflows[committedTasks[root]?.spec.startingTask ?? root]?.isCancelRequested != true
+        {
+            return "is cancelled, by nobody"
+        }
+        let undone = completed.filter { !isComplete && committedTasks[$0]?.spec.workflow?.compensation != nil }
+            .sorted { committedTasks[$0]?.end?.position ?? 0 > committedTasks[$1]?.end?.position ?? 0 }
+        let occasions = plan.callbacks.map(\.occasion).filter { $0 == .always || ($0 == .success) == isComplete }
+        let wanted: [WorkflowPart.Role] = undone.map { .compensation($0) } + occasions.map { .callback($0) }
+        return workflow.followUps == wanted ? nil : "has made \(workflow.followUps), and not \(wanted)"
+    }
+}

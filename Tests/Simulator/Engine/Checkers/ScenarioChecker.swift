@@ -1,0 +1,218 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+/// Judges the tasks of `ErrandClients` when all is over: what was committed, by what clients and handlers were told.
+///
+/// It needs every entry. So it judges no run in which a copy was harmed or given up, or a history is not whole.
+///
+/// - What was acknowledged is committed.
+/// - An attempt gets the payload, the checkpoint and the ends that were committed before its lease.
+/// - A task that has paused goes on when all that it waits for has ended, or any if it said so; else not before its time.
+/// - A pause uses no retry.
+/// - A task is told of another one an end that this one has had, with its value.
+///
+/// The files beside this one add what holds of unique keys, of answers, and of workflows.
+struct ScenarioChecker {
+    /// What is committed of one task, up to some entry.
+    struct CommittedTask {
+        let spec: TaskSpec
+        let ledger: LedgerID
+        /// The numbers of its errands now.
+        var payload: [Int]
+        /// Those of all errands that it ever had.
+        var allRequests: [Int]
+        var wasLeased = false
+        /// Of the present run: how it has ended, and by which entry.
+        var end: (kind: String, position: Int)?
+        /// Of all runs.
+        var ends: [(kind: String, event: LedgerEvent)] = []
+        var retries = 0
+        var isReleased = false
+        var pause: (token: FencingToken, suspension: Suspension)?
+        /// What has ended since the pause began.
+        var endedSincePause: [TaskID: ParentOutcome] = [:]
+    }
+
+    let world: World
+    let plan: SimulationPlan
+    let groundTruth: GroundTruth
+    let inspector: ClusterInspector
+    let responseChecker: ResponseChecker
+    let sent: SubmittedScenarios
+    /// Iterated only in the order of `ids`.
+    private(set) var committedTasks: [TaskID: CommittedTask] = [:]
+    private(set) var ids: [TaskID] = []
+    /// Never iterated.
+    var workflows: [TaskID: Workflow] = [:]
+    private var parentOutcomes: [(child: TaskID, parent: TaskID, outcome: ParentOutcome)] = []
+
+    /// Nil: the run cannot be judged.
+    init?(_ clients: ScenarioClients, _ inspector: ClusterInspector, _ responseChecker: ResponseChecker) {
+        groundTruth = clients.clients.groundTruth
+        guard !clients.plan.allowsDataLoss, groundTruth.exemptLedgers.isEmpty, groundTruth.damagedLedgers.isEmpty,
+            inspector.histories.values.allSatisfy(\.isComplete)
+        else { return nil }
+        world = clients.world
+        plan = clients.plan
+        sent = clients.sent
+        self.inspector = inspector
+        self.responseChecker = responseChecker
+    }
+
+    mutating func firstViolation() -> Violation? {
+        do throws(Violation) {
+            for (ledger, history) in inspector.histories.sorted(by: { $0.key < $1.key }) {
+                for (position, entry) in history.scenarioEntries.enumerated() {
+                    try applyEntry(entry, position, in: ledger)
+                }
+            }
+            for id in sent.accepted where committedTasks[id] == nil && isLedgerFullyObserved(of: id) {
+                throw makeViolation(.lost, "\(id) was accepted, and no ledger has committed it")
+            }
+            for reported in parentOutcomes {
+                try checkParentOutcome(reported.outcome, of: reported.parent, reportedTo: reported.child)
+            }
+            try checkUniqueKeyRequests()
+            try checkExternalCompletions()
+            try checkWorkflowRetries()
+            try checkNestedWorkflows()
+            return nil
+        } catch {
+            return error
+        }
+    }
+
+    func makeViolation(_ property: Invariant, _ detail: String) -> Violation {
+        Violation(property, detail, at: world.now)
+    }
+
+    /// A ledger may be deleted before anybody has looked at its last entries.
+    func isLedgerFullyObserved(of id: TaskID) -> Bool {
+        inspector.ledger(of: id).flatMap { groundTruth.view?.ledger($0) } != nil
+    }
+
+    /// Whether less than so many milliseconds can have passed by any clock. One that is set may say anything.
+    func isCertainlyShorter(_ time: Duration, than milliseconds: UInt64) -> Bool {
+        !plan.faults.contains { $0.kind == .clockJump }
+            && time + groundTruth.clockError * 2 < .milliseconds(Int64(milliseconds) * 97 / 100 - 50)
+    }
+
+    // MARK: Entries
+
+    private mutating func applyEntry(_ entry: LedgerHistory.ScenarioEntry, _ position: Int, in ledger: LedgerID)
+        throws(Violation)
+    {
+        guard let id = entry.event.task else { return }
+        if case .accepted(let acceptance) = entry.event {
+            try checkUniqueKey(of: acceptance, in: ledger)
+            let numbers = ScenarioTask.decodeAll(from: acceptance.spec.payload).map(\.number)
+            committedTasks[id] = CommittedTask(
+                spec: acceptance.spec, ledger: ledger, payload: numbers, allRequests: numbers)
+            ids.append(id)
+        }
+        guard var state = committedTasks[id] else { return }
+        switch entry.event {
+        case .amended(_, let change):
+            guard let payload = change.payload else { break }
+            let numbers = ScenarioTask.decodeAll(from: payload.bytes).map(\.number)
+            guard state.spec.unique == nil || !state.wasLeased else {
+                throw makeViolation(.payloadLost, "\(id) takes the request \(numbers) in after it was leased")
+            }
+            if case .replaced = payload { state.payload = [] }
+            state.payload += numbers
+            state.allRequests += numbers
+        case .leased(_, let lease):
+            try checkStart(of: id, state, lease.token)
+            state.wasLeased = true
+        case .suspended(_, let token, let suspension, _, _):
+            state.pause = (token, suspension)
+            state.endedSincePause = [:]
+        case .dependencyEnded(_, let parent, let outcome, _):
+            state.endedSincePause[parent] = outcome
+            parentOutcomes.append((id, parent, outcome))
+        case .released: state.isReleased = true
+        case .evicted where state.spec.storesValue && state.end?.kind == "completed":
+            guard plan.faults.contains(where: { $0.kind == .clockJump }) else {
+                throw makeViolation(.lost, "the signal or file \(id) is forgotten before its lifetime is over")
+            }
+        case .rescheduled: state.retries += 1
+        case .failed(_, _, let failure, _, _) where failure.type == ScenarioTask.End.failsRetryably.rawValue:
+            guard state.retries < state.spec.retry.maxRetries else { break }
+            throw makeViolation(
+                .retryUsed, "\(id) fails after \(state.retries) of \(state.spec.retry.maxRetries) retries")
+        case .retried:
+            state.retries = 0
+            state.pause = nil
+            state.isReleased = false
+        default: break
+        }
+        if let kind = entry.end, state.end == nil {
+            state.end = (kind, position)
+            state.ends.append((kind, entry.event))
+        }
+        if entry.end == nil { state.end = nil }
+        if state.spec.workflow != nil { try applyWorkflowEvent(entry.event, position, id, state) }
+        if case .suspended = entry.event { state.isReleased = false }
+        committedTasks[id] = state
+    }
+
+    private func checkStart(of id: TaskID, _ state: CommittedTask, _ token: FencingToken) throws(Violation) {
+        guard !state.spec.isExternalWait else {
+            throw makeViolation(.falseSignal, "\(id) waits for a client, and is leased")
+        }
+        let runs = world.observations.runs(of: id)
+        let input = world.observations.input(of: id, token)
+        if let numbers = input?.scenarioTasks.map(\.number), numbers != state.payload {
+            throw makeViolation(.payloadLost, "\(id) starts under \(token) with \(numbers); it has \(state.payload)")
+        }
+        guard let (paused, suspension) = state.pause else { return }
+        let ended = suspension.awaited.count { state.endedSincePause[$0.id] != nil }
+        let isMet = ended > 0 && (suspension.isAny || ended == suspension.awaited.count)
+        guard isMet || state.isReleased || suspension.awaited.isEmpty else {
+            throw makeViolation(
+                .startedBlocked, "\(id) is leased, and \(ended) of \(suspension.awaited.count) have ended")
+        }
+        guard let input, let run = runs.first(where: { $0.token == token }),
+            let before = runs.first(where: { $0.token == paused }), let since = before.ended
+        else { return }
+        if !isMet, isCertainlyShorter(run.began - since, than: suspension.delay ?? Limits.horizonMilliseconds) {
+            throw makeViolation(
+                .tooEarly, "\(id) goes on under \(token) after \((run.began - since).milliseconds) ms of a pause")
+        }
+        guard run.checkpoint == before.checkpoint + 1 else {
+            throw makeViolation(.checkpointLost, "\(id) has the checkpoint \(run.checkpoint) after that of \(paused)")
+        }
+        for awaited in suspension.awaited {
+            let reported = input.awaited.first { $0.id == awaited.id }
+            guard let reported, reported.outcome == state.endedSincePause[awaited.id] else {
+                throw makeViolation(.falseSignal, "\(id) is not told under \(token) how \(awaited.id) has ended")
+            }
+        }
+    }
+
+    private func checkParentOutcome(_ outcome: ParentOutcome, of parent: TaskID, reportedTo child: TaskID)
+        throws(Violation)
+    {
+        guard let state = committedTasks[parent],
+            isLedgerFullyObserved(of: parent)
+                || state.spec.workflow == nil
+                    && state.end != nil
+        else { return }
+        if outcome.end == .lost, !plan.hasRedis || responseChecker.hasRedisLostData(),
+            responseChecker.isOnlyInRegistry(parent)
+        {
+            return
+        }
+        let fits = state.ends.contains { kind, event in
+            guard state.spec.isExternalWait, case .completed(_, _, let result, _, _) = event, outcome.end == .completed
+            else { return kind == outcome.end.name }
+            let value = SubmittedScenarios.makeValue(byteCount: result.byteCount)
+            return outcome.resultBytes == value.count && outcome.result ?? value == value
+        }
+        guard !fits else { return }
+        throw makeViolation(
+            state.spec.isExternalWait ? .falseSignal : .falseParent,
+            "\(child) is told that \(parent) is \(outcome.end.name), with \(outcome.resultBytes) bytes; it was "
+                + "\(state.ends.map(\.kind))")
+    }
+}

@@ -1,0 +1,88 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+/// Judges what has become of messages, when all is over. (What they were made of is judged when clients are told:
+/// `SubmittedTopics`. That they end, and as their tasks say: `WorkflowChecker`.)
+///
+/// - One that nobody was told of has all the tasks that it was to have, or is not there.
+/// - What was told to be its tasks are its tasks, in a ledger or in the registry, and no others.
+/// - None is stopped since another one fails: each has completed, or failed as often as it may.
+struct TopicChecker {
+    private let world: World
+    private let inspector: ClusterInspector
+    private let submissions: Submissions
+    private let responseChecker: ResponseChecker
+    private let hasRedisLostData: Bool
+    private let exemptUntil: Instant?
+
+    init(_ checker: FinalChecker) {
+        world = checker.world
+        inspector = checker.inspector
+        submissions = checker.submissions
+        responseChecker = checker.responseChecker
+        hasRedisLostData = checker.hasRedisLostData
+        exemptUntil = checker.groundTruth.exemptUntil
+    }
+
+    func firstViolation(in records: [TaskID: TaskRecord]) -> Violation? {
+        guard !submissions.topics.topics.isEmpty else { return nil }
+        var tasks: [TaskID: [TaskRecord]] = [:]
+        for id in records.keys.sorted() {
+            guard let record = records[id], let part = record.spec.workflow, part.workflow != id else { continue }
+            tasks[part.workflow, default: []].append(record)
+        }
+        for id in records.keys.sorted() {
+            guard let root = records[id], root.spec.isWorkflow, let topic = SubmittedTopics.topic(of: root.spec),
+                let message = submissions.topics[topic], !inspector.isExempt(id, since: message.sentAt)
+            else { continue }
+            if let problem = messageProblem(of: root, tasks[id] ?? [], topic, message) {
+                return makeViolation("\(topic), published as \(id), \(problem)")
+            }
+        }
+        for topic in submissions.topics.topics {
+            guard let message = submissions.topics[topic], let reported = message.tasks else { continue }
+            for (name, id) in reported.sorted(by: { $0.key < $1.key })
+            where records[id] == nil && !inspector.isExempt(id, since: message.sentAt) {
+                guard world.redis?.results[id] == nil, !responseChecker.mayBePurged(id),
+                    !(hasRedisLostData && responseChecker.isOnlyInRegistry(id))
+                else {
+                    continue
+                }
+                return Violation(.lost, "\(id), the task of \(topic) for \(name), is nowhere", at: world.now)
+            }
+        }
+        return nil
+    }
+
+    private func messageProblem(
+        of root: TaskRecord, _ tasks: [TaskRecord], _ topic: String, _ message: SubmittedTopics.Message
+    ) -> String? {
+        let hasAllRecords = world.redis?.results[root.id] == nil && !submissions.isBulkPurgeRequested(nil)
+        if let reported = message.tasks, message.id == root.id {
+            let ids = Set(reported.values)
+            if let other = tasks.first(where: { !ids.contains($0.id) }) { return "has \(other.id) as well" }
+            if hasAllRecords, tasks.count != ids.count { return "has \(tasks.count) of its \(ids.count) tasks" }
+        } else if hasAllRecords {
+            let versions = tasks.map { ($0.spec.workflow?.ref ?? "", SubmittedTopics.version(of: $0.spec)) }
+            let problem = submissions.topics.fanOutProblem(
+                of: topic, Dictionary(versions, uniquingKeysWith: { first, _ in first }), from: message.sentAt,
+                to: submissions.topics.firstSeenTime(root.id) ?? world.now, exemptUntil: exemptUntil)
+            if let problem { return problem }
+        }
+        for task in tasks {
+            let runs = world.observations.runs(of: task.id)
+            switch task.status {
+            case .completed where runs.contains { $0.end == .completed }: continue
+            case .failed where task.failure?.type == "poison" && runs.count >= 3: continue
+            case .failed where message.script.outcome == .failsPermanently || runs.count > task.spec.retry.maxRetries:
+                continue
+            default:
+                return "has \(task.id) for \(task.spec.workflow?.ref ?? ""), which is \(task.status.name) "
+                    + "(\(task.failure?.type ?? "")) after \(runs.count) attempts"
+            }
+        }
+        return nil
+    }
+
+    private func makeViolation(_ detail: String) -> Violation { Violation(.falseMessage, detail, at: world.now) }
+}

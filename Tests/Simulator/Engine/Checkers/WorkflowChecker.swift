@@ -1,0 +1,182 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+/// Judges what has become of workflows, when all is over.
+///
+/// - One that was acknowledged is there, in a ledger or in the registry, with all its tasks; and it has ended.
+/// - It has completed exactly if all its steps have.
+/// - What was added to it while it ran is there, once, under the id that was told; and nothing else is. (That it does not end
+///   before that is judged as entries are committed: `LedgerHistory`.)
+/// - If it has not: each completed step that can be undone was undone once, and no other; the last first, one at a time.
+/// - The callbacks that fit its end were made, once each, and no other.
+/// - Under one key there is one.
+struct WorkflowChecker {
+    private let world: World
+    private let inspector: ClusterInspector
+    private let submissions: Submissions
+    private let hasRedisLostData: Bool
+    private let responseChecker: ResponseChecker
+
+    init(_ checker: FinalChecker) {
+        world = checker.world
+        inspector = checker.inspector
+        submissions = checker.submissions
+        hasRedisLostData = checker.hasRedisLostData
+        responseChecker = checker.responseChecker
+    }
+
+    func firstViolation(in records: [TaskID: TaskRecord]) -> Violation? {
+        var members: [TaskID: [TaskRecord]] = [:]
+        var bound: [String: TaskID] = [:]
+        for id in records.keys.sorted() {
+            if let record = records[id], record.spec.isWorkflow, let key = record.spec.idempotency?.key {
+                let since = [id, bound[key]].lazy.compactMap { $0.flatMap(submissions.sendTime) }.first
+                if let first = bound[key], !inspector.isKeyExempt(first, since: since),
+                    !inspector.isKeyExempt(id, since: since)
+                {
+                    return Violation(
+                        .keyTwice, "the workflows \(first) and \(id) were accepted under one key", at: world.now)
+                }
+                bound[key] = id
+            }
+            guard let record = records[id], let part = record.spec.workflow, part.workflow != id else { continue }
+            members[part.workflow, default: []].append(record)
+        }
+        for id in submissions.workflows.accepted {
+            guard let known = submissions.workflows[id], !inspector.isExempt(id, since: known.sentAt) else { continue }
+            guard let root = records[id] else {
+                if isInRegistry(id) { continue }
+                return Violation(.lost, "the workflow \(id) was accepted, and is nowhere", at: world.now)
+            }
+            // Dead letters that were run again, or are gone, say nothing of what was decided before.
+            if submissions.lastBulkRetry != nil || submissions.isBulkPurgeRequested(nil) { continue }
+            if let problem = workflowProblem(of: root, members[id] ?? [], known) {
+                return Violation(.falseWorkflow, "the workflow \(id), \(root.status.name), \(problem)", at: world.now)
+            }
+        }
+        return nil
+    }
+
+    /// Whether the registry has all of it, or had it before that was emptied.
+    private func isInRegistry(_ id: TaskID) -> Bool {
+        world.redis?.results[id] != nil || hasRedisLostData && responseChecker.isOnlyInRegistry(id)
+    }
+
+    private func workflowProblem(
+        of root: TaskRecord, _ members: [TaskRecord], _ known: SubmittedWorkflows.KnownWorkflow
+    ) -> String? {
+        let steps = members.filter { $0.spec.workflow?.isStep == true }
+        if let problem = unexpectedStepProblem(steps, known) { return problem }
+        // Any of them may be forgotten by now.
+        if world.settings.hasShortRetention, isInRegistry(root.id) { return nil }
+        if let missing = missingStepProblem(of: root.id, steps, known) {
+            // Its own ledger holds all of it until the registry has the whole; then the oldest go first.
+            return isInRegistry(root.id) ? nil : missing
+        }
+        let isComplete = steps.allSatisfy { $0.status == .completed }
+        guard (root.status == .completed) == isComplete else {
+            return "has steps that are \(steps.map(\.status.name))"
+        }
+        if root.status == .cancelled, !known.isCancelRequested { return "and nobody has asked for that" }
+        return compensationProblem(steps, members, isComplete) ?? callbackProblem(members, isComplete, known)
+            ?? orderProblem(steps)
+    }
+
+    /// A step that nobody can have added, or that was added twice.
+    private func unexpectedStepProblem(_ steps: [TaskRecord], _ known: SubmittedWorkflows.KnownWorkflow) -> String? {
+        // By what was submitted: a step that has added others may be forgotten before them.
+        let addable = known.addable.union(
+            known.draft.steps.flatMap { Self.refs(from: $0.ref, HandlerScript($0.spec.payload)) })
+        var refs: Set<String> = []
+        for step in steps {
+            let ref = step.spec.workflow?.ref ?? ""
+            guard addable.contains(ref) else { return "has a step \(ref), \(step.id), which nobody wants" }
+            guard refs.insert(ref).inserted else { return "has two steps that are called \(ref)" }
+        }
+        return nil
+    }
+
+    /// A step that was told to be there, or that a completed one has added.
+    private func missingStepProblem(
+        of root: TaskID, _ steps: [TaskRecord], _ known: SubmittedWorkflows.KnownWorkflow
+    ) -> String? {
+        let ids = Dictionary(
+            steps.map { ($0.spec.workflow?.ref ?? "", $0.id) }, uniquingKeysWith: { first, _ in first })
+        let added = steps.filter { $0.status == .completed }.flatMap(Self.childRefs)
+        if let ref = (known.draft.steps.map(\.ref) + added).first(where: { ids[$0] == nil }) {
+            return "has \(steps.count) steps, and not \(ref)"
+        }
+        for addition in world.observations.additions + submissions.workflows.additions
+        where addition.workflow == root {
+            for (ref, id) in zip(addition.refs, addition.ids) where ids[ref] != id {
+                return "has \(ids[ref].map { "\($0)" } ?? "nothing") as \(ref), and \(addition.task) was told \(id)"
+            }
+        }
+        return nil
+    }
+
+    /// How a step is called, and all that it adds, and what these add.
+    private static func refs(from ref: String, _ script: HandlerScript?) -> [String] {
+        guard let script else { return [ref] }
+        return [ref] + zip(script.childRefs(of: ref), script.childScripts).flatMap { refs(from: $0, $1) }
+    }
+
+    private static func childRefs(of step: TaskRecord) -> [String] {
+        HandlerScript(step.spec.payload)?.childRefs(of: step.spec.workflow?.ref ?? "") ?? []
+    }
+
+    private func compensationProblem(_ steps: [TaskRecord], _ members: [TaskRecord], _ isComplete: Bool) -> String? {
+        func finishedBefore(_ a: TaskRecord, _ b: TaskRecord) -> Bool {
+            (a.finishedAt?.milliseconds ?? 0, a.id) < (b.finishedAt?.milliseconds ?? 0, b.id)
+        }
+        let undone = steps.filter { $0.status == .completed && $0.spec.workflow?.compensation != nil }
+        let wanted = isComplete ? [] : undone.sorted { finishedBefore($1, $0) }.map(\.id)
+        var made: [(step: TaskID, record: TaskRecord)] = []
+        for member in members {
+            if case .compensation(let step)? = member.spec.workflow?.role { made.append((step, member)) }
+        }
+        // In the order in which they were begun. Their ids are of several clocks.
+        func startTime(of record: TaskRecord) -> Instant {
+            world.observations.runs(of: record.id).first?.began ?? .distantFuture
+        }
+        made.sort { (startTime(of: $0.record), $0.record.id) < (startTime(of: $1.record), $1.record.id) }
+        guard made.map(\.step) == wanted else {
+            return "has undone \(made.map(\.step)), and should have undone \(wanted)"
+        }
+        var before: Instant?
+        for (_, record) in made {
+            let runs = world.observations.runs(of: record.id)
+            if let before, let first = runs.first, first.began < before {
+                return "has begun to undo by \(record.id) at \(first.began), and that before it ended at \(before)"
+            }
+            // A run that was given up may go on.
+            before = runs.filter { $0.end == .completed }.compactMap(\.ended).min() ?? before
+        }
+        return nil
+    }
+
+    private func callbackProblem(
+        _ members: [TaskRecord], _ isComplete: Bool, _ known: SubmittedWorkflows.KnownWorkflow
+    ) -> String? {
+        var made: [UInt8] = []
+        for member in members {
+            if case .callback(let occasion)? = member.spec.workflow?.role { made.append(occasion.rawValue) }
+        }
+        let wanted = known.draft.plan.callbacks.map(\.occasion)
+            .filter { $0 == .always || ($0 == .failure) == !isComplete }.map(\.rawValue)
+        return made.sorted() == wanted.sorted() ? nil : "has made the callbacks \(made), and not \(wanted)"
+    }
+
+    /// No step has begun before those have completed on which it depends.
+    private func orderProblem(_ steps: [TaskRecord]) -> String? {
+        for step in steps where step.spec.dependencies.onFailure == .cancel {
+            guard let began = world.observations.runs(of: step.id).first?.began else { continue }
+            for parent in step.spec.dependencies.parents {
+                let ended = world.observations.runs(of: parent).filter { $0.end == .completed }.compactMap(\.ended)
+                    .min()
+                guard let ended, ended <= began else { return "has begun \(step.id) before \(parent) had completed" }
+            }
+        }
+        return nil
+    }
+}

@@ -1,0 +1,56 @@
+import ApusPrimitives
+
+/// Faults of the registry.
+extension FaultInjector {
+    func injectRedisFault(_ fault: Fault, _ victim: Int, for length: Duration) {
+        guard let redis = world.redis else { return }
+        switch fault.kind {
+        case .redisFlush:
+            guard groundTruth.allNodesKnowCluster else { return weakenedCounts[fault.kind, default: 0] += 1 }
+            redis.flush()
+        case .redisDown, .redisEmpty:
+            redisOutages += 1
+            if fault.kind == .redisEmpty { isRedisEmptied = true }
+            redis.stop()
+            scheduleUnlessHealed(after: length) { [self] in
+                redisOutages -= 1
+                if redisOutages == 0 { startRedis() }
+            }
+        case .redisReplica, .redisFull:
+            let condition: VirtualRedis.Condition = fault.kind == .redisReplica ? .replica : .full
+            redis.condition = condition
+            scheduleUnlessHealed(after: length) { if redis.condition == condition { redis.condition = .healthy } }
+        case .redisEvicting: redis.evict()
+        case .redisSlow:
+            redis.latency = .milliseconds(Int64(fault.amount))
+            scheduleUnlessHealed(after: length) { [self] in redis.latency = redisLatency }
+        default:
+            redis.setReachable(false, from: victim)
+            scheduleUnlessHealed(after: length) { redis.setReachable(true, from: victim) }
+        }
+    }
+
+    func startRedis() {
+        let isEmpty = isRedisEmptied && groundTruth.allNodesKnowCluster
+        if isRedisEmptied, !isEmpty { weakenedCounts[.redisEmpty, default: 0] += 1 }
+        world.redis?.start(empty: isEmpty)
+        isRedisEmptied = false
+    }
+
+    /// All that run are well, and notice it before the new one may begin a cluster.
+    func flushRedisAndAddNode() {
+        trackNewNodes()
+        guard let redis = world.redis, redis.isUp, redis.condition == .healthy, redis.latency == redisLatency,
+            redisOutages == 0,
+            groundTruth.view != nil, groundTruth.isClusterRegistered, groundTruth.hasNoActiveFault,
+            groundTruth.allNodesKnowCluster,
+            world.nodes.count < 8, !world.runningNodes.isEmpty
+        else { return weakenedCounts[.redisFlushWithNewNode, default: 0] += 1 }
+        quietUntil = world.now + .seconds(4)
+        redis.flush()
+        let node = world.addNode(seeds: [])
+        trackNewNodes()
+        node.start()
+        eventLog.record(world.now, "node \(node.index) starts")
+    }
+}

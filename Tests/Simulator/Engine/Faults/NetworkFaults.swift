@@ -1,0 +1,110 @@
+import ApusPrimitives
+
+/// What faults do to the network, added up: a path is cut as long as any effect cuts it.
+struct NetworkFaults {
+    /// What one fault does.
+    struct Effect {
+        /// Who may be taken for gone on account of it.
+        let nodes: [Int]
+        fileprivate var isOn = true
+        private let cuts: (_ from: Int, _ to: Int) -> Bool
+        /// What it would cut it refuses.
+        private let refuses: Bool
+        private let change: (inout PathSettings) -> Void
+
+        init(_ fault: Fault, victim: Int, nodes count: Int) {
+            let all = Array(0..<count)
+            // Of two each is alone without the other.
+            let one = count == 2 ? all : [victim]
+            refuses = fault.kind == .refusing
+            switch fault.kind {
+            case .split, .flapping, .refusing:
+                let side = Set(fault.sideMembers)
+                nodes = all
+                cuts = { side.contains($0) != side.contains($1) }
+            case .isolate, .isolateThenRestartOthers:
+                nodes = one
+                cuts = { $0 == victim || $1 == victim }
+            case .oneWay:
+                nodes = one
+                cuts = fault.amount.isMultiple(of: 2) ? { from, _ in from == victim } : { _, to in to == victim }
+            case .cutLink:
+                let pair = [victim, fault.other]
+                nodes = pair
+                cuts = { pair.contains($0) && pair.contains($1) }
+            default:
+                nodes = all
+                cuts = { _, _ in false }
+            }
+            let part = Double(fault.amount) / 1000
+            switch fault.kind {
+            case .dropping: change = { $0.loss = max($0.loss, part) }
+            case .delaying: change = { $0.jitter += .milliseconds(Int64(fault.amount)) }
+            case .duplicating: change = { $0.duplication = max($0.duplication, part) }
+            case .reordering: change = { $0.reordering = max($0.reordering, part) }
+            default: change = { _ in }
+            }
+        }
+
+        fileprivate func isCut(_ from: Int, _ to: Int) -> Bool { isOn && !refuses && cuts(from, to) }
+        fileprivate func isRefused(_ from: Int, _ to: Int) -> Bool { isOn && refuses && cuts(from, to) }
+        fileprivate func apply(to path: inout PathSettings) { if isOn { change(&path) } }
+    }
+
+    private let network: VirtualNetwork
+    private let base: PathSettings
+    private var nodes: Int
+    private var effects: [(number: Int, effect: Effect)] = []
+    private var lastEffectNumber = 0
+    var beforeChange: () -> Void = {}
+
+    init(_ network: VirtualNetwork, base: PathSettings, nodes: Int) {
+        self.network = network
+        self.base = base
+        self.nodes = nodes
+    }
+
+    /// A node that came later is touched by what goes on as well.
+    mutating func setNodeCount(_ nodes: Int) {
+        guard nodes > self.nodes else { return }
+        self.nodes = nodes
+        applyEffects()
+    }
+
+    mutating func add(_ effect: Effect) -> Int {
+        lastEffectNumber += 1
+        effects.append((lastEffectNumber, effect))
+        applyEffects()
+        return lastEffectNumber
+    }
+
+    mutating func remove(_ number: Int) {
+        effects.removeAll { $0.number == number }
+        applyEffects()
+    }
+
+    mutating func toggle(_ number: Int) {
+        guard let index = effects.firstIndex(where: { $0.number == number }) else { return }
+        effects[index].effect.isOn.toggle()
+        applyEffects()
+    }
+
+    mutating func clear() { effects = [] }
+
+    private func applyEffects() {
+        beforeChange()
+        for from in 0..<nodes {
+            for to in 0..<nodes where from != to {
+                if effects.contains(where: { $0.effect.isCut(from, to) }) {
+                    network.cut(from: from, to: to)
+                } else {
+                    network.heal(from: from, to: to)
+                }
+                network.setRefusing(effects.contains { $0.effect.isRefused(from, to) }, from: from, to: to)
+                var path = base
+                for (_, effect) in effects { effect.apply(to: &path) }
+                network.setPath(from: from, to: to, path)
+            }
+        }
+    }
+}

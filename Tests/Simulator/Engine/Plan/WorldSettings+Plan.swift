@@ -1,0 +1,37 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+extension SimulationPlan {
+    var checksFence: Bool { options["fence"] == 1 }
+}
+
+extension WorldSettings {
+    mutating func apply(_ options: PlanOptions) {
+        slots = options["slots"]
+        maxQueued = options["room"]
+        if options["keyroom"] > 0 { maxKeyBytes = options["keyroom"] }
+        retention.cachedOutcomes = options["kept"]
+        retention.retryableWorkflowTasks = options["mendable"]
+        spareLedgers = options["spare"]
+        tasksPerStep = options["step"]
+        copies = UInt8(options["copies"])
+        hasRedis = options["redis"] == 1
+        sync = [.always, .interval(.milliseconds(200)), .never][options["sync"]]
+        journalSegmentBytes = options["segment"]
+        inlineResultBytes = options["inline"]
+        network.path.latency = .microseconds(Int64(options["latency"]))
+        network.path.jitter = network.path.latency * options["jitter"] / 100
+        network.path.loss = Double(options["loss"]) / 1000
+        network.path.duplication = Double(options["copying"]) / 1000
+        network.path.reordering = Double(options["overtaking"]) / 1000
+        disk.syncLatency = .microseconds(Int64(options["disk"]))
+        disk.jitter = disk.syncLatency / 2
+        drift = Double(options["drift"]) / 1_000_000
+        yieldChance = Double(options["yield"]) / 1000
+        usesSeparateMachines = options["apart"] == 1
+        hasClusterKey = options["sealed"] == 1
+        // A few heavy tasks stand for thousands: where these are there, each takes next to no time.
+        stepCost = options["step"] == Limits.tasksPerStep ? .zero : .microseconds(Int64(options["heft"]))
+        nodeWithoutRareType = options["rare"] > 0 && nodes > 1 ? Int(seed % UInt64(nodes)) : nil
+    }
+}

@@ -1,0 +1,493 @@
+import ApusNodeCore
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+
+/// One run: makes a world from a plan, lets it go through its phases, and has it watched.
+///
+/// 1. Forming: nodes start one after the other, and have to become one cluster (unless faults begin at once).
+/// 2. Faults: clients do what the plan says, faults strike.
+/// 3. Healed: nothing is wrong any more, clients go on for a while. In the end the cluster has to be well: one complete view,
+///    every copy made, every task ended, every client answered.
+///
+/// The first violation ends the run.
+///
+/// `@unchecked`: only touched by the world's thread.
+package final class SimulationRun: @unchecked Sendable {
+    static let formationTimeout = Duration.seconds(60)
+    static let inspectionInterval = Duration.milliseconds(200)
+    /// How long after healing a pair of voters that lacks one disk is left to itself.
+    static let stuckPairTimeout = Duration.seconds(60)
+    /// What heals by itself has done so after that.
+    static let recoveryTimeout = Duration.seconds(180)
+    /// More, and something goes in circles.
+    static let maxEventsPerSecond: UInt64 = 400_000
+
+    private let plan: SimulationPlan
+    private let world: World
+    private let groundTruth: GroundTruth
+    private let eventLog: EventLog
+    private let submissions = Submissions()
+    private let inspector: ClusterInspector
+    private let connectivity: ConnectivityTracker
+    private let runChecker: HandlerRunChecker
+    private let queueChecker: QueueChecker
+    private let orderChecker: WorkerOrderChecker
+    private let responseChecker: ResponseChecker
+    private let scheduleChecker: ScheduleChecker
+    private let injector: FaultInjector
+    private var clients: Clients?
+    private var workers: SimulatedWorkers?
+    private var scenarioClients: ScenarioClients?
+    private var checkedScenarioTasks = 0
+    private var violation: Violation?
+    private var faultsAt: Instant?
+    private var healedAt: Instant?
+    private var healthyAt: Instant?
+    /// Whether the nodes were in one complete view when that was looked at last.
+    private var hasCompleteView = false
+    private var gaps = AcceptanceGaps()
+    private var recoveries = 0
+    private var giveUpCount = 0
+    private var archiveChecker: TaskArchiveChecker?
+    /// A step may do several things: each goes through so many tasks as are meant.
+    private static let stepFactor = 8
+
+    /// - Parameter isTraced: every event is written to the standard error output.
+    package init(_ plan: SimulationPlan, isTraced: Bool = false) {
+        self.plan = plan
+        var settings = WorldSettings(seed: plan.seed, nodes: plan.nodes)
+        settings.apply(plan.options)
+        let eventLog = EventLog(isTraced: isTraced)
+        if isTraced {
+            settings.trace = .text
+            settings.logLevel = .debug
+        } else {
+            settings.logLevel = .warning
+            settings.logSink = { node, level, text in
+                eventLog.record(eventLog.clock(), "node \(node) \(level): \(text)")
+            }
+        }
+        self.eventLog = eventLog
+        world = World(settings)
+        eventLog.clock = { [world] in world.now }
+        groundTruth = GroundTruth(world, allowsDataLoss: plan.allowsDataLoss)
+        inspector = ClusterInspector(groundTruth, submissions, eventLog)
+        queueChecker = QueueChecker(plan, groundTruth, inspector, submissions)
+        orderChecker = WorkerOrderChecker(groundTruth, submissions)
+        connectivity = ConnectivityTracker(groundTruth, isEnabled: plan.checksFence)
+        runChecker = HandlerRunChecker(plan, groundTruth, inspector, submissions, connectivity)
+        responseChecker = ResponseChecker(groundTruth, inspector, submissions)
+        scheduleChecker = ScheduleChecker(plan, groundTruth)
+        injector = FaultInjector(plan, groundTruth: groundTruth, eventLog: eventLog)
+    }
+
+    package func execute() -> SimulationReport {
+        connectObservers()
+        formCluster()
+        runFaultPhase()
+        runHealedPhase()
+        checkScenarios()
+        checkTaskArchive()
+        let report = makeReport()
+        world.shutDown()
+        return report
+    }
+
+    // MARK: Watching
+
+    private func connectObservers() {
+        let clients = Clients(
+            plan, groundTruth: groundTruth, submissions: submissions, eventLog: eventLog,
+            report: { [self] in handleResponse($0) })
+        self.clients = clients
+        scenarioClients = ScenarioClients(clients)
+        workers = SimulatedWorkers(plan, world: world, eventLog: eventLog)
+        submissions.pauses.observer = { [self] in queueChecker.handlePauseConfirmed($0) }
+        injector.beforeCrash = { [self] in recordViolation(inspector.inspectAllNodes()) }
+        injector.beforeConnectivityChange = { [connectivity] in connectivity.sampleConnectivity() }
+        world.beforeProcessStops = { [connectivity] in connectivity.sampleConnectivity() }
+        responseChecker.hasRedisLostData = { [injector] in
+            [.redisFlush, .redisFlushWithNewNode, .redisEmpty, .redisEvicting].contains {
+                injector.injectedCounts[$0] != nil
+            }
+        }
+        world.observations.observer = { [self] index in handleRunStartOrEnd(index) }
+        world.observations.additionObserver = { [self] addition in
+            runAfterCurrentEvent { [self] in handleResponse(.added(addition)) }
+        }
+    }
+
+    private func recordViolation(_ new: Violation?) {
+        guard violation == nil, let new else { return }
+        violation = new
+        eventLog.record(new.at, "VIOLATION \(new.invariant.rawValue): \(new.detail)")
+    }
+
+    private func handleResponse(_ response: Clients.Response) {
+        // What it denies may have been destroyed, or handed over, since anybody looked.
+        if response.isNotFound { recordViolation(inspector.inspectAllNodes()) }
+        recordViolation(responseChecker.checkResponse(response))
+        guard case .accepted(let tasks, let node) = response else { return }
+        gaps.recordAcceptance(at: world.now)
+        injector.handleTrigger(.accepted, at: tasks.first.flatMap { groundTruth.nodeIndex(named: $0.owner) } ?? node)
+    }
+
+    /// From within a process: what has to look or to strike does so when that is over.
+    private func handleRunStartOrEnd(_ index: Int) {
+        let run = world.observations.runs[index]
+        guard run.end == nil else {
+            let end = run.end
+            eventLog.record(
+                world.now, "node \(run.node) ends \(run.task) \(run.token): \(end.map { "\($0)" } ?? "")")
+            return runAfterCurrentEvent { [self] in
+                recordViolation(runChecker.checkOwnerKnowsStart(of: run))
+                injector.handleTrigger(.ended, at: run.node)
+            }
+        }
+        eventLog.record(world.now, "node \(run.node) starts \(run.task) \(run.token)")
+        runChecker.handleStart(of: index)
+        // A worker has no permit, and no settings: its owner has looked at both when it gave the task away.
+        guard run.worker == nil else {
+            return runAfterCurrentEvent { [self] in
+                recordViolation(orderChecker.checkStart(of: index))
+                recordViolation(queueChecker.checkWorkerStart(of: index))
+                trackStartedTask(run)
+            }
+        }
+        runAfterCurrentEvent { [self] in
+            recordViolation(runChecker.checkPermit(of: index))
+            recordViolation(runChecker.checkFencingDelay(of: index))
+            recordViolation(runChecker.checkPause(of: index))
+            recordViolation(runChecker.checkTypeLimit(of: index))
+            recordViolation(queueChecker.checkStart(of: index))
+            injector.handleTrigger(.began, at: run.node)
+            trackStartedTask(run)
+            if runChecker.shouldCheckPriority() { recordViolation(runChecker.checkPriority(of: index)) }
+        }
+    }
+
+    private func runAfterCurrentEvent(_ action: @escaping @Sendable () -> Void) { world.after(.zero, action) }
+
+    /// A task whose client was never told its id is known by what its ledger says.
+    private func trackStartedTask(_ run: Observations.HandlerRun) {
+        if submissions[run.task] == nil, let (record, _, _) = inspector.record(of: run.task) {
+            recordViolation(
+                submissions.checkLedgerTask(run.task, record.spec, at: world.now) { [inspector, submissions] other in
+                    inspector.isKeyExempt(
+                        other, since: submissions[other]?.sentAt ?? submissions.schedules.knownSince(other))
+                })
+            if let firing = record.spec.firing { runChecker.checkScheduleOverlap(run, firing) }
+        }
+        guard submissions[run.task]?.task.style == .poison else { return }
+        let crashCount = world.observations.runs(of: run.task).count { $0.end == .interrupted }
+        // What was cut off before its start was known anywhere is not counted against it.
+        if crashCount > Int(Limits.poisonInterruptions) + 2 {
+            recordViolation(Violation(.endlessPoison, "\(run.task) has taken \(crashCount) nodes down", at: world.now))
+        }
+        world.after(injector.poisonDelay(of: run.task)) { [self] in
+            if world.observations.runs.contains(where: { $0.task == run.task && $0.token == run.token && $0.end == nil }
+            ) {
+                injector.crashByPoisonTask(run.node)
+            }
+        }
+    }
+
+    // MARK: Phases
+
+    private func formCluster() {
+        for node in world.nodes {
+            world.after(.milliseconds(Int64(node.index) * 37)) { node.start() }
+        }
+        repeatEvery(Self.inspectionInterval) { [self] in
+            recordViolation(inspector.inspectAllNodes())
+            recordViolation(runChecker.resolveSuspectedViolations())
+            queueChecker.refreshLimits()
+            groundTruth.updateClockError()
+        }
+        if world.settings.hasClusterKey {
+            let keyFaults = KeyFaults(world, eventLog: eventLog)
+            repeatEvery(Self.inspectionInterval) { [self] in recordViolation(keyFaults.injectAndCheck()) }
+        }
+        if plan.checksFence {
+            repeatEvery(ConnectivityTracker.interval) { [self] in connectivity.sampleConnectivity() }
+        }
+        repeatEvery(.milliseconds(500)) { [self] in
+            recordViolation(injector.restartStoppedNodes())
+            recordViolation(runChecker.firstViolation)
+            recordViolation(checkStepLength())
+        }
+        repeatEvery(.seconds(2)) { [self] in recordViolation(inspector.checkDerivedState()) }
+        guard plan.options["early"] == 0 else { return }
+        pollUntilFormed()
+        let isFormed = advanceTime(until: { hasCompleteView }, atMost: Self.formationTimeout)
+        if !isFormed, violation == nil {
+            recordViolation(Violation(.notFormed, finalChecker.viewDisagreement ?? "it was not noticed", at: world.now))
+        }
+        hasCompleteView = true
+    }
+
+    private func checkStepLength() -> Violation? {
+        let longest = world.timeline.longestStep
+        let limit = world.settings.tasksPerStep * Self.stepFactor
+        guard longest.tasks > limit else { return nil }
+        return Violation(
+            .longStep,
+            "node \(longest.node) has gone through \(longest.tasks) tasks in one step; \(world.settings.tasksPerStep) are meant",
+            at: world.now)
+    }
+
+    /// Until it is well.
+    private func pollUntilFormed() {
+        world.after(.milliseconds(200)) { [self] in
+            guard violation == nil else { return }
+            hasCompleteView = groundTruth.view?.members.count ?? 0 >= plan.nodes && finalChecker.viewDisagreement == nil
+            if !hasCompleteView { pollUntilFormed() }
+        }
+    }
+
+    private func runFaultPhase() {
+        guard violation == nil else { return }
+        eventLog.record(world.now, "faults begin")
+        faultsAt = world.now
+        injector.scheduleFaults()
+        clients?.scheduleOperations()
+        scenarioClients?.scheduleOperations()
+        workers?.start()
+        // Now, since the end of a process ends its calls as well.
+        repeatEvery(.seconds(5)) { [self] in
+            if let call = clients?.findOverdueCall() { recordViolation(Violation(.noResponse, call, at: world.now)) }
+        }
+        repeatEvery(.seconds(5)) { [self] in if healedAt == nil { giveUpUnavailableLedgers() } }
+        gaps.startMeasuring(at: world.now)
+        advanceTime(until: { false }, atMost: .milliseconds(Int64(plan.faultMilliseconds)))
+    }
+
+    private func runHealedPhase() {
+        guard violation == nil else { return }
+        gaps.stopMeasuring(at: world.now)
+        healedAt = world.now
+        injector.healAll()
+        workers?.stopFaults()
+        repeatEvery(.milliseconds(500)) { [self] in
+            if healthyAt == nil, violation == nil, finalChecker.viewDisagreement == nil { healthyAt = world.now }
+        }
+        repeatEvery(.seconds(10)) { [self] in recoverLostQuorum() }
+        if plan.options["errands"] > 0 {
+            world.after(.milliseconds(Int64(plan.healedMilliseconds) / 3)) { [self] in
+                repeatEvery(.seconds(3)) { [self] in scenarioClients?.finishWaitingTasks() }
+            }
+        }
+        scheduleFiringCheck()
+        advanceTime(until: { false }, atMost: .milliseconds(Int64(plan.healedMilliseconds)))
+        // With fewer nodes than at the beginning the same work takes longer.
+        for _ in 0..<20 where violation == nil && finalChecker.openTasksDescription != nil {
+            let before = runChecker.runCount
+            advanceTime(until: { false }, atMost: .seconds(30))
+            if runChecker.runCount == before { break }
+        }
+        // A view may be on its way to the last member just now.
+        advanceTime(until: { finalChecker.viewDisagreement == nil }, atMost: .seconds(2))
+        recordViolation(inspector.inspectAllNodes())
+        // Large results get their copies one after the other, each in some round trips.
+        let recoveryTimeout = Self.recoveryTimeout * (groundTruth.isNetworkReliable ? 1 : 3)
+        while violation == nil, let last = finalChecker.firstViolation() {
+            // What heals in time does so in a short run as well, but it has had less of it.
+            guard last.invariant.mayResolveWithTime, let healedAt, world.now - healedAt < recoveryTimeout else {
+                return recordViolation(last)
+            }
+            advanceTime(until: { false }, atMost: .seconds(5))
+            recordViolation(inspector.inspectAllNodes())
+        }
+    }
+
+    private func checkScenarios() {
+        guard violation == nil, let scenarioClients,
+            var checker = ScenarioChecker(scenarioClients, inspector, responseChecker)
+        else { return }
+        recordViolation(checker.firstViolation())
+        checkedScenarioTasks = checker.ids.count
+    }
+
+    /// Only where all that was committed is known.
+    private func checkTaskArchive() {
+        guard violation == nil, !plan.allowsDataLoss, groundTruth.exemptLedgers.isEmpty,
+            groundTruth.damagedLedgers.isEmpty,
+            let node = world.nodes.first(where: \.isUp), let time = submissions.ids.first?.createdAt
+        else { return }
+        node.call {
+            await TaskArchiveChecker(querying: $0, around: time)
+        } _: { [self] in
+            archiveChecker = $0
+        }
+        advanceTime(until: { archiveChecker != nil }, atMost: .seconds(60))
+        recordViolation(inspector.inspectAllNodes())
+        let ledgers = inspector.histories.sorted { $0.key < $1.key }.map(\.value)
+        // A ledger may commit its last ends and be deleted between two inspections.
+        func isIncomplete(_ ledger: LedgerHistory) -> Bool {
+            groundTruth.view?.ledger(ledger.id) == nil && ledger.tasks.values.contains { $0.end == nil }
+        }
+        guard ledgers.allSatisfy(\.isComplete), !ledgers.contains(where: isIncomplete) else { return }
+        if let problem = archiveChecker?.firstMismatch(with: ledgers) {
+            recordViolation(Violation(.falseArchive, problem, at: world.now))
+        }
+    }
+
+    /// In the middle of the healed time schedules are watched for a while; then all of them end.
+    private func scheduleFiringCheck() {
+        guard plan.options["schedules"] > 0 else { return }
+        world.after(.milliseconds(Int64(plan.healedMilliseconds) * 28 / 100)) { [self] in
+            scheduleChecker.beginObservation(isHealthy: healthyAt != nil && finalChecker.viewDisagreement == nil)
+        }
+        world.after(.milliseconds(Int64(plan.healedMilliseconds) * 49 / 100)) { [self] in
+            recordViolation(inspector.inspectAllNodes())
+            recordViolation(scheduleChecker.endObservation())
+            clients?.deleteAllSchedules()
+            // On a slow network a change that was not confirmed may be made much later.
+            repeatEvery(.seconds(20)) { [self] in
+                if groundTruth.view?.settings.schedules.isEmpty == false { clients?.deleteAllSchedules() }
+            }
+        }
+    }
+
+    /// `apus recover`: with a majority of the voters' disks lost nothing else helps.
+    private func recoverLostQuorum() {
+        // Of two voters the other one may have been lost with its disk while it was being listed: no fault that is drawn can
+        // know that.
+        let isStuckPair =
+            groundTruth.view?.voters.count == 2 && healedAt.map { world.now - $0 > Self.stuckPairTimeout } ?? false
+        guard groundTruth.hasLostQuorum, plan.allowsDataLoss || isStuckPair else { return }
+        let newest = world.nodes.compactMap { node -> (view: View, node: SimulatedNode)? in
+            guard node.state == .up, let view = node.inspect({ $0.view }) ?? nil, view.member(node.name) != nil else {
+                return nil
+            }
+            return (view, node)
+        }.max { $0.view.number < $1.view.number }
+        guard let (view, node) = newest else { return }
+        recoveries += 1
+        groundTruth.recordRollback(to: view)
+        node.call {
+            "\(await $0.forceRecovery(abandoningLedgers: false))"
+        } _: { [eventLog, world] outcome in
+            eventLog.record(world.now, "apus recover at node \(node.index): \(outcome ?? "no answer")")
+        }
+    }
+
+    /// `apus recover --give-up`, by an operator who does not wait for the nodes that have the only copies: they come back later.
+    private func giveUpUnavailableLedgers() {
+        guard plan.allowsDataLoss, let view = groundTruth.view else { return }
+        func isRunning(_ replica: StoreHolder) -> Bool {
+            groundTruth.nodeIndex(named: replica.name).map { world.nodes[$0].isUp } ?? false
+        }
+        guard !view.ledgers.allSatisfy({ $0.replicas.contains(where: isRunning) }),
+            view.voters.count(where: isRunning) >= view.majority,
+            let node = world.nodes.first(where: { $0.isUp && $0.inspect { $0.view } == view })
+        else { return }
+        // It may not know yet who else is there.
+        groundTruth.recordAbandonedLedgers(view.ledgers.filter { !$0.isHeld(by: node.name) }.map(\.id))
+        node.call {
+            await $0.forceRecovery(abandoningLedgers: true)
+        } _: { [self] outcome in
+            if case .forced? = outcome { giveUpCount += 1 }
+            eventLog.record(world.now, "apus recover --give-up at node \(node.index): \(String(describing: outcome))")
+        }
+    }
+
+    private var finalChecker: FinalChecker {
+        guard let clients else { preconditionFailure("a run is wired before it is judged") }
+        return FinalChecker(
+            world: world, groundTruth: groundTruth, inspector: inspector, submissions: submissions,
+            responseChecker: responseChecker,
+            clients: clients,
+            hasRedisLostData: responseChecker.hasRedisLostData(), allowsDataLoss: plan.allowsDataLoss)
+    }
+
+    /// Until the condition holds, or something is wrong.
+    @discardableResult
+    private func advanceTime(until condition: () -> Bool, atMost limit: Duration) -> Bool {
+        var holds = false
+        let budget = world.eventCount + Self.maxEventsPerSecond * UInt64(max(1, limit.milliseconds / 1000))
+        world.run(
+            until: {
+                if violation != nil || runChecker.firstViolation != nil { return true }
+                if world.eventCount > budget {
+                    recordViolation(Violation(.hung, "\(world.eventCount) events, and no end", at: world.now))
+                    return true
+                }
+                holds = condition()
+                return holds
+            }, atMost: limit)
+        recordViolation(runChecker.firstViolation)
+        return holds
+    }
+
+    private func repeatEvery(_ interval: Duration, _ action: @escaping @Sendable () -> Void) {
+        world.after(interval) { [self] in
+            action()
+            if violation == nil { repeatEvery(interval, action) }
+        }
+    }
+
+    // MARK: Summary
+
+    private func makeReport() -> SimulationReport {
+        var report = SimulationReport(seed: plan.seed)
+        if let violation {
+            report.failure = SimulationReport.Failure(
+                property: violation.invariant.rawValue, meaning: violation.invariant.meaning, detail: violation.detail,
+                seconds: Double(violation.at.nanoseconds) / 1e9)
+            report.plan = plan.description
+            report.lastEvents = eventLog.lines
+        }
+        report.traceHash = world.traceHash
+        report.seconds = Double(world.now.nanoseconds) / 1e9
+        report.events = world.eventCount
+        report.nodes = world.nodes.count
+        for (kind, count) in injector.injectedCounts { report.faults[kind.rawValue] = count }
+        for (kind, count) in injector.weakenedCounts { report.spared[kind.rawValue] = count }
+        for (cause, count) in runChecker.duplicates { report.duplicates[cause.rawValue] = count }
+        report.secondsToFaults = faultsAt.map { Double($0.nanoseconds) / 1e9 }
+        if let healedAt, let healthyAt { report.secondsToHealth = Double((healthyAt - healedAt).nanoseconds) / 1e9 }
+        report.worstGap = gaps.longestSeconds
+        guard let counters = clients?.counters else { return report }
+        report.counts = [
+            "tasks": counters.accepted, "submissions refused": counters.rejected, "unconfirmed": counters.unconfirmed,
+            "unanswered": counters.withoutResponse, "lookups": counters.lookups,
+            "lookups unavailable": counters.unavailable,
+            "runs": runChecker.runCount, "priority checks": runChecker.priorityChecks,
+            "tasks that workers left to others": orderChecker.checkCount, "views": groundTruth.viewCount,
+            "takeovers": groundTruth.failoverCount,
+            "starts of nodes": world.nodes.reduce(0) { $0 + $1.startCount },
+            "lemma checks": inspector.replicaCheckCount,
+            "entries": inspector.entryCount, "receipts": responseChecker.receiptCount,
+            "outcomes told": responseChecker.outcomeCount,
+            "changes of settings": counters.settings, "of them done": counters.settingsDone,
+            "starts while some queue is paused": runChecker.startsDuringAnyPause,
+            "starts of limited queues": queueChecker.limitedStarts,
+            "starts of queues that were paused": queueChecker.pausedStarts,
+            "pauses that were certain": queueChecker.confirmedPauses,
+            "changes of schedules": counters.schedules, "schedules set": counters.schedulesDone,
+            "callbacks": world.observations.callbacks.count, "firings": submissions.schedules.firings,
+            "firings that had to be": scheduleChecker.checkCount,
+            "changes of subscriptions": counters.subscriptions, "messages": counters.messages,
+            "tasks of messages": submissions.topics.taskCount,
+            "additions to workflows": world.observations.additions.count + submissions.workflows.additions.count,
+            "questions for the past": counters.earlierStateQueries,
+            "states in the past": responseChecker.earlierStateCount,
+            "states in the past of quiet times": responseChecker.faultFreeEarlierStateCount,
+            "pulses": responseChecker.liveStatsChecker.checkCount,
+            "lists of tasks": counters.completeLists, "lines of the register": archiveChecker?.lines.count ?? 0,
+            "backups": counters.backups,
+            "completed in the history": archiveChecker?.completed ?? 0,
+            "outcomes of workers": workers?.finished ?? 0, "large results": world.largeResultCount,
+            "errands judged": checkedScenarioTasks,
+            "requests with unique keys": scenarioClients?.sent.requests.values.count { $0.acceptedAt != nil } ?? 0,
+            "answers recorded": scenarioClients?.sent.completions.count { $0.isRecorded == true } ?? 0,
+            "attempts that waited": world.observations.runs.count { $0.end == .suspended },
+            "workflows mended": scenarioClients?.sent.workflows.values.reduce(0) { $0 + $1.retriesConfirmed } ?? 0,
+            "ledgers destroyed": groundTruth.exemptLedgers.count,
+            "recoveries by an operator": recoveries, "copies given up by an operator": giveUpCount,
+        ]
+        return report
+    }
+}

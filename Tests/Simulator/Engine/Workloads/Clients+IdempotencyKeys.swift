@@ -1,0 +1,109 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// Tasks under idempotency keys: sent at one node or at two at the same time, again after every answer that does not say
+/// that they are accepted and after none, and sometimes once more long after. All the answers have to name one task.
+extension Clients {
+    func submitWithIdempotencyKey(_ operation: Operation) {
+        var draw = SeededGenerator(seed: operation.salt, for: "what is sent under a key")
+        sendKeyedSubmission(operation, at: operation.node, attempt: 0)
+        if draw.chance(40) {
+            let other = Int.random(in: 0..<world.nodes.count, using: &draw)
+            world.after(.milliseconds(Int64(draw.chance(50) ? 0 : draw.logUniform(1...500)))) { [self] in
+                sendKeyedSubmission(operation, at: other, attempt: 0)
+            }
+        }
+        if draw.chance(40) {
+            let (node, later) = (Int.random(in: 0..<world.nodes.count, using: &draw), draw.logUniform(200...60_000))
+            let isConflicting = draw.chance(40)
+            world.after(.milliseconds(Int64(later))) { [self] in
+                if isConflicting {
+                    submitConflictingRequest(operation, at: node)
+                } else {
+                    sendKeyedSubmission(operation, at: node, attempt: 0)
+                }
+            }
+        }
+    }
+
+    private func sendKeyedSubmission(_ operation: Operation, at node: Int, attempt: Int) {
+        guard attempt < Self.maxAttempts else { return }
+        let node = node % world.nodes.count
+        let retry: @Sendable () -> Void = { [self] in
+            world.after(Self.retryDelay) { [self] in sendKeyedSubmission(operation, at: node + 1, attempt: attempt + 1)
+            }
+        }
+        guard isReachable(node) else { return retry() }
+        let task = plan.keyedTask(of: operation)
+        guard let serial = PlannedTask.serial(of: task.spec) else { return }
+        submissions.recordSent(serial, task, at: world.now)
+        counters.submissions += 1
+        call("a submission under a key", at: node) {
+            await $0.submit([task.spec])
+        } _: { [self] outcomes in
+            if let id = outcomes?.first?.boundTask, !hasSameKey(id, as: task) {
+                return report(.wrongTaskForKey(id, by: node))
+            }
+            switch outcomes?.first {
+            case .accepted(let accepted):
+                counters.accepted += 1
+                eventLog.record(
+                    world.now,
+                    "node \(node) has \(accepted.owner) accept \(accepted.id) under a key (\(serial))"
+                        + (accepted.isRepeated ? ", again" : ""))
+                if let first = submissions.id(of: serial), submissions[first]?.acceptedAt != nil {
+                    report(.repeated(first: first, accepted.id, by: node))
+                } else {
+                    submissions.recordResponse(serial, .accepted(accepted.id), at: world.now)
+                    if !accepted.isRepeated { report(.accepted([accepted], by: node)) }
+                }
+            case .rejected(.keyConflict(let id)):
+                report(.repeated(first: submissions.id(of: serial) ?? id, id, by: node))
+            case .rejected(let rejection):
+                if case .keysFull(let home, _) = rejection { report(.keysFull(home)) }
+                counters.rejected += 1
+                retry()
+            case nil:
+                counters.withoutResponse += 1
+                retry()
+            }
+        }
+    }
+
+    /// Whether a task that is known was sent under this key, byte for byte.
+    private func hasSameKey(_ id: TaskID, as task: PlannedTask) -> Bool {
+        guard let known = submissions[id]?.task.spec.idempotency?.key, let key = task.spec.idempotency?.key else {
+            return true
+        }
+        return known.utf8.elementsEqual(key.utf8)
+    }
+
+    /// Another request under the key of one that was accepted.
+    private func submitConflictingRequest(_ operation: Operation, at node: Int) {
+        guard isReachable(node), let serial = PlannedTask.serial(of: plan.keyedTask(of: operation).spec),
+            let first = submissions.id(of: serial), submissions[first]?.acceptedAt != nil
+        else { return }
+        let task = plan.keyedTask(of: operation, isConflicting: true)
+        guard let other = PlannedTask.serial(of: task.spec) else { return }
+        submissions.recordSent(other, task, at: world.now)
+        call("a misuse of a key", at: node) {
+            await $0.submit([task.spec])
+        } _: { [self] outcomes in
+            guard case .accepted(let accepted)? = outcomes?.first else { return }
+            submissions.recordResponse(other, .accepted(accepted.id), at: world.now)
+            report(.overwritten(bound: first, accepted.id, by: node))
+        }
+    }
+}
+
+extension SubmissionOutcome {
+    /// What the key stands for, as the answer says.
+    fileprivate var boundTask: TaskID? {
+        switch self {
+        case .accepted(let task): task.id
+        case .rejected(.keyConflict(let id)): id
+        case .rejected: nil
+        }
+    }
+}

@@ -1,0 +1,150 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Clients that subscribe to topics, and clients that publish messages, at any node; half of these under an idempotency
+/// key, sent at two nodes at the same time, or again later.
+extension Clients {
+    private static let subscriptionCount = 5
+    private static let topicSegments = [["a", "b"], ["c", "d"]]
+
+    // MARK: Subscriptions
+
+    /// The one client of a subscription waits for each answer.
+    func changeSubscription(_ operation: Operation) {
+        var draw = SeededGenerator(seed: operation.salt)
+        let name = "subscription-\(Int.random(in: 0..<Self.subscriptionCount, using: &draw))"
+        guard isReachable(operation.node), !submissions.topics.isChanging(name) else { return }
+        counters.subscriptions += 1
+        let version = "\(operation.number)"
+        var change = SettingsOperation.unsubscribe(name)
+        var subscribed: SubmittedTopics.Subscribed?
+        if !draw.chance(25), let pattern = TopicPattern(Self.drawTopicPattern(&draw)) {
+            subscribed = SubmittedTopics.Subscribed(pattern: pattern, version: version)
+            let task = makeSubscriptionTask(of: name, version, &draw)
+            // To views it is bytes: which, is a matter between those who subscribe and those who publish.
+            change = .subscribe(Subscription(name: name, pattern: pattern, task: task.encoded))
+        }
+        submissions.topics.recordRequest(name, subscribed, at: world.now)
+        call("a subscription", at: operation.node) { [change] in
+            await $0.changeSettings(change)
+        } _: { [self, subscribed] outcome in
+            submissions.topics.recordResponse(name, outcome, at: world.now)
+            guard case .applied? = outcome else { return }
+            eventLog.record(
+                world.now,
+                "node \(operation.node): \(name) is "
+                    + (subscribed.map { "for \($0.pattern.text), version \(version)" } ?? "ended"))
+        }
+    }
+
+    private static func drawTopicPattern(_ draw: inout SeededGenerator) -> String {
+        let (first, second) = (
+            topicSegments[0].randomElement(using: &draw) ?? "", topicSegments[1].randomElement(using: &draw) ?? ""
+        )
+        return draw.pick([
+            (value: "#", weight: 2), ("\(first).#", 3), ("\(first).\(second).*", 2), ("*.\(second).*", 3),
+            ("\(first).*", 1), ("#.\(second).#", 1),
+        ])
+    }
+
+    /// Some give up sooner than others, some begin later, and somebody is told of the ends of some.
+    private func makeSubscriptionTask(of name: String, _ version: String, _ draw: inout SeededGenerator) -> TaskSpec {
+        var spec = TaskSpec(
+            type: SimulatedHandler.taskType,
+            retry: RetryPolicy(maxRetries: UInt16.random(in: 0...3, using: &draw), base: 100, maximum: 500),
+            delay: draw.chance(40) ? UInt64(draw.logUniform(10...5000)) : 0,
+            metadata: [TaskSpec.Label(key: SubmittedTopics.versionKey, value: version)])
+        if plan.options["queues"] > 1 {
+            spec.queue = PlannedTask.queueName(Int.random(in: 0..<plan.options["queues"], using: &draw))
+        }
+        if draw.chance(30) { spec.callbackURL = "https://receiver.example/\(name)/\(version)" }
+        return spec
+    }
+
+    // MARK: Messages
+
+    func publish(_ operation: Operation) {
+        var draw = SeededGenerator(seed: operation.salt, for: "how a message is sent")
+        let isKeyed = draw.chance(50)
+        publish(operation, isKeyed, at: operation.node, attempt: 0)
+        guard isKeyed else { return }
+        for chance in [40, 30] where draw.chance(chance) {
+            let other = Int.random(in: world.nodes.indices, using: &draw)
+            let later = draw.chance(40) ? 0 : draw.logUniform(1...60_000)
+            world.after(.milliseconds(Int64(later))) { [self] in publish(operation, isKeyed, at: other, attempt: 0) }
+        }
+    }
+
+    /// Under a key the same one is sent until it is accepted; without one each is another, on a topic of its own.
+    private func publish(_ operation: Operation, _ isKeyed: Bool, at node: Int, attempt: Int) {
+        let node = node % world.nodes.count
+        guard attempt < Self.maxAttempts else { return }
+        let retry: @Sendable () -> Void = { [self] in
+            world.after(Self.retryDelay) { [self] in publish(operation, isKeyed, at: node + 1, attempt: attempt + 1) }
+        }
+        guard isReachable(node) else { return retry() }
+        let (message, script) = makeMessage(operation, isKeyed ? nil : attempt)
+        let topic = message.topic
+        submissions.topics.recordSent(topic, isKeyed: isKeyed, script, at: world.now)
+        let sent = world.now
+        call("a message", at: node) {
+            // Dropped: the checker reports it.
+            await $0.publish(message) { subscription, _ in try? TaskSpec(encoded: subscription.task) }
+        } _: { [self] publication in
+            guard let publication else { return isKeyed ? retry() : () }
+            if case .accepted(let tasks, let draft) = publication, let id = tasks.first?.id {
+                eventLog.record(world.now, "node \(node) publishes \(topic) as \(id): \(draft.steps.map(\.ref))")
+                if submissions.topics[topic]?.tasks == nil {
+                    counters.messages += 1
+                    submissions.workflows.recordSent(draft, at: sent)
+                    submissions.workflows.recordResponse(draft, .accepted(tasks), at: world.now)
+                    scheduleMessageLookup(of: id, operation.salt)
+                }
+            }
+            report(.message(topic, publication, by: node, sent: sent))
+            switch publication {
+            case .rejected(.unconfirmed) where !isKeyed: break
+            case .rejected, .unavailable: retry()
+            case .accepted, .repeated, .noSubscribers, .unreadable, .payloadTooLarge, .tooLarge, .unknownTaskTypes:
+                break
+            }
+        }
+    }
+
+    private func makeMessage(_ operation: Operation, _ attempt: Int?) -> (TopicMessage, HandlerScript) {
+        var draw = SeededGenerator(seed: operation.salt)
+        let topicSegments = Self.topicSegments.map { $0.randomElement(using: &draw) ?? "" }
+        let number = "m\(operation.number)" + (attempt.map { "-\($0)" } ?? "")
+        let length = max(1, UInt32(draw.logUniform(1...500)) * UInt32(plan.workPercent) / 100)
+        let script = HandlerScript(
+            milliseconds: length, outcome: draw.chance(10) ? .failsPermanently : .completes,
+            failures: draw.chance(40) ? UInt32.random(in: 1...2, using: &draw) : 0)
+        var message = TopicMessage(
+            topic: (topicSegments + [number]).joined(separator: "."), payload: script.payload,
+            priority: draw.chance(30) ? .high : nil)
+        if attempt == nil {
+            message.idempotency = TaskSpec.Idempotency(
+                key: "message \(number)", body: BodyDigest(high: operation.salt, low: 3), window: 86_400_000)
+        }
+        return (message, script)
+    }
+
+    /// As a client whose message was published before is told what it was.
+    private func scheduleMessageLookup(of id: TaskID, _ salt: UInt64) {
+        var draw = SeededGenerator(seed: salt &+ 1)
+        guard draw.chance(30) else { return }
+        let node = Int.random(in: world.nodes.indices, using: &draw)
+        world.after(.milliseconds(Int64(draw.logUniform(10...60_000)))) { [self] in
+            guard isReachable(node) else { return }
+            let requestedAt = world.now
+            call("a look at the message \(id)", at: node) {
+                await $0.result { try await $0.workflow(id) }
+            } _: { [self] lookup in
+                if let lookup { report(.workflow(id, lookup, by: node, requestedAt: requestedAt)) }
+            }
+        }
+    }
+}

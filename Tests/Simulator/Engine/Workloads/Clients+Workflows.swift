@@ -1,0 +1,136 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// Clients that submit workflows: small graphs, most of whose steps can be undone.
+extension Clients {
+    func submitWorkflow(_ operation: Operation) {
+        var draw = SeededGenerator(seed: operation.salt, for: "how a workflow is sent")
+        let isKeyed = draw.chance(50)
+        submitWorkflow(operation, isKeyed, at: operation.node, attempt: 0)
+        guard isKeyed, draw.chance(50) else { return }
+        let other = Int.random(in: world.nodes.indices, using: &draw)
+        let later = draw.chance(40) ? 0 : draw.logUniform(1...30_000)
+        world.after(.milliseconds(Int64(later))) { [self] in submitWorkflow(operation, isKeyed, at: other, attempt: 0) }
+    }
+
+    /// Under a key the same one is sent until it is accepted; without one each is another.
+    private func submitWorkflow(_ operation: Operation, _ isKeyed: Bool, at node: Int, attempt: Int) {
+        let node = node % world.nodes.count
+        guard attempt < Self.maxAttempts else { return }
+        let retry: @Sendable () -> Void = { [self] in
+            world.after(Self.retryDelay) { [self] in
+                submitWorkflow(operation, isKeyed, at: node + 1, attempt: attempt + 1)
+            }
+        }
+        guard isReachable(node) else { return retry() }
+        var draw = SeededGenerator(seed: operation.salt)
+        let name = isKeyed ? "\(operation.number)" : "\(operation.number).\(attempt)"
+        var draft = Self.makeWorkflowDraft(name, percent: plan.workPercent, &draw)
+        addCallbackURLs(&draft, operation)
+        makeStepsAddChildren(&draft, operation)
+        if isKeyed {
+            draft.idempotency = TaskSpec.Idempotency(
+                key: "workflow \(name)", body: BodyDigest(high: 1, low: 2), window: 86_400_000)
+        }
+        submissions.workflows.recordSent(draft, at: world.now)
+        call("a workflow", at: node) { [draft] in
+            await $0.submit(draft)
+        } _: { [self, draft] submission in
+            let first = submissions.workflows.id(of: name)
+            submissions.workflows.recordResponse(draft, submission, at: world.now)
+            switch submission {
+            case .accepted(let tasks):
+                guard let id = tasks.first?.id else { return }
+                eventLog.record(world.now, "node \(node) accepts the workflow \(id) of \(draft.steps.count) steps")
+                handleWorkflowAccepted(id, after: first, operation, at: node)
+            case .repeated(let id):
+                eventLog.record(world.now, "node \(node) has the workflow \(id) already")
+                handleWorkflowAccepted(id, after: first, operation, at: node)
+            case .rejected(.unconfirmed, _) where !isKeyed, nil where !isKeyed: break
+            case .rejected, .unknownTaskTypes, nil: retry()
+            }
+        }
+    }
+
+    private func handleWorkflowAccepted(_ id: TaskID, after first: TaskID?, _ operation: Operation, at node: Int) {
+        if let first { return report(.repeated(first: first, id, by: node)) }
+        counters.workflows += 1
+        scheduleWorkflowLookupsAndCancel(id, operation.salt)
+        scheduleWorkflowExtension(id, operation)
+    }
+
+    /// Two looks from any nodes; one workflow in eight is cancelled.
+    private func scheduleWorkflowLookupsAndCancel(_ id: TaskID, _ salt: UInt64) {
+        var draw = SeededGenerator(seed: salt &+ 1)
+        for _ in 0..<2 {
+            let node = Int.random(in: world.nodes.indices, using: &draw)
+            world.after(.milliseconds(Int64(draw.logUniform(100...60_000)))) { [self] in
+                guard isReachable(node) else { return }
+                let requestedAt = world.now
+                call("a look at the workflow \(id)", at: node) {
+                    await $0.result { try await $0.workflow(id) }
+                } _: { [self] lookup in
+                    if let lookup { report(.workflow(id, lookup, by: node, requestedAt: requestedAt)) }
+                }
+            }
+        }
+        guard draw.chance(12) else { return }
+        let node = Int.random(in: world.nodes.indices, using: &draw)
+        world.after(.milliseconds(Int64(draw.logUniform(10...5000)))) { [self] in
+            guard isReachable(node) else { return }
+            submissions.workflows.recordCancelRequest(id)
+            call("a cancellation of the workflow \(id)", at: node) {
+                await $0.result { try await $0.cancel(id) }
+            } _: { _ in
+            }
+        }
+    }
+
+    /// Of the end of a workflow, and of ends of its steps, somebody may be told.
+    private func addCallbackURLs(_ draft: inout WorkflowDraft, _ operation: Operation) {
+        var draw = SeededGenerator(seed: operation.salt, for: "who is told of a workflow")
+        guard draw.chance(plan.options["callbacks"]) else { return }
+        draft.callbackURL = "https://receiver.example/workflow/\(draft.name ?? "")"
+        for index in draft.steps.indices where draw.chance(20) {
+            draft.steps[index].spec.callbackURL = "https://receiver.example/step/\(draft.name ?? "")/\(index)"
+        }
+    }
+
+    private static func makeWorkflowDraft(_ name: String, percent: Int, _ draw: inout SeededGenerator) -> WorkflowDraft
+    {
+        func makePayload(_ outcome: HandlerScript.Outcome = .completes, failures: UInt32 = 0) -> [UInt8] {
+            let length = max(1, UInt32(draw.logUniform(1...2000)) * UInt32(percent) / 100)
+            return HandlerScript(milliseconds: length, outcome: outcome, failures: failures).payload
+        }
+        func makeFollowUp(fails: Int) -> FollowUp {
+            let outcome: HandlerScript.Outcome = draw.chance(fails) ? .failsPermanently : .completes
+            return FollowUp(
+                type: SimulatedHandler.taskType, payload: makePayload(outcome, failures: draw.chance(10) ? 1 : 0),
+                retry: RetryPolicy(maxRetries: 2, base: 100, maximum: 500))
+        }
+        let isFailing = draw.chance(50)
+        let count = Int.random(in: 1...6, using: &draw)
+        var steps: [WorkflowDraft.Step] = []
+        for index in 0..<count {
+            let fails = isFailing && (index == count - 1 || draw.chance(15))
+            var spec = TaskSpec(
+                type: SimulatedHandler.taskType,
+                payload: makePayload(fails ? .failsPermanently : .completes, failures: draw.chance(10) ? 1 : 0),
+                retry: RetryPolicy(maxRetries: 2, base: 100, maximum: 500))
+            var parents: [Int] = []
+            for parent in 0..<index where draw.chance(50) { parents.append(parent) }
+            if !parents.isEmpty { spec.dependencies.onFailure = draw.chance(80) ? .cancel : .run }
+            steps.append(
+                WorkflowDraft.Step(
+                    ref: "s\(index)", spec: spec, parents: parents,
+                    compensation: draw.chance(80) ? makeFollowUp(fails: 5) : nil))
+        }
+        var callbacks: [WorkflowPlan.Callback] = []
+        for occasion in WorkflowPlan.Occasion.allCases where draw.chance(40) {
+            callbacks.append(WorkflowPlan.Callback(occasion, makeFollowUp(fails: 5)))
+        }
+        return WorkflowDraft(
+            name: name, plan: WorkflowPlan(stopsOnFailure: draw.chance(70), callbacks: callbacks), steps: steps)
+    }
+}

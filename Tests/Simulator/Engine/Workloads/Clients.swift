@@ -1,0 +1,355 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// The clients of a cluster: carry out the operations of a plan, and write down what they were told.
+///
+/// A client whose node cannot be reached, or says 503, asks another one. One that got no answer, or a 504, does not send its
+/// tasks again: they may have been accepted.
+///
+/// `@unchecked`: only touched by the world's thread.
+final class Clients: @unchecked Sendable {
+    static let maxAttempts = 6
+    /// Between two attempts.
+    static let retryDelay = Duration.milliseconds(300)
+    /// How long a node may take beyond the time that it was given, when several others do not answer it.
+    static let waitGracePeriod = Duration.seconds(40)
+    /// How long any call may take.
+    static let callTimeout = Duration.seconds(100)
+
+    let world: World
+    let plan: SimulationPlan
+    let submissions: Submissions
+    let eventLog: EventLog
+    /// What is true of the cluster.
+    let groundTruth: GroundTruth
+    /// Answers are handed to the checkers as they come.
+    let report: (Response) -> Void
+    private var random: SeededGenerator
+    private var recheckRandom: SeededGenerator
+    var counters = Counters()
+    /// Calls without an answer.
+    private var pendingCalls: [Int: Call] = [:]
+    private var lastCall = 0
+
+    private struct Call {
+        var what: String
+        var node: Int
+        var since: Instant
+        /// It has to be answered then, if the node is not stopped meanwhile.
+        var until: Instant
+    }
+
+    struct Counters {
+        var submissions = 0
+        var accepted = 0
+        var rejected = 0
+        var unconfirmed = 0
+        var withoutResponse = 0
+        var lookups = 0
+        var unavailable = 0
+        var taskChanges = 0
+        var taskChangesDone = 0
+        var workflows = 0
+        var settings = 0
+        var settingsDone = 0
+        var schedules = 0
+        var schedulesDone = 0
+        var messages = 0
+        var earlierStateQueries = 0
+        /// Those that name nobody as missing.
+        var completeLists = 0
+        /// Those that have come to their last line.
+        var backups = 0
+        var subscriptions = 0
+    }
+
+    /// What a node has told a client.
+    enum Response {
+        case accepted([AcceptedTask], by: Int)
+        case task(TaskID, TaskLookup, by: Int, requestedAt: Instant)
+        /// A request under an idempotency key that was accepted as `first` before.
+        case repeated(first: TaskID, TaskID, by: Int)
+        /// A request was answered with the task of another key.
+        case wrongTaskForKey(TaskID, by: Int)
+        /// So many tasks were refused since there is no room for them.
+        case full(Int, by: Int)
+        /// This node was said to have no room for another idempotency key.
+        case keysFull(NodeName)
+        /// The key is bound to a task for another request.
+        case overwritten(bound: TaskID, TaskID, by: Int)
+        case cancel(TaskID, Result<CancelOutcome, TaskLookupError>, by: Int, requestedAt: Instant)
+        case change(TaskChange, TaskID, Result<TaskChangeOutcome, TaskLookupError>, by: Int, requestedAt: Instant)
+        case bulkChange(DeadLetterChange, DeadLetterChangeOutcome, by: Int, requestedAt: Instant)
+        /// All tasks of this customer were cancelled.
+        case bulkCancel(String, CancelAllOutcome, by: Int, requestedAt: Instant)
+        /// All tasks of this customer.
+        case list(String, TaskPage, by: Int, requestedAt: Instant)
+        /// The last page of a backup has come.
+        case backup(ExportChecker)
+        /// The revocation of the token with this digest was answered.
+        case revoked([UInt8])
+        case diagnosis(TaskID, Result<TaskDiagnosis, TaskLookupError>, by: Int, requestedAt: Instant)
+        case workflow(TaskID, Result<WorkflowSnapshot, TaskLookupError>, by: Int, requestedAt: Instant)
+        /// Tasks were added to a workflow.
+        case added(Observations.Addition)
+        /// What a task was like at some time by a clock that is right.
+        case earlierState(TaskID, at: Instant, Result<HistoricalLookup, TaskLookupError>, by: Int, requestedAt: Instant)
+        /// What those are told who watch. The past was asked for first.
+        case liveStats(ClusterLiveStats, history: ClusterSamples, requestedAt: Instant)
+        case status(ClusterReport)
+        /// What came of a message of this topic, which was sent at that time.
+        case message(String, PublishOutcome, by: Int, sent: Instant)
+
+        var isNotFound: Bool {
+            switch self {
+            case .task(_, .unknown, _, _), .task(_, .expired, _, _), .cancel(_, .failure(.unknown), _, _): true
+            default: false
+            }
+        }
+    }
+
+    init(
+        _ plan: SimulationPlan, groundTruth: GroundTruth, submissions: Submissions, eventLog: EventLog,
+        report: @escaping (Response) -> Void
+    ) {
+        self.plan = plan
+        self.groundTruth = groundTruth
+        world = groundTruth.world
+        self.submissions = submissions
+        self.eventLog = eventLog
+        self.report = report
+        random = SeededGenerator(seed: plan.seed, for: "clients")
+        recheckRandom = SeededGenerator(seed: plan.seed, for: "second looks")
+    }
+
+    func scheduleOperations() {
+        for operation in plan.operations where operation.kind != .scenario {
+            world.after(.milliseconds(Int64(operation.at))) { [self] in perform(operation) }
+        }
+    }
+
+    /// Calls that have been waiting for longer than they may. To be asked every few seconds, since it also looks who is stopped.
+    func findOverdueCall() -> String? {
+        for (key, call) in pendingCalls where world.nodes[call.node].isPaused {
+            pendingCalls[key]?.until = max(call.until, world.now + Self.waitGracePeriod)
+        }
+        let overdue = pendingCalls.keys.sorted().first { key in
+            pendingCalls[key].map { world.now > $0.until || world.now - $0.since > Self.callTimeout } ?? false
+        }
+        return overdue.flatMap { pendingCalls[$0] }.map { call in
+            "\(call.what) at node \(call.node), for \((world.now - call.since).milliseconds) ms"
+        }
+    }
+
+    private func perform(_ operation: Operation) {
+        switch operation.kind {
+        case .submit, .submitAndWait: submit(operation, at: operation.node, attempt: 0)
+        case .submitKeyed: submitWithIdempotencyKey(operation)
+        case .lookup, .wait, .cancel:
+            guard !submissions.ids.isEmpty else { return }
+            var draw = SeededGenerator(seed: operation.salt)
+            // The newest ones are where things happen.
+            let count = submissions.ids.count
+            let back =
+                draw.chance(50)
+                ? Int.random(in: 0..<min(count, 20), using: &draw) : Int.random(in: 0..<count, using: &draw)
+            let id = submissions.ids[count - 1 - back]
+            if operation.kind == .cancel {
+                cancel(id, at: operation.node)
+            } else {
+                let wait: Duration? = operation.kind == .wait ? .seconds(Int64.random(in: 1...20, using: &draw)) : nil
+                // Half of them at the owner, if it can be reached: it is there that others are waited for.
+                let owner = wait != nil && draw.chance(50) ? groundTruth.owner(of: id) : nil
+                lookUpTask(id, wait: wait, at: owner ?? operation.node)
+            }
+        case .status: requestStatus(operation.node)
+        case .change, .retry, .purge, .bulkChange, .bulkCancel, .diagnosis: performTaskOperation(operation)
+        case .list: listCustomerTasks(operation)
+        case .export: startBackup(operation)
+        case .earlierState: queryEarlierState(operation)
+        case .workflow: submitWorkflow(operation)
+        case .set, .pause, .limit: changeSettings(operation)
+        case .schedule: changeSchedule(operation)
+        case .subscribe: changeSubscription(operation)
+        case .publish: publish(operation)
+        case .scenario: break
+        }
+    }
+
+    // MARK: Calls
+
+    func call<Value: Sendable>(
+        _ what: String, at node: Int, wait: Duration? = nil,
+        _ body: @escaping @Sendable (any ClusterService) async -> Value,
+        _ completion: @escaping @Sendable (Value?) -> Void
+    ) {
+        lastCall += 1
+        let number = lastCall
+        let until = world.now + (wait.map { $0 + Self.waitGracePeriod } ?? Self.callTimeout)
+        pendingCalls[number] = Call(what: what, node: node, since: world.now, until: until)
+        world.nodes[node].call(body) { [self] value in
+            pendingCalls[number] = nil
+            completion(value)
+        }
+    }
+
+    /// Whether a connection can be made.
+    func isReachable(_ node: Int) -> Bool {
+        world.nodes[node].state == .up || world.nodes[node].state == .leaving
+    }
+
+    private func submit(_ operation: Operation, at node: Int, attempt: Int) {
+        guard attempt < Self.maxAttempts else { return }
+        guard isReachable(node) else { return retrySubmission(operation, after: node, attempt: attempt) }
+        var draw = SeededGenerator(seed: operation.salt &+ UInt64(attempt))
+        let tasks = plan.tasks(of: operation, attempt: attempt).map { task in
+            var task = task
+            if task.style == .dependent { task.addRandomDependencies(on: submissions.accepted, using: &draw) }
+            return task
+        }
+        let serials = tasks.map { PlannedTask.serial(of: $0.spec) ?? "" }
+        for (serial, task) in zip(serials, tasks) { submissions.recordSent(serial, task, at: world.now) }
+        counters.submissions += tasks.count
+        let specs = tasks.map(\.spec)
+        let requestedAt = world.now
+        call("a submission", at: node) {
+            await $0.submit(specs)
+        } _: { [self] outcomes in
+            guard let outcomes else {
+                counters.withoutResponse += tasks.count
+                return
+            }
+            handleSubmissionOutcomes(outcomes, serials, operation, node, attempt)
+            // Those with keys are taken by the home of their key, and by no other node.
+            let full = zip(tasks, outcomes).count { task, outcome in
+                guard case .rejected(.full) = outcome else { return false }
+                return task.spec.homeShard == nil
+            }
+            if full > 0 { report(.full(full, by: node)) }
+            for (task, outcome) in zip(tasks, outcomes) {
+                guard case .rejected(.unknownParents(let positions)) = outcome else { continue }
+                for position in positions {
+                    report(
+                        .task(task.spec.dependencies.parents[position], .unknown, by: node, requestedAt: requestedAt))
+                }
+            }
+        }
+    }
+
+    private func handleSubmissionOutcomes(
+        _ outcomes: [SubmissionOutcome], _ serials: [String], _ operation: Operation, _ node: Int, _ attempt: Int
+    ) {
+        var accepted: [AcceptedTask] = []
+        var rejected = 0
+        for (serial, outcome) in zip(serials, outcomes) {
+            switch outcome {
+            case .accepted(let task):
+                accepted.append(task)
+                submissions.recordResponse(serial, .accepted(task.id), at: world.now)
+            case .rejected(.unconfirmed(let id)):
+                counters.unconfirmed += 1
+                submissions.recordResponse(serial, .unconfirmed(id), at: world.now)
+            case .rejected:
+                rejected += 1
+                submissions.recordResponse(serial, .rejected, at: world.now)
+            }
+        }
+        counters.accepted += accepted.count
+        counters.rejected += rejected
+        let count = accepted.count
+        let first = accepted.first?.id
+        eventLog.record(
+            world.now,
+            "node \(node) accepts \(count) of \(serials.count) tasks (\(serials.first ?? ""))"
+                + (first.map { ", first \($0)" } ?? "") + (rejected > 0 ? ", refuses \(rejected)" : ""))
+        if !accepted.isEmpty { report(.accepted(accepted, by: node)) }
+        if rejected == serials.count { retrySubmission(operation, after: node, attempt: attempt) }
+        if operation.kind == .submitAndWait, let task = accepted.first {
+            lookUpTask(task.id, wait: .seconds(20), at: node)
+        }
+    }
+
+    private func retrySubmission(_ operation: Operation, after node: Int, attempt: Int) {
+        let next = (node + 1) % world.nodes.count
+        world.after(Self.retryDelay) { [self] in submit(operation, at: next, attempt: attempt + 1) }
+    }
+
+    private func lookUpTask(_ id: TaskID, wait: Duration?, at node: Int, isRecheck: Bool = false) {
+        guard isReachable(node) else { return }
+        counters.lookups += 1
+        let requestedAt = world.now
+        call("a lookup of \(id)", at: node, wait: wait) {
+            await $0.task(id, wait: wait)
+        } _: { [self] response in
+            guard let response else { return }
+            if case .unavailable = response { counters.unavailable += 1 }
+            report(.task(id, response, by: node, requestedAt: requestedAt))
+            if !isRecheck, response.reportsFinishedTask { recheckAtOtherNodes(id, after: node) }
+        }
+    }
+
+    /// What has ended has ended for all nodes, also for one that was replaced just now and does not know it.
+    private func recheckAtOtherNodes(_ id: TaskID, after node: Int) {
+        guard recheckRandom.chance(30) else { return }
+        for other in world.nodes.indices where other != node {
+            world.after(.milliseconds(Int64(recheckRandom.logUniform(1...500) - 1))) { [self] in
+                lookUpTask(id, wait: nil, at: other, isRecheck: true)
+            }
+        }
+    }
+
+    /// One in four: what is cancelled tells little about what completes.
+    private func cancel(_ id: TaskID, at node: Int) {
+        guard isReachable(node), random.chance(25) else { return }
+        submissions.recordCancelRequest(id)
+        let requestedAt = world.now
+        call("a cancellation of \(id)", at: node) {
+            await $0.result { try await $0.cancel(id) }
+        } _: { [self] response in
+            guard let response else { return }
+            report(.cancel(id, response, by: node, requestedAt: requestedAt))
+            if case .success(.cancelled) = response { recheckAtOtherNodes(id, after: node) }
+        }
+    }
+
+    private func requestStatus(_ node: Int) {
+        guard isReachable(node) else { return }
+        call("a status", at: node) {
+            await $0.clusterReport()
+        } _: { [self] cluster in
+            if let cluster { report(.status(cluster)) }
+            requestLiveStats(node)
+        }
+    }
+
+    private func requestLiveStats(_ node: Int) {
+        guard isReachable(node) else { return }
+        call("the past", at: node) {
+            await $0.recentSamples(seconds: Limits.statsSamples)
+        } _: { [self] history in
+            guard let history, isReachable(node) else { return }
+            let requestedAt = world.now
+            call("a pulse", at: node) {
+                await $0.liveStats()
+            } _: { [self] liveStats in
+                if let liveStats { report(.liveStats(liveStats, history: history, requestedAt: requestedAt)) }
+                guard isReachable(node) else { return }
+                call("what is wrong", at: node) { service in
+                    (await service.errorGroups(matching: TaskQuery()), await service.alerts())
+                } _: { _ in
+                }
+            }
+        }
+    }
+}
+
+extension TaskLookup {
+    fileprivate var reportsFinishedTask: Bool {
+        switch self {
+        case .found(let task): task.status.isFinal
+        case .archived, .expired: true
+        case .unknown, .unavailable: false
+        }
+    }
+}

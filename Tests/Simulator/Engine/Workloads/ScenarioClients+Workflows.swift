@@ -1,0 +1,151 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// Workflows with a group and a step that joins it. Some come in two parts; most have steps that break, and are mended.
+extension ScenarioClients {
+    private static let group = "many"
+
+    func submitWorkflow(_ number: Int) {
+        let name = "\(ScenarioTask.queue) \(number)"
+        var draft = makeDraft(name)
+        var more: [WorkflowDraft.Step] = []
+        if draft.steps.contains(where: { $0.spec.group != nil }), random.chance(40) {
+            draft.steps.append(WorkflowDraft.Step(ref: TaskSpec.gateRef, spec: TaskSpec(type: TaskSpec.waitType)))
+            more = (0..<Int.random(in: 1...4, using: &random)).map { makeGroupMember("later\($0)", after: []) }
+        }
+        let candidates = draft.steps.indices.filter { !draft.steps[$0].spec.isExternalWait }
+        var broken: [String] = []
+        for index in candidates.shuffled(using: &random).prefix(random.pick([(0, 2), (1, 6), (2, 2)])) {
+            draft.steps[index].spec.payload = makeScenarioTask(.failsPermanently).payload
+            broken.append(draft.steps[index].ref)
+        }
+        sent.sentAt[name] = world.now
+        call("the workflow \(name)") { [draft] in
+            await $0.submit(draft)
+        } _: { [self, draft, more, broken] submission in
+            guard case .accepted(let tasks)? = submission, let root = tasks.first?.id else { return }
+            sent.accepted += tasks.map(\.id)
+            for (step, task) in zip(draft.steps, tasks.dropFirst()) where step.spec.isExternalWait {
+                if step.ref == TaskSpec.gateRef {
+                    extendWorkflow(root, more, gate: task.id)
+                } else {
+                    completeExternally(task.id)
+                }
+            }
+            if !broken.isEmpty { retryWorkflow(root, broken, tries: 8) }
+            if random.chance(10) { cancel(root, within: 10_000) }
+        }
+    }
+
+    /// An `apus.workflow` task with a chain of two steps. Half of these tasks are cancelled, some of them at once.
+    func submitNestedWorkflow(_ number: Int) {
+        // Its workflow needs an idempotency key, and would wait a day for the capacity.
+        guard plan.options["keyroom"] == 0 else { return }
+        let steps = (0..<2).map { _ in
+            let payload = String(
+                decoding: makeScenarioTask(random.chance(15) ? .failsPermanently : .completes).payload, as: UTF8.self)
+            return
+                #"{"task_type": "\#(SimulatedHandler.taskType)", "queue": "\#(ScenarioTask.queue)", "max_retries": 2, "payload": \#(payload)}"#
+        }
+        let workflow =
+            #"{"name": "\#(ScenarioTask.queue) nested \#(number)", "chain": [\#(steps.joined(separator: ","))]}"#
+        submit(TaskSpec(type: TaskSpec.nestedType, payload: Array(workflow.utf8), queue: ScenarioTask.queue)) {
+            [self] id in
+            if random.chance(50) { cancel(id, within: 1000) }
+        }
+    }
+
+    private func makeDraft(_ name: String) -> WorkflowDraft {
+        var steps: [WorkflowDraft.Step] = []
+        func drawParents() -> [Int] { steps.indices.filter { _ in random.chance(60) } }
+        for index in 0..<Int.random(in: 1...3, using: &random) {
+            steps.append(makeStep("s\(index)", after: drawParents()))
+        }
+        if random.chance(15) {
+            var spec = makeApprovalSpec()
+            spec.dependencies.onFailure = .cancel
+            steps.append(WorkflowDraft.Step(ref: "approval", spec: spec, parents: [steps.count - 1]))
+        }
+        var last = [steps.count - 1]
+        if random.chance(70) {
+            let parents = drawParents()
+            steps += (0..<Int.random(in: 1...6, using: &random)).map { makeGroupMember("g\($0)", after: parents) }
+            var join = makeStep("join", after: random.chance(30) ? last : [])
+            join.spec.join = TaskSpec.Join(
+                group: Self.group, onFailure: random.pick([(.cancel, 3), (.fail, 1), (.run, 2)]),
+                timeoutMilliseconds: random.chance(20) ? UInt64(random.logUniform(100...8000)) : nil)
+            steps.append(join)
+            last = [steps.count - 1]
+        }
+        steps.append(makeStep("last", after: last))
+        let callbacks = WorkflowPlan.Occasion.allCases.filter { _ in random.chance(30) }
+        let kind = Int.random(in: 0..<4, using: &random)
+        var plan = WorkflowPlan(stopsOnFailure: kind > 1, callbacks: callbacks.map { .init($0, makeFollowUp()) })
+        plan.pausesOnFailure = kind == 0
+        let hasCallbacks = random.chance(self.plan.options["callbacks"])
+        for index in steps.indices where hasCallbacks && random.chance(20) {
+            steps[index].spec.callbackURL = "https://receiver.example/step/\(index)"
+        }
+        return WorkflowDraft(name: name, plan: plan, steps: steps)
+    }
+
+    private func makeStep(_ ref: String, after parents: [Int]) -> WorkflowDraft.Step {
+        var scenarioTask = makeScenarioTask()
+        if random.chance(10) { scenarioTask.pauses = [drawPause()] }
+        var spec = makeSpec(scenarioTask)
+        if !parents.isEmpty { spec.dependencies.onFailure = random.chance(85) ? .cancel : .run }
+        if random.chance(5), let name = scheduleSignal() { spec.depend(onSignal: name) }
+        return WorkflowDraft.Step(
+            ref: ref, spec: spec, parents: parents, compensation: random.chance(60) ? makeFollowUp() : nil)
+    }
+
+    private func makeGroupMember(_ ref: String, after parents: [Int]) -> WorkflowDraft.Step {
+        var step = makeStep(ref, after: parents)
+        step.compensation = nil
+        step.spec.group = Self.group
+        return step
+    }
+
+    private func makeFollowUp() -> FollowUp {
+        FollowUp(
+            type: SimulatedHandler.taskType,
+            payload: makeScenarioTask(random.chance(8) ? .failsPermanently : .completes).payload,
+            queue: ScenarioTask.queue)
+    }
+
+    /// The second part, and then the answer that says that it was the last.
+    private func extendWorkflow(_ root: TaskID, _ steps: [WorkflowDraft.Step], gate: TaskID) {
+        call("more for \(root)", within: 3000) {
+            await $0.result { try await $0.extendWorkflow(root, with: WorkflowDraft(steps: steps)) }
+        } _: { [self] outcome in
+            if case .success(.accepted(let ids))? = outcome { sent.accepted += ids }
+            completeExternally(gate, within: 1000)
+        }
+    }
+
+    /// Whether or not it has failed by then: one step at a time, and sometimes without a new payload.
+    private func retryWorkflow(_ root: TaskID, _ broken: [String], tries: Int) {
+        guard tries > 0, !broken.isEmpty else { return }
+        let refs = random.chance(80) ? Array(broken.shuffled(using: &random).prefix(1)) : []
+        let payloads = refs.map { NewPayload(ref: $0, payload: makeScenarioTask().payload) }
+        sent.workflows[root, default: .init()].retriesRequested += 1
+        world.after(.milliseconds(300)) { [self] in
+            call("the mending of \(root)", within: 8000) {
+                await $0.result { try await $0.applyChange(.retryWithPayloads(payloads), to: root) }
+            } _: { [self] outcome in
+                guard case .success(.applied)? = outcome else { return retryWorkflow(root, broken, tries: tries - 1) }
+                sent.workflows[root]?.retriesConfirmed += 1
+                retryWorkflow(root, broken.filter { !refs.contains($0) }, tries: tries - 1)
+            }
+        }
+    }
+
+    func cancel(_ root: TaskID, within delay: Int) {
+        sent.workflows[root, default: .init()].isCancelRequested = true
+        call("the cancellation of \(root)", within: delay) {
+            await $0.result { try await $0.cancel(root) }.map { _ in true }
+        } _: { _ in
+        }
+    }
+}

@@ -1,0 +1,286 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskExecution
+import ApusTaskLedger
+
+/// Clients whose tasks take requests in, wait, or are joined and mended. No other client touches these tasks.
+///
+/// `@unchecked`: only touched by the world's thread.
+final class ScenarioClients: @unchecked Sendable {
+    let clients: Clients
+    let world: World
+    let plan: SimulationPlan
+    var random: SeededGenerator
+    var sent = SubmittedScenarios()
+    private var lastNumber = 0
+    /// Acknowledged tasks that attempts may wait for.
+    private var awaitable: [TaskID] = []
+
+    init(_ clients: Clients) {
+        self.clients = clients
+        world = clients.world
+        plan = clients.plan
+        random = SeededGenerator(seed: plan.seed, for: "clients of errands")
+    }
+
+    func scheduleOperations() {
+        for operation in plan.operations where operation.kind == .scenario {
+            world.after(.milliseconds(Int64(operation.at))) { [self] in perform(operation) }
+        }
+    }
+
+    private func perform(_ operation: Operation) {
+        random = SeededGenerator(seed: operation.salt)
+        switch Int.random(in: 0..<12, using: &random) {
+        case 0..<3: sendUniqueKeyBurst()
+        case 3: submitApproval()
+        case 4: submitSignalWaiters()
+        case 5..<7: submitPausingTask()
+        case 7: storeFile()
+        case 8: submitNestedWorkflow(operation.number)
+        default: submitWorkflow(operation.number)
+        }
+    }
+
+    // MARK: Calls
+
+    /// Asks any node that is up, after some of `delay` milliseconds. Nil: no answer came.
+    func call<Value: Sendable>(
+        _ what: String, within delay: Int = 1, _ body: @escaping @Sendable (any ClusterService) async -> Value,
+        _ completion: @escaping @Sendable (Value?) -> Void
+    ) {
+        world.after(.milliseconds(Int64(random.logUniform(1...delay) - 1))) { [self] in
+            let node = world.nodes.indices.filter(clients.isReachable).randomElement(using: &random) ?? 0
+            clients.call(what, at: node, body) { [self] value in
+                clients.eventLog.record(world.now, "node \(node) answers \(what): \("\(value as Any)".prefix(160))")
+                completion(value)
+            }
+        }
+    }
+
+    func makeScenarioTask(_ end: ScenarioTask.End = .completes) -> ScenarioTask {
+        lastNumber += 1
+        let length = max(1, random.logUniform(1...400) * plan.workPercent / 100)
+        return ScenarioTask(number: lastNumber, milliseconds: 2 * UInt32(length), end: end)
+    }
+
+    func makeSpec(_ scenarioTask: ScenarioTask) -> TaskSpec {
+        let isForWorker = plan.options["workers"] > 0 && random.chance(40)
+        return TaskSpec(
+            type: isForWorker ? SimulatedWorkers.taskType : SimulatedHandler.taskType, payload: scenarioTask.payload,
+            queue: ScenarioTask.queue, retry: RetryPolicy(maxRetries: 2, base: 100, maximum: 500), timeout: 60_000)
+    }
+
+    /// Once: without an answer it may be there or not.
+    func submit(_ spec: TaskSpec, within delay: Int = 1, then next: (@Sendable (TaskID) -> Void)? = nil) {
+        call("an errand", within: delay) {
+            await $0.submit([spec]).first
+        } _: { [self] outcome in
+            guard case .accepted(let task)?? = outcome else { return }
+            sent.accepted.append(task.id)
+            awaitable.append(task.id)
+            next?(task.id)
+        }
+    }
+
+    // MARK: Unique keys
+
+    private static let uniqueKeys = [
+        Uniqueness(key: "first", onRepeat: .keep), Uniqueness(key: "single", onRepeat: .keep, until: .end),
+        Uniqueness(key: "seldom", onRepeat: .keep, until: .period(20_000)),
+        Uniqueness(key: "latest", onRepeat: .replace),
+        Uniqueness(key: "soon", onRepeat: .replace, maxDelayMilliseconds: 1500),
+        Uniqueness(key: "all", onRepeat: .append), Uniqueness(key: "three", onRepeat: .append, size: 3),
+        Uniqueness(key: alignedKey, onRepeat: .append),
+    ]
+    /// Its requests fall into tumbling windows of `alignment` milliseconds.
+    private static let alignedKey = "aligned"
+    private static let alignment: UInt64 = 2000
+
+    /// Some requests with one key, at several nodes.
+    private func sendUniqueKeyBurst() {
+        let place = Int.random(in: Self.uniqueKeys.indices, using: &random)
+        let unique = Self.uniqueKeys[place]
+        let delay = random.chance(25) ? 0 : UInt64(random.logUniform(50...4000))
+        for _ in 0..<Int.random(in: 2...6, using: &random) {
+            let scenarioTask = makeScenarioTask()
+            var spec = makeSpec(scenarioTask)
+            spec.type =
+                plan.options["workers"] > 0 && place % 2 == 0 ? SimulatedWorkers.taskType : SimulatedHandler.taskType
+            spec.delay = min(delay, unique.maxDelayMilliseconds ?? delay)
+            spec.unique = unique
+            if unique.key == Self.alignedKey {
+                // Each request reads its own clock, so one may arrive after a request of the next window.
+                let time = UInt64(world.now.nanoseconds / 1_000_000) + UInt64.random(in: 0..<4000, using: &random)
+                let remainder = Self.alignment - time % Self.alignment
+                spec.delay = remainder
+                spec.unique?.window = time + remainder
+            }
+            spec.orderingKey = Uniqueness.orderingKey(for: BodyDigest(high: plan.seed, low: UInt64(place)))
+            if unique.onRepeat == .append { spec.payload = Array("[".utf8) + spec.payload + "]".utf8 }
+            // Without one it leaves a mark, whose size a home only estimates.
+            if random.chance(50) || plan.options["keyroom"] > 0 {
+                spec.idempotency = TaskSpec.Idempotency(
+                    key: "errand \(scenarioTask.number)", body: BodyDigest(high: 1, low: 2))
+            }
+            sent.requests[scenarioTask.number] = SubmittedScenarios.Request(spec: spec, sentAt: world.now)
+            sendUniqueKeyRequest(spec, scenarioTask.number, attempt: 0)
+        }
+    }
+
+    /// Under an idempotency key it is sent until it is accepted, and sometimes after that.
+    private func sendUniqueKeyRequest(_ spec: TaskSpec, _ number: Int, attempt: Int) {
+        guard attempt < Clients.maxAttempts else { return }
+        call("the request \(number)", within: 4000) {
+            await $0.submit([spec]).first
+        } _: { [self] outcome in
+            switch outcome ?? nil {
+            case .accepted(let task):
+                sent.accepted.append(task.id)
+                sent.requests[number]?.tasks.append(task.id)
+                if sent.requests[number]?.acceptedAt == nil { sent.requests[number]?.acceptedAt = world.now }
+                guard random.chance(30) else { return }
+            case .rejected(.unconfirmed), nil: break
+            case .rejected: sent.requests[number]?.isRejected = spec.idempotency == nil
+            }
+            if spec.idempotency != nil { sendUniqueKeyRequest(spec, number, attempt: attempt + 1) }
+        }
+    }
+
+    // MARK: Answers and signals
+
+    /// Of a task that has to expire by itself, if nobody answers it.
+    static let longestExpiry: UInt64 = 20_000
+
+    func makeApprovalSpec() -> TaskSpec {
+        let expiry = random.chance(60) ? UInt64(random.logUniform(500...Int(Self.longestExpiry))) : nil
+        return TaskSpec(type: TaskSpec.waitType, queue: ScenarioTask.queue, expiry: expiry)
+    }
+
+    /// A task that waits for a client, perhaps after another one; a task that depends on it; and up to three answers.
+    private func submitApproval() {
+        var spec = makeApprovalSpec()
+        if random.chance(50), let last = awaitable.last {
+            spec.dependencies = TaskDependencies(parents: [last], onFailure: .run)
+        }
+        submit(spec) { [self] id in
+            var child = self.makeSpec(makeScenarioTask())
+            child.dependencies = TaskDependencies(parents: [id], onFailure: random.chance(50) ? .run : .cancel)
+            submit(child, within: 8000)
+            for _ in 0..<Int.random(in: 0...3, using: &random) { completeExternally(id, mayFail: true) }
+        }
+    }
+
+    /// Small, larger than some ledgers hold themselves, or larger than any does.
+    private func registerCompletion(for target: SubmittedScenarios.Target, isFailure: Bool = false) -> (
+        place: Int, value: [UInt8]
+    ) {
+        let bytes = random.pick([(1, 12), (1100, 7), (66_000, 1)]) + sent.completions.count { $0.target == target }
+        sent.completions.append(SubmittedScenarios.Completion(target: target, bytes: isFailure ? nil : bytes))
+        return (sent.completions.count - 1, SubmittedScenarios.makeValue(byteCount: bytes))
+    }
+
+    func completeExternally(_ id: TaskID, signal: String? = nil, mayFail: Bool = false, within delay: Int = 8000) {
+        let isFailure = mayFail && random.chance(20)
+        let (place, value) = registerCompletion(for: signal.map { .signal($0) } ?? .task(id), isFailure: isFailure)
+        let failure = TaskFailure(type: SubmittedScenarios.declined, message: "the client says so", isRetryable: false)
+        call("the answer to \(id)", within: delay) {
+            await $0.result { try await $0.completeExternally(id, with: isFailure ? .failure(failure) : .value(value)) }
+        } _: { [self] outcome in
+            switch outcome {
+            case .success(.finished(let status, let isRecorded)):
+                sent.completions[place].reportedEnd = (id, status)
+                sent.completions[place].isRecorded = isRecorded
+            case .failure(.unavailable): sent.completions[place].isRecorded = false
+            default: break
+            }
+        }
+    }
+
+    /// The name of a signal that is sent up to twice, before or after somebody waits for it.
+    ///
+    /// Nil where keys have little room: a signal takes its room when its value comes, also beyond the bound.
+    func scheduleSignal() -> String? {
+        guard plan.options["keyroom"] == 0 else { return nil }
+        if random.chance(25), case .signal(let name)? = sent.completions.randomElement(using: &random)?.target {
+            return name
+        }
+        let name = "signal \(makeScenarioTask().number)"
+        for _ in 0..<random.pick([(0, 1), (1, 6), (2, 3)]) {
+            let (place, value) = registerCompletion(for: .signal(name))
+            call("the \(name)", within: 10_000) {
+                await $0.sendSignal(name, value: value)
+            } _: { [self] outcome in
+                guard case .stored(let id, let isRecorded)? = outcome else { return }
+                sent.completions[place].reportedEnd = (id, .completed)
+                sent.completions[place].isRecorded = isRecorded
+            }
+        }
+        return name
+    }
+
+    private func storeFile() {
+        let file = StoredFile(SubmittedScenarios.makeValue(byteCount: random.pick([(1, 12), (1100, 7), (66_000, 1)])))
+        call("a file") {
+            await $0.storeFile(file, for: 86_400_000)
+        } _: { [self] outcome in
+            if case .stored(let id, _)? = outcome { sent.accepted.append(id) }
+        }
+    }
+
+    private func submitSignalWaiters() {
+        guard let name = scheduleSignal() else { return }
+        for _ in 0..<Int.random(in: 1...2, using: &random) {
+            var spec = makeSpec(makeScenarioTask())
+            spec.depend(onSignal: name)
+            submit(spec, within: 10_000)
+        }
+    }
+
+    // MARK: Attempts that wait
+
+    func drawPause() -> ScenarioTask.Pause {
+        var pause = ScenarioTask.Pause(isAny: random.chance(30))
+        if random.chance(70) {
+            for _ in 0..<Int.random(in: 1...2, using: &random) {
+                if let name = scheduleSignal(), !pause.signals.contains(name) { pause.signals.append(name) }
+            }
+            if random.chance(40) { pause.tasks = awaitable.suffix(1) }
+        }
+        if pause.signals.isEmpty && pause.tasks.isEmpty || random.chance(60) {
+            pause.delay = UInt64(random.logUniform(50...8000))
+        }
+        return pause
+    }
+
+    private func submitPausingTask() {
+        var scenarioTask = makeScenarioTask(random.chance(30) ? .failsRetryably : .completes)
+        scenarioTask.pauses = (0..<Int.random(in: 1...3, using: &random)).map { _ in drawPause() }
+        submit(makeSpec(scenarioTask))
+    }
+
+    // MARK: The end
+
+    /// Ends what waits for a person, and for nothing else: all else has to end by itself.
+    func finishWaitingTasks() {
+        let records = world.nodes.flatMap { node in
+            StepMeter.withoutCounting {
+                node.inspect { $0.servedLedgers.flatMap { $0.copy.state.tasks.filter(\.spec.isScenarioTask) } } ?? []
+            }
+        }
+        for record in records.sorted(by: { $0.id < $1.id }) where !record.status.isFinal {
+            if record.spec.isSignal {
+                completeExternally(record.id, signal: record.spec.unique?.key, within: 1)
+            } else if record.spec.isExternalWait, record.spec.expiry == nil || record.spec.storesValue,
+                record.pendingParents.isEmpty
+            {
+                completeExternally(record.id, within: 1)
+            } else if record.spec.plan?.pausesOnFailure == true {
+                let steps = records.filter { $0.spec.workflow?.workflow == record.id && $0.id != record.id }
+                guard steps.allSatisfy(\.status.isFinal), steps.contains(where: { $0.status != .completed })
+                else { continue }
+                cancel(record.id, within: 1)
+            }
+        }
+    }
+}

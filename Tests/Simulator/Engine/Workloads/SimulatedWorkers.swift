@@ -1,0 +1,293 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// Programs beside the cluster that ask any node for tasks, run them, and say how they ended. They are killed and stopped, answers
+/// to them are lost, and half of them do not say what they have.
+///
+/// `@unchecked`: only touched by the world's thread.
+final class SimulatedWorkers: @unchecked Sendable {
+    static let taskType = "outside"
+    /// A request that takes longer than it was to is given up.
+    private static let requestTimeout = Duration.seconds(10)
+    private static let longestTask = Duration.seconds(60)
+
+    private struct HeldTask {
+        let run: Int
+        let script: HandlerScript
+        /// It has ended, and its owner may not know it yet.
+        var isFinished = false
+    }
+
+    private struct Worker {
+        var incarnation = 0
+        var node: Int
+        let slots: Int
+        var leaseDuration: Duration
+        /// Whether it says what it has. One that does not has to be given enough time for a task: nothing else keeps its leases.
+        var reportsHeldLeases = true
+        /// Of the request that it waits for; others are given up.
+        var requestNumber = 0
+        var isDown = false
+        var held: [WorkerLease: HeldTask] = [:]
+    }
+
+    private let world: World
+    private let eventLog: EventLog
+    private let faultTime: Duration
+    private var random: SeededGenerator
+    private var workers: [Worker] = []
+    private var isHealed = false
+    private(set) var finished = 0
+
+    init(_ plan: SimulationPlan, world: World, eventLog: EventLog) {
+        self.world = world
+        self.eventLog = eventLog
+        faultTime = .milliseconds(Int64(plan.faultMilliseconds))
+        random = SeededGenerator(seed: plan.seed, for: "workers")
+        for number in 0..<plan.options["workers"] {
+            workers.append(
+                Worker(
+                    node: Int.random(in: 0..<plan.nodes, using: &random), slots: Int.random(in: 1...4, using: &random),
+                    leaseDuration: .seconds(Int64(random.logUniform(5...30)))))
+            guard random.chance(30) else { continue }
+            workers[number].reportsHeldLeases = false
+            workers[number].leaseDuration = Self.longestTask
+        }
+    }
+
+    func start() {
+        for index in workers.indices {
+            world.after(.milliseconds(Int64(random.logUniform(1...2000)))) { [self] in requestTasks(index) }
+            scheduleFault(index)
+        }
+    }
+
+    /// Nothing happens to them any more.
+    func stopFaults() { isHealed = true }
+
+    private func name(_ index: Int) -> NodeName {
+        guard let name = NodeName("w\(index)-\(workers[index].incarnation)") else {
+            preconditionFailure("w0-0 is a name")
+        }
+        return name
+    }
+
+    // MARK: Faults
+
+    private func scheduleFault(_ index: Int) {
+        world.after(.milliseconds(Int64(random.logUniform(2000...120_000)))) { [self] in
+            guard !isHealed else { return }
+            injectFault(index)
+            scheduleFault(index)
+        }
+    }
+
+    private func injectFault(_ index: Int) {
+        guard !workers[index].isDown else { return }
+        workers[index].isDown = true
+        workers[index].requestNumber += 1
+        let isKilled = random.chance(60)
+        eventLog.record(world.now, "worker \(self.name(index)) is \(isKilled ? "killed" : "stopped")")
+        for (_, held) in leases(of: index) where !held.isFinished {
+            if isKilled {
+                world.observations.recordEnd(held.run, .interrupted)
+            } else {
+                world.observations.recordPause(held.run)
+            }
+        }
+        if isKilled {
+            workers[index].held = [:]
+            workers[index].incarnation += 1
+        }
+        world.after(.milliseconds(Int64(random.logUniform(10...60_000)))) { [self] in
+            workers[index].isDown = false
+            requestTasks(index)
+        }
+    }
+
+    /// In an order that does not differ from process to process.
+    private func leases(of index: Int) -> [(WorkerLease, HeldTask)] {
+        workers[index].held.sorted { $0.value.run < $1.value.run }.map { ($0.key, $0.value) }
+    }
+
+    // MARK: Asking
+
+    private func requestTasks(_ index: Int) {
+        guard !workers[index].isDown else { return }
+        workers[index].requestNumber += 1
+        let worker = workers[index]
+        let node = worker.node
+        guard world.nodes[node].state == .up else { return switchToNextNode(index) }
+        let request = LeaseRequest(
+            worker: name(index), taskTypes: [Self.taskType],
+            limit: worker.slots, wait: .seconds(Int64(random.logUniform(1...20)) - 1),
+            leaseDuration: worker.leaseDuration,
+            heldLeases: worker.reportsHeldLeases ? leases(of: index).map(\.0) : nil)
+        let free = worker.slots - worker.held.count
+        // One that does not say what it has asks only when it has room: its leases last as long as it has said.
+        guard worker.reportsHeldLeases || free > 0 else {
+            world.after(.milliseconds(200)) { [self] in
+                if workers[index].requestNumber == worker.requestNumber { requestTasks(index) }
+            }
+            return
+        }
+        var sentRequest = request
+        if !worker.reportsHeldLeases { sentRequest.limit = free }
+        world.nodes[node].call { [sentRequest] in
+            await $0.leaseTasks(sentRequest)
+        } _: { [self] response in
+            guard workers[index].requestNumber == worker.requestNumber, !workers[index].isDown else { return }
+            handleLeaseResponse(response, index, from: node)
+        }
+        world.after(request.wait + Self.requestTimeout) { [self] in
+            guard workers[index].requestNumber == worker.requestNumber, !workers[index].isDown else { return }
+            switchToNextNode(index)
+        }
+    }
+
+    private func switchToNextNode(_ index: Int) {
+        workers[index].requestNumber += 1
+        let request = workers[index].requestNumber
+        workers[index].node = (workers[index].node + 1) % world.nodes.count
+        world.after(.milliseconds(100)) { [self] in if workers[index].requestNumber == request { requestTasks(index) } }
+    }
+
+    private func handleLeaseResponse(_ response: LeaseResponse?, _ index: Int, from node: Int) {
+        // Lost on its way: what it brought was never begun.
+        if !isHealed, workers[index].reportsHeldLeases, random.chance(3) { return switchToNextNode(index) }
+        guard case .tasks(let tasks, let stopped) = response else { return switchToNextNode(index) }
+        for stopped in stopped { cancelTask(stopped.lease, index) }
+        for task in tasks { startTask(task, index, from: node) }
+        if tasks.isEmpty, stopped.isEmpty {
+            let request = workers[index].requestNumber
+            world.after(.milliseconds(20)) { [self] in
+                if workers[index].requestNumber == request { requestTasks(index) }
+            }
+        } else {
+            requestTasks(index)
+        }
+    }
+
+    // MARK: Running
+
+    private func startTask(_ task: LeasedTask, _ index: Int, from node: Int) {
+        let scenarioTasks = ScenarioTask.decodeAll(from: task.spec.isScenarioTask ? task.spec.payload : [])
+        let scenarioScript = scenarioTasks.first.map { HandlerScript(milliseconds: $0.milliseconds) }
+        guard let script = scenarioScript ?? HandlerScript(task.spec.payload) else { return }
+        let attempt = task.lease.attempt
+        let run = world.observations.recordStart(
+            attempt.id, attempt.token, node: node, start: world.nodes[node].startCount, worker: index,
+            checkpoint: task.checkpoint)
+        if !scenarioTasks.isEmpty {
+            world.observations.inputs[run] = ScenarioTask.Input(scenarioTasks: scenarioTasks, awaited: task.awaited)
+        }
+        workers[index].held[task.lease] = HeldTask(run: run, script: script)
+        let incarnation = workers[index].incarnation
+        world.after(.milliseconds(Int64(script.milliseconds))) { [self] in
+            finishWhenResumed(task.lease, index, incarnation: incarnation)
+        }
+        guard script.savesCheckpoint else { return }
+        world.after(.milliseconds(Int64(script.milliseconds / 2))) { [self] in
+            saveCheckpoint(task.lease, index, incarnation: incarnation)
+        }
+    }
+
+    /// Once, at the node that it uses now: a worker that cannot save goes on.
+    private func saveCheckpoint(_ lease: WorkerLease, _ index: Int, incarnation: Int) {
+        let node = workers[index].node
+        guard workers[index].incarnation == incarnation, !workers[index].isDown, world.nodes[node].state == .up,
+            let held = workers[index].held[lease], !held.isFinished
+        else { return }
+        let update = AttemptUpdate(attempt: lease.attempt, checkpoint: world.observations.makeCheckpoint(for: held.run))
+        world.nodes[node].call {
+            await $0.reportProgress(update, for: lease)
+        } _: { [self] response in
+            if response == .recorded { world.observations.recordSave(held.run) }
+        }
+    }
+
+    /// As soon as the worker is not stopped.
+    private func finishWhenResumed(_ lease: WorkerLease, _ index: Int, incarnation: Int) {
+        guard workers[index].incarnation == incarnation, workers[index].held[lease]?.isFinished == false else { return }
+        guard workers[index].isDown else { return finishTask(lease, index) }
+        world.after(.milliseconds(100)) { [self] in finishWhenResumed(lease, index, incarnation: incarnation) }
+    }
+
+    private func cancelTask(_ lease: WorkerLease, _ index: Int) {
+        guard let held = workers[index].held[lease], !held.isFinished else { return }
+        world.observations.recordEnd(held.run, .cancelled)
+        workers[index].held[lease]?.isFinished = true
+        reportOutcome(lease, .released, index, at: workers[index].node, incarnation: workers[index].incarnation)
+    }
+
+    private func finishTask(_ lease: WorkerLease, _ index: Int) {
+        guard let held = workers[index].held[lease] else { return }
+        workers[index].held[lease]?.isFinished = true
+        let isFailing = lease.attempt.token.attempt <= held.script.failures
+        let outcome: LeaseOutcome
+        switch (world.observations.inputs[held.run]?.scenarioTasks.first, held.script.outcome) {
+        case (let scenarioTask?, _): outcome = scenarioTask.finish(held.run, world.observations)
+        case (nil, .completes) where !isFailing:
+            outcome = .completed(held.script.result)
+            world.observations.recordEnd(held.run, .completed)
+        case (nil, _):
+            let isRetryable = held.script.outcome != .failsPermanently || isFailing
+            outcome = .failed(TaskFailure(type: "scripted", message: "the script says so", isRetryable: isRetryable))
+            world.observations.recordEnd(held.run, .failed(isRetryable: isRetryable))
+        }
+        let worker = workers[index]
+        // That gives up the request that waits, and perhaps its answer: a fault like a lost one.
+        if !isHealed, worker.reportsHeldLeases, !worker.isDown, world.nodes[worker.node].state == .up, random.chance(50)
+        {
+            reportOutcomeAndLease(lease, outcome, index)
+        } else {
+            reportOutcome(lease, outcome, index, at: worker.node, incarnation: worker.incarnation)
+        }
+    }
+
+    /// The outcome goes with the request for more, as the libraries send it.
+    private func reportOutcomeAndLease(_ lease: WorkerLease, _ outcome: LeaseOutcome, _ index: Int) {
+        workers[index].requestNumber += 1
+        let worker = workers[index]
+        let request = LeaseRequest(
+            worker: name(index), taskTypes: [Self.taskType], limit: worker.slots, leaseDuration: worker.leaseDuration,
+            heldLeases: leases(of: index).map(\.0).filter { $0 != lease })
+        world.nodes[worker.node].call {
+            await $0.reportOutcomes([(lease, outcome)], andLease: request)
+        } _: { [self] response in
+            if case .settled? = response?.verdicts.first {
+                finished += 1
+                if workers[index].incarnation == worker.incarnation { workers[index].held[lease] = nil }
+            } else {
+                reportOutcome(lease, outcome, index, at: worker.node, incarnation: worker.incarnation)
+            }
+            guard workers[index].requestNumber == worker.requestNumber else { return }
+            handleLeaseResponse(response.map { .tasks($0.tasks, stopped: []) }, index, from: worker.node)
+        }
+        world.after(Self.requestTimeout) { [self] in
+            if workers[index].requestNumber == worker.requestNumber { switchToNextNode(index) }
+        }
+    }
+
+    /// Again and again, at one node after the other, until somebody has it.
+    private func reportOutcome(
+        _ lease: WorkerLease, _ outcome: LeaseOutcome, _ index: Int, at node: Int, incarnation: Int
+    ) {
+        guard workers[index].incarnation == incarnation else { return }
+        let retry: @Sendable () -> Void = { [self] in
+            let next = (node + 1) % world.nodes.count
+            world.after(.milliseconds(200)) { [self] in
+                reportOutcome(lease, outcome, index, at: next, incarnation: incarnation)
+            }
+        }
+        guard world.nodes[node].state == .up, !workers[index].isDown else { return retry() }
+        world.nodes[node].call {
+            await $0.reportOutcomes([(lease, outcome)]).first
+        } _: { [self] verdict in
+            guard case .settled? = verdict else { return retry() }
+            finished += 1
+            if workers[index].incarnation == incarnation { workers[index].held[lease] = nil }
+        }
+    }
+}

@@ -1,0 +1,124 @@
+import ApusPrimitives
+import ApusService
+package import ApusTaskExecution
+package import ApusTaskLedger
+
+/// The handler of simulated nodes, for two types of tasks: does what the payload says (`HandlerScript`), on the virtual clock, and writes
+/// down that it did.
+///
+/// `@unchecked`: only touched by the world's thread, where the pool of a simulated process runs.
+package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
+    package static let taskType = "simulated"
+    /// One that a node may not serve (`WorldSettings.lacking`).
+    package static let rareType = "rare"
+
+    package let taskType: String
+
+    private let process: VirtualProcess
+    private let observations: Observations
+    private let node: Int
+    private let start: Int
+
+    init(_ taskType: String, process: VirtualProcess, observations: Observations, node: Int, start: Int) {
+        self.taskType = taskType
+        self.process = process
+        self.observations = observations
+        self.node = node
+        self.start = start
+    }
+
+    package func runsInline(_ spec: TaskSpec) -> Bool { HandlerScript(spec.payload)?.runsInline ?? false }
+
+    package func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
+        guard process.isAlive else { throw CancellationError() }
+        let run = observations.recordStart(
+            attempt.id, attempt.token, node: node, start: start, checkpoint: attempt.checkpoint)
+        guard let script = HandlerScript(attempt.payload) else {
+            let scenarioTasks = ScenarioTask.decodeAll(from: attempt.payload)
+            if let scenarioTask = scenarioTasks.first {
+                observations.inputs[run] = ScenarioTask.Input(scenarioTasks: scenarioTasks, awaited: attempt.awaited)
+                return try await runScenarioTask(scenarioTask, run)
+            }
+            recordEnd(run, .failed(isRetryable: false))
+            throw HandlerError.invalidPayload("the payload is no script of the simulator")
+        }
+        let length = script.outcome == .hangs ? Duration.seconds(1_000_000) : .milliseconds(Int64(script.milliseconds))
+        let isCancellable = script.outcome != .ignoresCancellation
+        do {
+            if script.children > 0, let workflow = attempt.workflow {
+                try await process.sleep(for: length / 2, isCancellable: isCancellable)
+                try await addChildren(workflow, by: script, attempt.id)
+                try await process.sleep(for: length / 2, isCancellable: isCancellable)
+            } else if script.savesCheckpoint {
+                try await process.sleep(for: length / 2, isCancellable: isCancellable)
+                attempt.reportProgress(0.5, "half of it")
+                // Dropped: a handler that cannot save goes on.
+                if (try? await attempt.saveCheckpoint(observations.makeCheckpoint(for: run))) != nil, process.isAlive {
+                    observations.recordSave(run)
+                }
+                try await process.sleep(for: length / 2, isCancellable: isCancellable)
+            } else if !script.runsInline {
+                try await process.sleep(for: length, isCancellable: isCancellable)
+            }
+        } catch let error as HandlerError {
+            recordEnd(run, .failed(isRetryable: error.isRetryable))
+            throw error
+        } catch {
+            recordEnd(run, .cancelled)
+            throw error
+        }
+        let isFailing = attempt.token.attempt <= script.failures
+        switch script.outcome {
+        case .completes where !isFailing, .ignoresCancellation where !isFailing, .hangs:
+            recordEnd(run, .completed)
+            return script.result
+        case .completes, .ignoresCancellation, .fails:
+            recordEnd(run, .failed(isRetryable: true))
+            throw HandlerError(type: "scripted", message: "the script says so", isRetryable: true)
+        case .failsPermanently:
+            recordEnd(run, .failed(isRetryable: isFailing))
+            throw HandlerError(type: "scripted", message: "the script says so", isRetryable: isFailing)
+        }
+    }
+
+    private func runScenarioTask(_ scenarioTask: ScenarioTask, _ run: Int) async throws -> [UInt8] {
+        do {
+            try await process.sleep(for: .milliseconds(Int64(scenarioTask.milliseconds)), isCancellable: true)
+        } catch {
+            recordEnd(run, .cancelled)
+            throw error
+        }
+        guard process.isAlive else { throw CancellationError() }
+        switch scenarioTask.finish(run, observations) {
+        case .completed(let result): return result
+        case .suspended(let suspension): throw AttemptSuspended(suspension)
+        case .failed(let failure):
+            throw HandlerError(type: failure.type, message: failure.message, isRetryable: failure.isRetryable)
+        case .released: throw CancellationError()
+        }
+    }
+
+    /// Every attempt adds all of them again, some of them twice at the same time; each waits for the one before it.
+    private func addChildren(_ workflow: WorkflowAccess, by script: HandlerScript, _ task: TaskID) async throws {
+        let refs = script.childRefs(of: workflow.ref)
+        let children = zip(refs, script.childScripts).enumerated().map { index, child in
+            ChildTask(
+                ref: child.0, taskType: Self.taskType, payload: child.1.payload,
+                dependsOn: index > 0 ? [index - 1] : [])
+        }
+        func add() async throws {
+            let ids = try await workflow.add(children)
+            guard process.isAlive else { throw CancellationError() }
+            observations.recordAddition(to: workflow.id, refs, ids, by: task)
+        }
+        guard script.milliseconds % 2 == 0 else { return try await add() }
+        async let other: Void = add()
+        try await add()
+        try await other
+    }
+
+    /// What a dying process does is seen by nobody.
+    private func recordEnd(_ run: Int, _ end: Observations.End) {
+        if process.isAlive { observations.recordEnd(run, end) }
+    }
+}

@@ -1,0 +1,73 @@
+import ApusEventLoop
+import ApusPrimitives
+import Glibc
+
+/// Makes and takes the connections of one process.
+///
+/// `@unchecked`: only touched by the world's thread.
+final class VirtualStreamNetwork: StreamNetwork, @unchecked Sendable {
+    private let network: VirtualNetwork
+    private let process: VirtualProcess
+    private let node: Int
+
+    init(on node: Int, process: VirtualProcess, network: VirtualNetwork) {
+        self.node = node
+        self.process = process
+        self.network = network
+    }
+
+    func listen(
+        at address: Address, onAccept: @escaping @Sendable (any ByteStream, Address?) -> Void,
+        onFailure: @escaping @Sendable (SystemError) -> Void
+    ) throws(SystemError) -> any StreamListener {
+        guard process.isAlive else { throw SystemError(operation: "listen on \(address)", code: ESHUTDOWN) }
+        let port = VirtualPort(address, on: node, process: process, network: network, accepted: onAccept)
+        network.listen(port, on: node)
+        return port
+    }
+
+    func connect(to address: Address, delegate: any ByteStreamDelegate) -> any ByteStream {
+        let remote = network.host(of: address, port: 30_000)
+        let stream = VirtualStream(on: node, to: remote ?? node, process: process, network: network)
+        stream.setDelegate(delegate)
+        if remote == nil || !process.isAlive {
+            process.perform { stream.fail(EHOSTUNREACH, "connect to \(address)") }
+        } else {
+            stream.dial()
+        }
+        return stream
+    }
+}
+
+/// A port that takes connections.
+///
+/// `@unchecked`: only touched by the world's thread.
+final class VirtualPort: StreamListener, @unchecked Sendable {
+    let localAddress: Address
+    private let node: Int
+    private let process: VirtualProcess
+    private let network: VirtualNetwork
+    private let accepted: (any ByteStream, Address?) -> Void
+
+    init(
+        _ address: Address, on node: Int, process: VirtualProcess, network: VirtualNetwork,
+        accepted: @escaping (any ByteStream, Address?) -> Void
+    ) {
+        localAddress = address
+        self.node = node
+        self.process = process
+        self.network = network
+        self.accepted = accepted
+    }
+
+    /// The kernel has taken a connection; the process gets it when it runs.
+    func accept(from dialler: VirtualStream, on remote: Int, _ prepare: (VirtualStream) -> Void) -> VirtualStream {
+        let stream = VirtualStream(on: node, to: remote, process: process, network: network, dialler: dialler)
+        prepare(stream)
+        network.add(stream, on: node)
+        process.deliver(.connect) { [self] in accepted(stream, VirtualNetwork.peerAddress(remote)) }
+        return stream
+    }
+
+    func close() { network.stopListening(self, on: node) }
+}

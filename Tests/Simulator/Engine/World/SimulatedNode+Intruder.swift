@@ -1,0 +1,59 @@
+import ApusEventLoop
+import ApusPeers
+import ApusPrimitives
+import ApusWire
+
+extension SimulatedNode {
+    /// Somebody on this machine, who is no node of the cluster and knows its name, tells another node to leave.
+    package func sendUnauthorizedLeave(to other: SimulatedNode) {
+        guard let process, let name = NodeName("intruder") else { return }
+        let settings = PeerLinks.Settings(
+            address: peer, clusterName: Self.cluster, node: NodeID(name: name, generation: Generation(1)), cluster: nil,
+            seed: UInt64(startCount))
+        let network = OutboundOnlyNetwork(
+            base: VirtualStreamNetwork(on: index, process: process, network: world.network))
+        let links = PeerLinks(settings, on: network, scheduler: process)
+        var order = ByteWriter()
+        order.writeNodeAdminRequest(.leave)
+        let frame = Frame(MessageTag.order.rawValue, order.bytes)
+        Task.detached(executorPreference: process.poolExecutor) { [target = other.peer] in
+            // Dropped: it has ended before it began.
+            guard (try? await links.start(delegate: NoOpPeerDelegate())) != nil else { return }
+            process.execute {
+                links.request(frame, at: target, within: .seconds(1)) { _ in links.closeAllLinks() }
+            }
+        }
+    }
+}
+
+/// Nobody can connect to it: the port of the machine is the node's.
+private final class OutboundOnlyNetwork: StreamNetwork {
+    private let base: VirtualStreamNetwork
+
+    init(base: VirtualStreamNetwork) { self.base = base }
+
+    final class Port: StreamListener {
+        let localAddress: Address
+        init(_ address: Address) { localAddress = address }
+        func close() {}
+    }
+
+    func listen(
+        at address: Address, onAccept: @escaping @Sendable (any ByteStream, Address?) -> Void,
+        onFailure: @escaping @Sendable (SystemError) -> Void
+    ) throws(SystemError) -> any StreamListener { Port(address) }
+
+    func connect(to address: Address, delegate: any ByteStreamDelegate) -> any ByteStream {
+        base.connect(to: address, delegate: delegate)
+    }
+}
+
+/// Hears nothing of its links.
+private final class NoOpPeerDelegate: PeerDelegate {
+    func received(request: Frame, from peer: NodeID, reply: @escaping PeerReply) {}
+    func received(message: Frame, from peer: NodeID) {}
+    func linkUp(_ peer: NodeID, version: UInt16) {}
+    func linkDown(_ peer: NodeID, _ reason: LinkEnd) {}
+    func processGone(_ peer: NodeID) {}
+    func peerEvent(_ event: PeerEvent) {}
+}

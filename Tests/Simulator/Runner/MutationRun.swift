@@ -1,0 +1,159 @@
+import ApusSimulator
+import Foundation
+import Synchronization
+
+/// Plants one bug after the other, and runs seeds until it is found: what cannot find a known bug proves nothing about unknown
+/// ones.
+struct MutationRun {
+    let pool: RunnerPool
+    let settings: [String]
+    /// For each bug.
+    let seeds: Int
+    let from: UInt64
+
+    /// What a bug is looked for with that shows only when many things come together; forced unless `settings` force it.
+    private static let settingsByBug = [
+        "outdated-copy-taken": ["queues=4", "settings=20", "load=400", "intensity=90"],
+        "lapsed-leads": ["queues=4", "settings=20", "load=400", "expiring=50", "looks=300", "wishes=0", "intensity=0"],
+        "inherited-not-counted": ["queues=4", "settings=60", "long=200", "load=80", "crash=1000", "intensity=160"],
+        "unwitnessed-starts": ["copies=1", "poison=1", "intensity=20", "load=400"],
+        "lent-uninformed": ["queues=4", "settings=20", "crash=1000", "intensity=160", "load=400"],
+        "snapshot-without-tail": ["segment=8192", "load=400", "crash=1000", "intensity=160", "disk=12000", "heft=400"],
+        "short-phases": ["latency=150000"],
+        "bar-forgotten": ["delaying=1000", "crash=500", "latency=20000", "intensity=600", "load=400"],
+        "purge-takes-all": ["wishes=20", "queues=4", "failing=200", "hopeless=100"],
+        "generation-from-clock": ["clock-jump=1000", "crash=1000", "intensity=160"],
+        "write-error-ignored": ["full-disk=1000", "power-loss=500", "intensity=160"],
+        "new-journal-old-store": ["bit-flip=1000", "intensity=160"],
+        "checkpoint-too-soon": [
+            "workers=4", "isolate=1000", "crash=300", "latency=20000", "intensity=160", "long=60", "slots=8",
+            "load=400",
+        ],
+        "change-told-before-commit": [
+            "wishes=100", "load=400", "hopeless=200", "delayed=200", "looks=300", "isolate=1000", "intensity=160",
+        ],
+        "change-holds-here": ["queues=4", "settings=20", "isolate=1000", "pause=300", "intensity=160", "load=80"],
+        "settings-unvouched": ["topics=200", "isolate=1000", "intensity=160"],
+        "view-not-recalled": ["comeback=1000", "intensity=100"],
+        "offered-copy-dropped": ["comeback=1000", "intensity=90", "apart=0", "load=30"],
+        "passage-at-once": ["load=400", "intensity=90"],
+        "state-copied": ["load=400", "keyed=20"],
+        "strangers-welcome": ["stranger=1000"],
+        "name-taken-back": ["redis=1", "succession=1", "intensity=5"],
+        "empty-is-new": ["redis=1", "redis-forgets=1", "intensity=5"],
+        "newcomers-strange": ["redis=1", "stranger=0"],
+        "strangers-obeyed": ["intruder=1000"],
+        "plain-accepted": ["sealed=1"],
+        "tag-ignored": ["sealed=1"],
+        "refusal-is-proof": ["nodes=2", "redis=0", "apart=1", "refusing=1000"],
+        "keys-folded": ["keyed=100"],
+        "outcomes-take-room": ["room=60", "load=400", "redis=1", "redis-down=1000"],
+        "steps-in-line": ["redis=1", "kept=5", "workflows=60", "queues=4", "settings=20", "load=400"],
+        "packed-by-bytes": ["step=2000"],
+        "repeat-accepted": ["errands=40"],
+        "taken-in-too-late": ["errands=40"],
+        "taken-in-twice": ["errands=40"],
+        "answer-not-awaited": ["errands=40"],
+        "signal-not-kept": ["errands=40"],
+        "pause-counted": ["errands=40"],
+        "woken-early": ["errands=40"],
+        "joined-early": ["errands=40"],
+        "undone-not-redone": ["errands=40"],
+        "words-unraised": ["errands=40"],
+        "keys-unbounded": ["keyroom=1000", "keyed=100"],
+        "history-left-behind": ["redis=1", "redis-empty=500", "crash=500"],
+        "types-ignored": ["rare=100"],
+        "own-tasks-first": ["workers=1", "load=1200", "long=1000", "brief=0", "queues=1", "intensity=5", "loss=0"],
+        "worker-not-heard": ["workers=4", "long=200", "slots=8", "load=80", "intensity=0", "loss=0", "succession=0"],
+        "worker-not-watched": ["workers=4", "crash=1000"],
+        "worker-once-again": ["workers=4", "once=60"],
+        "export-outruns-ledger": ["looks=20", "load=400", "intensity=5", "power-loss=0"],
+        "lists-miss-movers": ["looks=600", "latency=20000", "leave=1000", "intensity=160"],
+        "told-while-resting": [
+            "isolate=1000", "intensity=160", "looks=1000", "load=80", "long=100", "delayed=100", "apart=1", "nodes=3",
+        ],
+        "once-started-again": ["once=200", "long=100", "crash=1000", "intensity=160", "load=80"],
+        "retries-not-counted": ["failing=100"],
+        "interruption-counted-as-failure": [
+            "failing=200", "disk=12000", "latency=20000", "crash=1000", "intensity=400", "load=400",
+        ],
+        "beginnings-not-told": ["long=200", "load=80", "intensity=0", "loss=0"],
+        "permit-for-everybody": ["disk=200000", "pause=1000", "isolate=500", "slots=1", "intensity=160", "load=400"],
+        "bound-key-adopted": ["keyed=100", "isolate=1000", "intensity=160"],
+        "pause-ignored": ["queues=4", "settings=20", "load=80", "workers=4"],
+        "credit-not-used": ["queues=4", "settings=60", "load=400"],
+        "type-limit-ignored": ["queues=4", "settings=60", "long=100", "load=80"],
+        "backup-acks-before-disk": [
+            "sync=always", "disk=12000", "power-loss=1000", "blackout=1000", "intensity=160", "load=80",
+        ],
+        "counts-not-copied": ["redis=1", "kept=5", "crash=1000", "intensity=90", "load=80"],
+        "purge-not-written": ["wishes=60", "failing=200"],
+        "redis-before-commit": ["redis=1", "isolate=1000", "long=100", "intensity=160", "load=80"],
+        "unwritten-result-forgotten": ["redis=1", "redis-down=1000", "redis-full=1000", "intensity=160", "load=80"],
+        "needed-result-removed": ["inline=4", "redis=0", "seconds=120"],
+        "waiters-forgotten": ["looks=200", "long=100", "isolate=1000", "leave=500", "intensity=160"],
+        "forwarded-twice": ["room=8", "load=400", "latency=20000", "reset=1000", "isolate=500", "intensity=400"],
+        "unknown-though-some-are-silent": ["looks=200", "crash=1000", "intensity=160"],
+    ]
+
+    private struct State {
+        var next = 0
+        var found: SimulationReport?
+        var runs = 0
+    }
+
+    /// - Returns: whether each was found.
+    func run(_ bugs: [String]) -> Bool {
+        var survivors: [String] = []
+        for bug in bugs {
+            let began = Date()
+            let (found, runs) = searchForBug(bug)
+            let seconds = ReportFormatter.formatNumber(Date().timeIntervalSince(began))
+            if let found, let failure = found.failure {
+                ReportFormatter.printAndFlush(
+                    "\(ReportFormatter.pad(bug, 28)) found after \(ReportFormatter.pad("\(runs)", 4)) runs, \(seconds) s: seed \(found.seed), "
+                        + "\(failure.property): \(failure.detail.prefix(160))")
+            } else {
+                survivors.append(bug)
+                ReportFormatter.printAndFlush("\(ReportFormatter.pad(bug, 28)) SURVIVES \(runs) runs, \(seconds) s")
+            }
+        }
+        print(
+            survivors.isEmpty
+                ? "all \(bugs.count) planted bugs were found"
+                : "\(survivors.count) of \(bugs.count) planted bugs survive: \(survivors.joined(separator: ", "))")
+        return survivors.isEmpty
+    }
+
+    private func failsWithoutBug(_ request: SimulationRequest) -> Bool {
+        var request = request
+        request.bug = nil
+        return pool.run(request).failure != nil
+    }
+
+    private func searchForBug(_ bug: String) -> (SimulationReport?, Int) {
+        let state = Mutex(State())
+        let settings = (Self.settingsByBug[bug] ?? []) + settings
+        let seeds = seeds
+        let from = from
+        pool.runAll(
+            next: {
+                state.withLock { state in
+                    guard state.next < seeds, state.found == nil else { return nil }
+                    defer { state.next += 1 }
+                    var request = SimulationRequest(seed: from + UInt64(state.next), settings: settings)
+                    request.bug = bug
+                    return request
+                }
+            },
+            done: { request, report in
+                // What fails without the bug as well does not count.
+                let isFound = report.failure != nil && !failsWithoutBug(request)
+                state.withLock { state in
+                    state.runs += 1
+                    if isFound, state.found == nil { state.found = report }
+                }
+            })
+        return state.withLock { ($0.found, $0.runs) }
+    }
+}
