@@ -1,14 +1,14 @@
 public import ApusPrimitives
 
-/// Records *strangers*: nodes that send gossip to this node but belong to another cluster with the same name. An
+/// Records *foreign nodes*: nodes that send gossip to this node but belong to another cluster with the same name. An
 /// unrelated node may have the address of a dead member, and two clusters that merge lose the data of one. Every
 /// datagram therefore names the sender's cluster.
 ///
 /// | Sender | Receiver has a cluster | Receiver has no cluster |
 /// | --- | --- | --- |
 /// | same cluster, or neither has one | accepted | accepted |
-/// | another cluster | a stranger | accepted if the receiver contacted or knows the sender; the receiver joins that cluster |
-/// | no cluster | not a stranger, but may only join, unless it is known | accepted |
+/// | another cluster | foreign | accepted if the receiver contacted or knows the sender; the receiver joins that cluster |
+/// | no cluster | not foreign, but may only join, unless it is known | accepted |
 ///
 /// A node therefore joins only a cluster that it contacted itself: through its seeds or the nodes listed in Redis, and
 /// only the cluster that Redis names. If Redis names no cluster, the node waits 2 s before it bootstraps one, so that
@@ -24,9 +24,9 @@ public struct ForeignNodes: Hashable, Sendable {
         public var lastSeen: Instant
     }
 
-    /// The ones heard last, a few of them.
+    /// The most recently seen foreign nodes, at most `GossipLimits.foreignNodes`.
     public private(set) var recent: [Entry] = []
-    /// Datagrams.
+    /// The total number of datagrams received from foreign nodes.
     public private(set) var count: UInt64 = 0
 
     mutating func recordDatagram(_ name: NodeName, from address: Address, at now: Instant) {
@@ -38,7 +38,8 @@ public struct ForeignNodes: Hashable, Sendable {
 }
 
 extension GossipProtocol {
-    /// Whether the sender is to be heard. May make this node one of its cluster.
+    /// Returns whether to accept a message, based on the sender's cluster. If this node has no cluster yet, it may
+    /// adopt the sender's cluster.
     mutating func acceptSenderCluster(_ message: GossipMessage, from address: Address) -> Bool {
         if message.cluster == cluster { return true }
         let isKnown = table[message.sender]?.state.isLiving ?? false

@@ -1,17 +1,19 @@
 public import ApusPrimitives
 
-/// What is believed of one generation of a node.
+/// The state of one generation of a node, according to gossip.
 public enum MemberState: UInt8, Hashable, Sendable, CaseIterable {
-    /// Can transition to: suspect, dead, left.
+    /// The member is considered healthy. Can transition to `suspect`, `dead` or `left`.
     case alive
-    /// Did not answer. Can transition to: alive (by a higher incarnation of its own), dead, left.
+    /// The member failed to respond. Can transition to `dead` or `left`, or to `alive` if the member announces a higher
+    /// incarnation.
     case suspect
-    /// Gone without a word. Final for the generation, save that a belated farewell turns it into `left`.
+    /// The member disappeared without notice. Final for the generation, except that a late leave announcement changes
+    /// the state to `left`.
     case dead
-    /// Gone as announced. Final for the generation.
+    /// The member announced that it left. Final for the generation.
     case left
 
-    /// Counts as a member: it is probed and gossiped to.
+    /// Whether the node counts as a member, and so receives probes and gossip.
     public var isLiving: Bool {
         switch self {
         case .alive, .suspect: true
@@ -20,24 +22,26 @@ public enum MemberState: UInt8, Hashable, Sendable, CaseIterable {
     }
 }
 
-/// What one node knows of another (or of itself): a row of the member table, and the unit of a push-pull.
+/// A node's knowledge of one member, possibly itself. Records are the rows of the member table, and the content of a
+/// push-pull exchange.
 public struct MemberRecord: Hashable, Sendable {
     public var id: NodeID
     public var profile: MemberProfile
     public var state: MemberState
     public var incarnation: Incarnation
-    /// Since when it has been in `state`, as far as is known here.
+    /// The time at which the member entered `state`, as far as this node knows.
     public var since: Instant
-    /// As last told by itself.
+    /// The load that the member last reported.
     public var load: LoadDigest
-    /// The view that it said it had installed; 0: none, or nothing heard yet.
+    /// The number of the view that the member last reported as installed. 0 if it has no view or has not reported yet.
     public var viewNumber: UInt64
-    /// When `load` and `viewNumber` were told; nil: not yet.
+    /// The time at which `load` and `viewNumber` were reported. Nil if the member has not reported yet.
     public var reportedAt: Instant?
-    /// Its process has ended, as two members saw, or one where there was no other (rule R3): nothing that it could
-    /// still start needs to be waited for. Only of those who are not living, and then for good.
+    /// Whether two members observed the process's exit, or one if no other member remained. The fencing delay is then
+    /// unnecessary (rule R3). Set only for dead or left members, and never cleared.
     public var isExitProven: Bool
-    /// This node's own machine has told it that the process has ended: nobody else's word, and no firewall's. Not spread.
+    /// Whether this node's own machine confirmed the exit, so that no peer or firewall could have faked it. This flag
+    /// is not gossiped.
     public var hasLocalExitProof = false
 
     public init(

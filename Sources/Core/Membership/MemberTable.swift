@@ -1,16 +1,16 @@
 import ApusPrimitives
 
-/// The other members, one row per name, ascending: the living, and as tombstones the dead and the left.
+/// The other members, with one row per name, sorted by name. Dead and left members remain as tombstones.
 ///
-/// A row is large: what happens for every datagram finds its index and reads the fields in place.
+/// Rows are large, so code that runs for every datagram looks up an index and reads the fields in place.
 struct MemberTable: Hashable, Sendable {
     private(set) var rows: [MemberRecord] = []
-    /// Indices of the living, ascending.
+    /// The indices of the living members, in ascending order.
     private(set) var livingIndices: [Int] = []
 
     var livingCount: Int { livingIndices.count }
 
-    /// Where the row of `name` is, or would be.
+    /// Returns the index at which the row for `name` is, or would be inserted.
     private func insertionIndex(of name: NodeName) -> Int {
         var low = 0
         var high = rows.count
@@ -22,7 +22,7 @@ struct MemberTable: Hashable, Sendable {
     }
 
     func index(of name: NodeName) -> Int? {
-        // To tell names apart is cheaper than to order them.
+        // A linear search is faster for small tables, because testing names for equality is cheaper than ordering them.
         guard rows.count > 12 else { return rows.firstIndex { $0.id.name == name } }
         let position = insertionIndex(of: name)
         return position < rows.count && rows[position].id.name == name ? position : nil
@@ -30,7 +30,7 @@ struct MemberTable: Hashable, Sendable {
 
     subscript(name: NodeName) -> MemberRecord? { index(of: name).map { rows[$0] } }
 
-    /// That generation, if it is the one known.
+    /// Returns the member's record, or nil if the table has no row for exactly this generation.
     subscript(id: NodeID) -> MemberRecord? {
         guard let index = index(of: id.name), rows[index].id.generation == id.generation else { return nil }
         return rows[index]
@@ -38,7 +38,7 @@ struct MemberTable: Hashable, Sendable {
 
     var living: [MemberRecord] { livingIndices.map { rows[$0] } }
 
-    /// Inserts `record`, or replaces the row of its name.
+    /// Inserts `record`, or replaces the row that has the same name.
     mutating func insertOrReplace(_ record: MemberRecord) {
         let position = insertionIndex(of: record.id.name)
         if position < rows.count, rows[position].id.name == record.id.name {
@@ -52,7 +52,7 @@ struct MemberTable: Hashable, Sendable {
         if rows.count - livingCount > GossipLimits.tombstones { removeOldestTombstone() }
     }
 
-    /// What a member says of itself in passing. Whether it is news.
+    /// Stores the load and view number that a member reported. Returns whether either value changed.
     mutating func updateLoad(_ load: LoadDigest, viewNumber: UInt64, of index: Int, at instant: Instant) -> Bool {
         rows[index].reportedAt = instant
         guard rows[index].load != load || rows[index].viewNumber != viewNumber else { return false }

@@ -1,9 +1,10 @@
-/// The version of all that nodes store and say to each other: the journal, the file `view`, gossip and links.
+/// The format version of all data that nodes store or exchange: the journal, the `view` file, gossip and peer links.
 ///
-/// It moves only when bytes that an earlier version wrote, or reads, change. A new field does not change them: see
-/// `ByteWriter.field`. A test compares the bytes of each version with those that were recorded when it came.
+/// The version increases only when an encoding that an earlier release reads or writes changes. Adding a numbered field
+/// (`ByteWriter.writeField`) needs no new version. A test compares each version's encodings with recorded bytes.
 public enum Format {
-    /// Of Apus 1.0: fields without numbers. It is read in journals and in the file `view`, and never written.
+    /// The format of Apus 1.0, which has no numbered fields. Nodes read this format from journals and the `view` file,
+    /// but never write it.
     public static let first: UInt16 = 1
     public static let current: UInt16 = 2
 }

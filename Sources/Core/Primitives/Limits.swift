@@ -1,94 +1,100 @@
-/// Every bound of the system that is not a setting. Each has a test that meets it.
+/// The system's fixed limits, as opposed to configurable settings. Each limit has a test that reaches it.
 public enum Limits {
-    /// Names of nodes, queues and task types.
+    /// The maximum length of a node, queue or task type name.
     public static let nameBytes = 63
-    /// A numeric address, or a host name before it is resolved (RFC 1035).
+    /// The maximum length of a numeric address or an unresolved host name (RFC 1035).
     public static let hostBytes = 253
-    /// One task's payload.
+    /// The maximum size of a task's payload.
     public static let payloadBytes = 1 << 20
-    /// What a handler may return; a longer result fails the attempt.
+    /// The maximum size of a handler's result. A larger result fails the attempt.
     public static let resultBytes = 16 << 20
-    /// A result that a ledger holds itself; a larger one is detached.
+    /// The largest result that is stored in the ledger itself. Larger results are stored separately (detached).
     public static let inlineResultBytes = 64 << 10
-    /// Tasks that one task may wait for.
+    /// The maximum number of tasks that one task can depend on.
     public static let dependencies = 100
-    /// Steps of one workflow outside of groups, and steps of one request.
+    /// The maximum number of ungrouped steps in a workflow, and of steps in one request.
     public static let workflowTasks = 1000
-    /// Steps in all groups of one workflow.
+    /// The maximum number of steps in all groups of one workflow.
     public static let groupedSteps = 100_000
-    /// Groups of one workflow.
+    /// The maximum number of groups in one workflow.
     public static let workflowGroups = 32
-    /// A file that the cluster keeps: in base64 it fits a result.
+    /// The maximum size of a stored file, chosen so that its base64 encoding fits in a result.
     public static let fileBytes = 12_000_000
-    /// Message of a failed attempt; a longer one is cut.
+    /// The maximum length of a failed attempt's error message. Longer messages are truncated.
     public static let errorBytes = 4096
-    /// What the errors of dead letters are searched for.
+    /// The maximum length of the search text that filters dead letters by error.
     public static let errorFilterBytes = 256
-    /// What one is counted in: a jitter, a progress.
+    /// The fixed-point scale of jitter and progress values: 1000 represents 1.0.
     public static let thousandths: UInt64 = 1000
-    /// Tasks that a node may run at a time.
+    /// The allowed number of execution slots of a node.
     public static let slots = 1...1024
-    /// Tasks of one batch submission.
+    /// The maximum number of tasks in one batch submission.
     public static let batchTasks = 10_000
-    /// A request body: a full batch of ordinary tasks, or a payload of the greatest size escaped.
+    /// The maximum size of a request body: enough for a full batch of ordinary tasks, or for the largest payload after
+    /// escaping.
     public static let bodyBytes = 16 << 20
-    /// Keys and values of one task's metadata.
+    /// The maximum number of key-value pairs in a task's metadata.
     public static let metadataEntries = 16
     public static let metadataKeyBytes = 64
     public static let metadataValueBytes = 512
-    /// A task's fairness key.
+    /// The maximum length of a task's fairness key.
     public static let fairnessKeyBytes = 255
-    /// Nesting of a JSON document.
+    /// The maximum nesting depth of a JSON document.
     public static let jsonDepth = 128
-    /// Nesting of results, which handlers may build around what was accepted.
+    /// The maximum nesting depth of a result. Higher than `jsonDepth`, because handlers may wrap an accepted payload in
+    /// more levels.
     static let resultDepth = 4 * jsonDepth
-    /// Retries of one task.
+    /// The maximum number of retries of one task.
     public static let retries = 100
-    /// How long a handler may have a failed task rest (a day).
+    /// The longest retry delay that a handler can request (one day).
     public static let retryAfterMilliseconds: UInt32 = 86_400_000
-    /// One attempt, in seconds (a day).
+    /// The longest timeout of one attempt (one day).
     public static let timeoutSeconds = 86_400
-    /// `delay`, `run_at`, `expires_in`: how far ahead, in seconds (a year).
+    /// How far in the future `delay`, `run_at` and `expires_in` can be (one year).
     public static let horizonSeconds = 31_536_000
     public static let horizonMilliseconds = UInt64(horizonSeconds) * 1000
-    /// The last millisecond of the year 9999, since 1970: the last time that can be shown.
+    /// The latest time that can be displayed: the end of the year 9999, in milliseconds since 1970.
     public static let lastMillisecond: Int64 = Timestamp.last.milliseconds
-    /// A long poll, in seconds.
+    /// The maximum duration of a long poll.
     public static let waitSeconds = 60
-    /// A page of a listing.
+    /// The maximum number of tasks in one page of a listing.
     public static let pageTasks = 1000
-    /// A frame on a link between nodes.
+    /// The maximum size of a frame on a link between nodes.
     public static let frameBytes = 8 << 20
-    /// A hello on a link: the longest names take 300.
+    /// The maximum size of a link's hello message. A hello with the longest names takes 300 bytes.
     public static let helloBytes = 1024
-    /// Bytes that wait to be written to one peer, or to be taken from all of them.
+    /// The maximum bytes queued for sending to one peer, and the maximum unprocessed bytes received from all peers.
     public static let linkQueueBytes = 64 << 20
-    /// Requests to one peer that have no answer yet.
+    /// The maximum number of outstanding requests to one peer.
     public static let requestsInFlight = 65_536
-    /// No request to a peer waits longer, and the peer forgets it then: twice the longest poll of a client.
+    /// The longest wait for a peer's response, after which the peer also discards the request. Twice the longest client
+    /// poll.
     public static let requestTimeout = Duration.seconds(120)
-    /// Connections from other nodes.
+    /// The maximum number of inbound connections from other nodes.
     public static let inboundLinks = 1024
-    /// Those of them from nodes that this one does not link itself: from strangers, and from who has just begun to join.
+    /// The maximum number of inbound connections from nodes to which this node has no link of its own: foreign nodes,
+    /// and nodes that have just started to join.
     public static let unknownPeerLinks = 64
-    /// One frame of a stranger.
+    /// The maximum size of a frame from an unknown peer.
     public static let unknownPeerFrameBytes = 64 << 10
-    /// A gossip datagram: below the usual path MTU, with room for a seal.
+    /// The maximum size of a gossip datagram, including encryption overhead. Below the usual path MTU.
     public static let datagramBytes = 1400
-    /// Voters of a view.
+    /// The maximum number of voters in a view.
     public static let voters = 7
-    /// Members of a view.
+    /// The maximum number of members in a view.
     public static let members = 256
-    /// Copies of a task that a cluster may be set to.
+    /// The highest replica count that a cluster can be configured with.
     public static let copies = 5
-    /// Replicas of one ledger that a view lists: a draining one and its successor may both be there for a while.
+    /// The maximum number of replicas that a view lists for one ledger. Higher than `copies`, because a draining
+    /// replica and its replacement are both listed for a while.
     public static let replicas = 8
-    /// Ledgers of a view.
+    /// The maximum number of ledgers in a view.
     public static let ledgers = 1024
-    /// How far a forced view's number lies above that of any other side, at least: there are fewer views between two failures.
+    /// The minimum amount by which a forced view's number exceeds the view number of any other partition. Fewer views
+    /// than this are decided between two failures.
     public static let minimumForcedLead: UInt64 = 500_000
-    /// Losses of ledgers that a view remembers.
+    /// The number of lost ledgers that a view records.
     public static let lostLedgers = 16
-    /// Key shards of a cluster.
+    /// The number of key shards in a cluster.
     public static let keyShards = 256
 }

@@ -1,5 +1,6 @@
-/// What this program calls itself.
+/// The release version of this build of Apus.
 public enum Release {
-    /// Semantic versioning: what is written against a version works with all later ones of the same first number.
+    /// The semantic version. Code written against one version works with all later versions that have the same major
+    /// number.
     public static let version = "1.3.0"
 }

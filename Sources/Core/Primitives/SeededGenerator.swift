@@ -1,7 +1,8 @@
-/// xoshiro256** (Blackman and Vigna, 2018), seeded through SplitMix64: the random numbers of machines.
+/// A deterministic random number generator for state machines: xoshiro256** (Blackman and Vigna, 2018), seeded through
+/// SplitMix64.
 ///
-/// Every machine stores its own, so that the same seed and the same events give the same effects. Production seeds it
-/// from the system's entropy; it is not a source of secrets.
+/// Each state machine has its own generator, so the same seed and events produce the same effects. Production code
+/// seeds it from system entropy. The generator is not cryptographically secure.
 public struct SeededGenerator: RandomNumberGenerator, Sendable {
     private var a, b, c, d: UInt64
 
@@ -33,6 +34,6 @@ public struct SeededGenerator: RandomNumberGenerator, Sendable {
         return result
     }
 
-    /// A generator whose stream is independent of what is drawn from this one later.
+    /// Returns a new generator whose output is independent of this generator's later output.
     public mutating func fork() -> SeededGenerator { SeededGenerator(seed: next()) }
 }

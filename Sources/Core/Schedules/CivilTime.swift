@@ -23,12 +23,12 @@ enum CivilTime {
         return (year, month, dayOfYear - (153 * shiftedMonth + 2) / 5 + 1)
     }
 
-    /// 0 is Sunday.
+    /// Returns the weekday of a day since 1970, where 0 is Sunday.
     static func weekday(ofDay number: Int64) -> Int64 { modulo(number + 4, 7) }
 
     static func day(ofSecond second: Int64) -> Int64 { (second - modulo(second, daySeconds)) / daySeconds }
 
-    /// Never negative.
+    /// Returns the remainder of a floored division, which is never negative.
     static func modulo(_ value: Int64, _ divisor: Int64) -> Int64 {
         let remainder = value % divisor
         return remainder < 0 ? remainder + divisor : remainder

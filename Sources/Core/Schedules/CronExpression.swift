@@ -1,25 +1,26 @@
 import ApusPrimitives
 
-/// Why a cron expression, or a time zone, is none. A sentence that names the field.
+/// The reason why a cron expression or a time zone is invalid, as a sentence that names the field.
 public struct ScheduleError: Error, Hashable, Sendable, CustomStringConvertible {
     public let description: String
 
     public init(_ description: String) { self.description = description }
 }
 
-/// Times of the wall clock, as crontab(5) writes them: minute, hour, day of the month, month, day of the week; with a sixth
-/// field the first one is the second.
+/// A cron expression in crontab(5) syntax: minute, hour, day of month, month and day of week. If there are six fields,
+/// the first is the second.
 ///
-/// A field is a list, separated by commas, of `*`, numbers, ranges `a-b`, each perhaps with a step `/n` (`a/n` goes on to
-/// the greatest value). Months and weekdays may be named by their first three letters; Sunday is 0 and 7; `?` is `*`.
-/// `@yearly`, `@annually`, `@monthly`, `@weekly`, `@daily`, `@midnight` and `@hourly` stand for what they say.
+/// A field is a comma-separated list of `*`, numbers and ranges `a-b`, each with an optional step `/n`. The form `a/n`
+/// continues to the field's maximum. Months and weekdays can be given by their first three letters, Sunday is 0 or 7,
+/// and `?` equals `*`. The shortcuts `@yearly`, `@annually`, `@monthly`, `@weekly`, `@daily`, `@midnight` and `@hourly`
+/// are supported.
 ///
-/// A day fits if the day of the month and the weekday fit; but if both are restricted, which is to say that neither field
-/// begins with `*`, either is enough. That is the rule of Vixie cron.
+/// As in Vixie cron, a day must match both the day of month and the weekday, unless both fields are restricted (neither
+/// starts with `*`). In that case, matching either field is enough.
 public struct CronExpression: Hashable, Sendable {
-    /// As it was written.
+    /// The expression as the user wrote it.
     public let text: String
-    /// The hour or the minute begins with `*`: it counts time rather than naming it. See `CronTimes`.
+    /// Whether the hour or minute field starts with `*`, which changes how clock changes are handled. See `CronTimes`.
     let hasWildcardTime: Bool
     private let seconds: CronField
     private let minutes: CronField
@@ -29,7 +30,7 @@ public struct CronExpression: Hashable, Sendable {
     private let weekdays: CronField
     private let isEitherDayEnough: Bool
 
-    /// Also refuses what can never come to pass, such as a 30th of February.
+    /// Parses a cron expression. Also rejects an expression that never matches, such as February 30.
     public init(_ text: String) throws(ScheduleError) {
         guard text.utf8.count <= Limits.cronBytes else {
             throw ScheduleError("a cron expression must be at most \(Limits.cronBytes) bytes")
@@ -76,7 +77,8 @@ public struct CronExpression: Hashable, Sendable {
         "@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@hourly": "0 * * * *",
     ]
 
-    /// The first local time that fits, in seconds since 1970-01-01 of the same wall clock, in `local ..< limit`.
+    /// Returns the first matching local time in `local..<limit`. All times are seconds since 1970-01-01 on the local
+    /// wall clock.
     func firstMatch(from local: Int64, before limit: Int64) -> Int64? {
         var day = CivilTime.day(ofSecond: local)
         var second = Int(local - day * CivilTime.daySeconds)
@@ -116,7 +118,7 @@ public struct CronExpression: Hashable, Sendable {
     }
 }
 
-/// The values of one field.
+/// The values that one cron field matches, as a bit set.
 private struct CronField: Hashable, Sendable {
     enum Field: String {
         case second, minute, hour, day, month, weekday
@@ -144,7 +146,7 @@ private struct CronField: Hashable, Sendable {
 
     init(_ text: String, _ field: Field) throws(ScheduleError) {
         for item in text.split(separator: ",", omittingEmptySubsequences: false) { try addItem(item, of: field, text) }
-        // Sunday has two numbers.
+        // Sunday is both 0 and 7, and is stored as 0.
         if field == .weekday, raw & 0b1000_0000 != 0 { raw = raw & 0b0111_1111 | 1 }
     }
 
@@ -195,7 +197,7 @@ private struct CronField: Hashable, Sendable {
         return value
     }
 
-    /// Digits and nothing else: `Int` would take a sign.
+    /// Parses a number that consists only of digits. `Int.init` alone would also accept a sign.
     private static func parseDigits(_ text: Substring) -> Int? {
         guard (1...4).contains(text.utf8.count), text.utf8.allSatisfy({ (0x30...0x39).contains($0) }) else {
             return nil
@@ -209,7 +211,7 @@ private struct CronField: Hashable, Sendable {
 
     func contains(_ value: Int64) -> Bool { raw & 1 << UInt64(value) != 0 }
 
-    /// Never called on an empty field: the parser makes none.
+    /// The lowest matching value. The parser never produces an empty field.
     var lowest: Int { raw.trailingZeroBitCount }
 
     func firstValue(from value: Int) -> Int? {
@@ -219,7 +221,7 @@ private struct CronField: Hashable, Sendable {
 }
 
 extension Limits {
-    /// What does not come to pass in so many days never does: a 29th of February that is some weekday comes every 28 years,
-    /// or after 40 years when a century's leap year is missing.
+    /// The number of days to search before concluding that an expression never matches. February 29 falls on a given
+    /// weekday every 28 years, or after 40 years if a century skips its leap year.
     static let cronHorizonDays: Int64 = 41 * 366
 }

@@ -1,15 +1,15 @@
 public import ApusPrimitives
 
-/// When a cron expression fires in a time zone.
+/// Computes the firing times of a cron expression in a time zone.
 ///
-/// Where the clock is put forward or back, what people who know Vixie cron (and systemd, for times that are skipped) expect:
+/// Clock changes are handled as in Vixie cron (and as in systemd for skipped times):
 ///
-/// - An expression that *names* its hour and minute fires once for every local time that it names. One that is skipped
-///   fires at the moment at which the clock is put forward; of one that is repeated, only the first fires.
-/// - An expression whose hour or minute begins with `*` *counts* time: it fires whenever the clock shows a time that fits.
-///   What is skipped does not fire, what is repeated fires twice.
+/// - An expression with a *fixed* hour and minute fires once for each matching local time. A skipped time fires at the
+///   moment when the clock moves forward. A repeated time fires only at its first occurrence.
+/// - An expression whose hour or minute starts with `*` fires whenever the clock shows a matching time. Skipped times
+///   do not fire, and repeated times fire twice.
 ///
-/// So `30 2 * * *` fires every day, and `*/10 * * * *` every ten minutes, on all days.
+/// Thus `30 2 * * *` fires once a day, and `*/10 * * * *` every ten minutes, even on days with a clock change.
 public struct CronTimes: Hashable, Sendable {
     public let expression: CronExpression
     public let zone: TimeZoneRules
@@ -19,13 +19,14 @@ public struct CronTimes: Hashable, Sendable {
         self.zone = zone
     }
 
-    /// The first time after `time`; nil: it does not come to pass any more, as far as the time zone is known.
+    /// Returns the first firing time after `time`, or nil if there is none according to the known time zone rules.
     public func next(after time: Timestamp) -> Timestamp? {
         let second = (time.milliseconds - CivilTime.modulo(time.milliseconds, 1000)) / 1000
         return next(from: second + 1).map { Timestamp(milliseconds: $0 * 1000) }
     }
 
-    /// In seconds since 1970. Goes through the spans of time in which the clock is not changed, one after the other.
+    /// Returns the first firing time at or after `start`, in seconds since 1970. Searches each span with a constant UTC
+    /// offset in turn.
     private func next(from start: Int64) -> Int64? {
         let horizon = start + Limits.cronHorizonDays * CivilTime.daySeconds
         var from = start
@@ -36,11 +37,11 @@ public struct CronTimes: Hashable, Sendable {
             if !expression.hasWildcardTime, let change = span.start {
                 let before = change + span.previousOffset
                 let after = change + span.offset
-                // What was skipped fires now.
+                // A matching time that the clock skipped fires at the moment of the change.
                 if from == change, before < after, expression.firstMatch(from: before, before: after) != nil {
                     return from
                 }
-                // What is repeated has fired.
+                // Local times that the clock repeats have already fired.
                 if after < before { local = max(local, before) }
             }
             if let found = expression.firstMatch(from: local, before: end + span.offset) { return found - span.offset }

@@ -1,16 +1,17 @@
 import ApusPrimitives
 
-/// The rule for the future at the end of a TZif file: a `TZ` string of POSIX, such as `CET-1CEST,M3.5.0,M10.5.0/3`.
+/// Parses the POSIX `TZ` string at the end of a TZif file, such as `CET-1CEST,M3.5.0,M10.5.0/3`, which defines future
+/// clock changes.
 struct PosixTimeZone {
     private enum Day {
-        /// 1...365, without the 29th of February.
+        /// A day of the year from 1 to 365, not counting February 29.
         case julian(Int64)
-        /// 0...365, with it.
+        /// A day of the year from 0 to 365, counting February 29.
         case ofYear(Int64)
-        /// Weekday `weekday` (0 is Sunday) for the `week`th time in the month; the fifth is the last.
+        /// The `week`th occurrence of a weekday (0 is Sunday) in the month. Week 5 means the last occurrence.
         case weekday(Int64, week: Int64, month: Int64)
 
-        /// In days since 1970.
+        /// Returns this day of `year`, in days since 1970.
         func daysSinceEpoch(in year: Int64) -> Int64 {
             let first = CivilTime.daysSinceEpoch(year: year, month: 1, day: 1)
             switch self {
@@ -34,13 +35,14 @@ struct PosixTimeZone {
 
     init(_ text: [UInt8]) { self.text = text }
 
-    /// When the clocks are changed by the rule after `last`, the last change that the file itself names.
+    /// Returns the clock changes that the rule defines after `last`, the time of the file's last explicit change.
     mutating func changes(after last: Int64?) throws(ScheduleError) -> [TimeZoneRules.Change] {
         guard !text.isEmpty else { return [] }
         try skipZoneName()
         let standard = -(try parseTime())
         guard position < text.count else {
-            // The file's own last change has led there already, unless it has none.
+            // The zone has no daylight saving time. The file's last explicit change, if any, has already set this
+            // offset.
             return last.map { [TimeZoneRules.Change(at: $0 + 1, offset: standard)] } ?? []
         }
         try skipZoneName()
@@ -94,7 +96,7 @@ struct PosixTimeZone {
         return (day, accept("/") ? try parseTime() : 7200)
     }
 
-    /// `[+-]hh[:mm[:ss]]`, in seconds.
+    /// Parses `[+-]hh[:mm[:ss]]`, and returns the value in seconds.
     private mutating func parseTime() throws(ScheduleError) -> Int64 {
         let isNegative = accept("-")
         if !isNegative { _ = accept("+") }

@@ -1,11 +1,11 @@
 public import ApusPrimitives
 
-/// How far a home looks back.
+/// Limits how far back a schedule's home node searches for missed firings.
 extension ScheduleTiming {
-    /// Where a look begins that is to consider what comes after `last`.
+    /// Returns the time after which to search for firings that follow `last`.
     ///
-    /// - Not more than `Limits.scheduleMemory` before `now`.
-    /// - If all missed firings are made up for: not before the last `Limits.caughtUpFirings` of them.
+    /// - The result is at most `Limits.catchUpWindow` before `now`.
+    /// - With the catch-up policy `all`, at most `Limits.caughtUpFirings` firings follow the result.
     func catchUpStart(after last: Timestamp, at now: Timestamp, catchUp: CatchUpPolicy) -> Timestamp {
         let earliest = max(last, Timestamp(milliseconds: now.milliseconds - Limits.catchUpWindow))
         let isLate = now.milliseconds - earliest.milliseconds > Limits.scheduleGrace
@@ -15,7 +15,7 @@ extension ScheduleTiming {
         if case .interval(let milliseconds, _) = self {
             return Timestamp(milliseconds: now.milliseconds - milliseconds * Int64(Limits.caughtUpFirings))
         }
-        // Cron expressions know no part of a second.
+        // The binary search can stop at one second, which is the resolution of cron expressions.
         var (low, high) = (earliest.milliseconds, now.milliseconds)
         while high - low > 1000 {
             let middle = low + (high - low) / 2
@@ -39,8 +39,8 @@ extension ScheduleTiming {
 }
 
 extension Limits {
-    /// Milliseconds: what was missed longer ago is left out.
+    /// The maximum age of a missed firing that can be caught up, in milliseconds.
     public static let catchUpWindow: Int64 = 7 * 86_400_000
-    /// Missed firings of one schedule that are made up for: the last ones.
+    /// The maximum number of missed firings that one schedule catches up. The most recent firings are chosen.
     public static let caughtUpFirings = 100
 }

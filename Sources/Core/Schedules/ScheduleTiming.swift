@@ -1,12 +1,12 @@
 public import ApusPrimitives
 
-/// When a schedule fires.
+/// The firing times of a schedule, given by a cron expression or a fixed interval.
 public enum ScheduleTiming: Hashable, Sendable {
     case cron(CronTimes)
-    /// Every so many milliseconds, counted from a moment: `Limits.scheduleInterval` at least.
+    /// A fixed interval of at least `Limits.scheduleInterval`, counted from a start time.
     case interval(milliseconds: Int64, from: Timestamp)
 
-    /// The first firing after `time`; nil: there is none any more.
+    /// Returns the first firing after `time`, or nil if there are no more firings.
     public func next(after time: Timestamp) -> Timestamp? {
         switch self {
         case .cron(let times): return times.next(after: time)
@@ -18,8 +18,8 @@ public enum ScheduleTiming: Hashable, Sendable {
         }
     }
 
-    /// The last firing in `(earliest, latest]`. What comes next after a time only grows with the time, so it is found by
-    /// halving: however long nobody has looked, that takes some 40 steps.
+    /// Returns the last firing in `(earliest, latest]`. `next(after:)` is monotonic, so a binary search finds the
+    /// firing in about 40 steps for any range.
     func lastFiring(after earliest: Timestamp, upTo latest: Timestamp) -> Timestamp? {
         func nextFiringInRange(after time: Int64) -> Timestamp? {
             next(after: Timestamp(milliseconds: time)).flatMap { $0 <= latest ? $0 : nil }
@@ -40,7 +40,7 @@ public enum ScheduleTiming: Hashable, Sendable {
 }
 
 extension ScheduleTiming {
-    /// The last firings in `(earliest, latest]`, ascending: at most `Limits.recentFirings`.
+    /// Returns the last `Limits.recentFirings` firings in `(earliest, latest]`, in ascending order.
     func recentFirings(after earliest: Timestamp, upTo latest: Timestamp) -> [Timestamp] {
         var found: [Timestamp] = []
         var end = latest
@@ -52,16 +52,16 @@ extension ScheduleTiming {
     }
 }
 
-/// What is to be done about a schedule now.
+/// The firings of one schedule that are due now.
 public struct DueFirings: Hashable, Sendable {
-    /// Ascending; at most `Limits.firingsAtOnce`.
+    /// The due times in ascending order, at most `Limits.firingsAtOnce`.
     public var times: [Timestamp]
-    /// Everything up to here is decided: the next look begins after it.
+    /// The time up to which the schedule has been evaluated. The next evaluation starts after this time.
     public var evaluatedUpTo: Timestamp
 
     /// - Parameters:
-    ///   - last: what the look before has `considered`, or when the schedule was made.
-    ///   - now: not before `last`, or nothing is due.
+    ///   - last: The `evaluatedUpTo` of the previous evaluation, or the time at which the schedule was created.
+    ///   - now: The current time. No firing is due unless `now` is after `last`.
     public init(_ timing: ScheduleTiming, after last: Timestamp, at now: Timestamp, catchUp: CatchUpPolicy) {
         times = []
         evaluatedUpTo = last
@@ -84,16 +84,16 @@ public struct DueFirings: Hashable, Sendable {
         }
     }
 
-    /// What was due up to here is late.
+    /// Returns the time at or before which a due firing counts as missed.
     static func lateCutoff(at now: Timestamp) -> Timestamp {
         Timestamp(milliseconds: now.milliseconds - Limits.scheduleGrace - 1)
     }
 
-    /// How many milliseconds after its time a firing starts: 0...jitter, always the same for the same firing at every node,
-    /// and as if at random between firings and between schedules.
+    /// Returns the delay of a firing in milliseconds, from 0 to `jitter`. Every node computes the same delay for a
+    /// firing, but the delays of different firings and schedules appear random.
     public static func jitter(of time: Timestamp, schedule: String, version: UInt64, upTo jitter: UInt64) -> UInt64 {
         guard jitter > 0 else { return 0 }
-        // FNV-1a over what names the firing, then mixed.
+        // Seeds the generator from the FNV-1a hash of the schedule name, the version and the firing time.
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
         for byte in schedule.utf8 { hash = (hash ^ UInt64(byte)) &* 0x100_0000_01B3 }
         var generator = SeededGenerator(
@@ -103,8 +103,8 @@ public struct DueFirings: Hashable, Sendable {
 }
 
 extension Limits {
-    /// Milliseconds by which a firing may be late and still is in time.
+    /// How late a firing can be without counting as missed, in milliseconds.
     public static let scheduleGrace: Int64 = 60_000
-    /// Firings of one schedule that one look makes; the others are left to the next.
+    /// The maximum number of firings of one schedule per evaluation. Further firings wait for the next evaluation.
     public static let firingsAtOnce = 100
 }

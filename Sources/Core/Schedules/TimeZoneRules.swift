@@ -1,30 +1,30 @@
 import ApusPrimitives
 
-/// How far the clocks of a place are from UTC, and when that changes: the content of a file of the IANA time zone database
-/// (TZif, RFC 8536), as every system has them.
+/// A time zone's UTC offsets and their changes, read from a file of the system's IANA time zone database (TZif, RFC
+/// 8536).
 ///
-/// The rule for the future that stands at the end of such a file is written out up to the year `Limits.zoneYear`; from then
-/// on nothing changes any more.
+/// The rule for future changes at the end of the file is expanded up to the year `Limits.zoneYear`. After that year,
+/// the offset stays constant.
 public struct TimeZoneRules: Hashable, Sendable {
     public let name: String
     private let initialOffset: Int64
     private let changes: [Change]
 
     struct Change: Hashable, Sendable {
-        /// Seconds since 1970, in UTC.
+        /// The time of the change, in seconds since 1970 UTC.
         var at: Int64
-        /// From then on: seconds that the clocks are ahead of UTC.
+        /// The offset after the change, in seconds ahead of UTC.
         var offset: Int64
     }
 
-    /// A time in which the clocks are not changed.
+    /// A period with a constant UTC offset.
     struct Span {
-        /// Nil: it has no beginning.
+        /// The start in seconds since 1970. Nil if the span precedes all changes.
         var start: Int64?
-        /// Nil: it has no end.
+        /// The end in seconds since 1970. Nil if the span follows all changes.
         var end: Int64?
         var offset: Int64
-        /// Before its beginning.
+        /// The UTC offset before the span started.
         var previousOffset: Int64
     }
 
@@ -34,14 +34,14 @@ public struct TimeZoneRules: Hashable, Sendable {
         self.name = name
         self.initialOffset = initialOffset
         var offset = initialOffset
-        // Only the offset matters here, and it does not always change.
+        // Drops transitions that do not change the offset, since only the offset matters here.
         self.changes = changes.filter { change in
             defer { offset = change.offset }
             return change.offset != offset
         }
     }
 
-    /// Of the content of a TZif file.
+    /// Parses the content of a TZif file.
     public init(name: String, file bytes: [UInt8]) throws(ScheduleError) {
         let content: (initialOffset: Int64, changes: [Change])
         do throws(ScheduleError) {
@@ -66,7 +66,8 @@ public struct TimeZoneRules: Hashable, Sendable {
             previousOffset: low > 1 ? changes[low - 2].offset : initialOffset)
     }
 
-    /// Whether `name` can be the name of a zone: nothing that would lead out of the folder of zones.
+    /// Returns whether `name` is a well-formed zone name, which cannot escape the time zone directory when used as a
+    /// path.
     public static func isValid(_ name: String) -> Bool {
         (1...Limits.nameBytes).contains(name.utf8.count)
             && name.split(separator: "/", omittingEmptySubsequences: false).allSatisfy { part in
@@ -79,7 +80,7 @@ public struct TimeZoneRules: Hashable, Sendable {
     }
 }
 
-/// Reads a TZif file. It may be damaged, or none: every length is looked at before it is believed.
+/// Parses a TZif file. The file may be corrupt or of another type, so every length is validated before use.
 private struct TimeZoneReader {
     private let bytes: [UInt8]
     private var position = 0
@@ -95,7 +96,7 @@ private struct TimeZoneReader {
         var header = try readHeader()
         var width = 4
         if header.version >= UInt8(ascii: "2") {
-            // The first block is for readers of 32 bits, and may be empty.
+            // Skips the first data block, which exists for 32-bit readers and may be empty.
             let types = header.typeCount * 6 + header.letterCount
             try skip(header.timeCount * 5 + types + header.leapCount * 8 + header.standardCount + header.utcCount)
             header = try readHeader()
@@ -121,7 +122,7 @@ private struct TimeZoneReader {
         guard times.last ?? 0 <= Limits.zoneTimes.upperBound else {
             throw ScheduleError("the file has a transition after the year 9999")
         }
-        // Some files begin with the beginning of the universe.
+        // Clamps the times, because some files start with a transition at the Big Bang.
         times = times.map { max($0, Limits.zoneTimes.lowerBound) }
         guard offsets.allSatisfy({ abs($0) <= 26 * 3600 }) else { throw ScheduleError("a UTC offset is out of range") }
         var changes = zip(times, kinds).map { TimeZoneRules.Change(at: $0, offset: offsets[$1]) }
@@ -157,7 +158,7 @@ private struct TimeZoneReader {
         position += count
     }
 
-    /// Big-endian, with a sign.
+    /// Reads a signed big-endian integer of `width` bytes.
     private mutating func readInteger(_ width: Int) throws(ScheduleError) -> Int64 {
         guard bytes.count - position >= width else { throw ScheduleError("the file is truncated") }
         var value: UInt64 = 0
@@ -176,8 +177,8 @@ private struct TimeZoneReader {
 }
 
 extension Limits {
-    /// Up to here it is known when clocks will be changed.
+    /// The last year for which clock changes are computed.
     static let zoneYear: Int64 = 2120
-    /// Seconds since 1970 in the years 1 to 9999.
+    /// The range of the years 1 to 9999, in seconds since 1970.
     static let zoneTimes = -62_135_596_800...Timestamp.last.milliseconds / 1000
 }

@@ -1,25 +1,25 @@
 public import ApusPrimitives
 
-/// What the home of schedules has to consider, and when: for each schedule that is at home here, up to where its times are
-/// decided, and when to look again.
+/// Tracks the schedules whose home is this node: up to which time each schedule's firings are decided, and when to
+/// evaluate the schedule next.
 ///
-/// - One that is new here, because it was made or changed, or since its home has just come here, is looked at at once: from the
-///   last time on that is known to be decided, or from `since`, but not from farther back than a home looks (`LookingBack`). A
-///   time in the future was decided by a clock that was wrong: nothing is known to have been missed then.
-/// - Its times are decided one after the other. One that cannot be decided now stops the others of its schedule, and is tried
-///   again after `Limits.firingRetry`; which times there are is then asked anew, so what has become too late meanwhile is
-///   treated as the catch-up policy says.
-/// - What comes too late by that policy is missed: it is remembered, and told once (`takeMissed`).
-/// - A schedule that is paused, or whose times this node cannot tell, is not looked at. The pause is a version of its own, which
-///   begins when it ends: what would have come while it lasted is not missed.
+/// - A schedule that was created, changed or just moved to this node is evaluated immediately. Evaluation starts at the
+///   last firing known to be decided, or at `since`, but no earlier than the catch-up window allows (`catchUpStart`). A
+///   decided time in the future came from a wrong clock, so no firing is then considered missed.
+/// - A schedule's firings are decided in order. A firing that cannot be decided blocks the later ones, and is retried
+///   after `Limits.firingRetryDelay`. The retry recomputes the due times, so the catch-up policy applies to firings
+///   that have become late.
+/// - A firing that is too late for the catch-up policy is recorded as missed, and reported once (`takeMissed`).
+/// - A schedule is not evaluated if it is paused, or if this node cannot compute its times. Resuming creates a new
+///   version that starts at that moment, so firings during the pause do not count as missed.
 public struct Timetable: Sendable {
-    /// A schedule, as a view has it.
+    /// A schedule as the view defines it.
     public struct Plan: Hashable, Sendable {
         public var name: String
         public var version: UInt64
-        /// The term in which its home is served: in another one nothing is known of it any more.
+        /// The term of the schedule's home ledger. A change of term discards this node's state for the schedule.
         public var term: UInt64
-        /// Nothing before this time fires.
+        /// The time before which the schedule never fires.
         public var since: Timestamp
         public var catchUp: CatchUpPolicy
         public var isPaused: Bool
@@ -36,50 +36,50 @@ public struct Timetable: Sendable {
         }
     }
 
-    /// Something to be decided now.
+    /// A firing that is due and must be decided now.
     public struct Due: Hashable, Sendable {
         public var name: String
         public var version: UInt64
         public var time: Timestamp
     }
 
-    /// What is known of a schedule here.
+    /// The status of a schedule on this node.
     public struct State: Hashable, Sendable {
         public var name: String
         public var version: UInt64
-        /// The newest last: at most `Limits.recentFirings`.
+        /// The most recent firings, newest last. At most `Limits.recentFirings`.
         public var recent: [FiringRecord]
-        /// Why its next firing is late, or there is none.
+        /// The reason why the next firing is late or cannot be computed. Nil if there is no problem.
         public var problem: String?
     }
 
-    /// Firings that nobody will make up for.
+    /// Firings of one schedule that were missed and will not be caught up.
     public struct Missed: Hashable, Sendable {
         public var name: String
-        /// Ascending: the last of them, at most `Limits.recentFirings`.
+        /// The most recent missed times in ascending order, at most `Limits.recentFirings`.
         public var times: [Timestamp]
-        /// What was in the way when it was tried last; nil: nobody was there to try.
+        /// The error of the last attempt to fire. Nil if no node was available to try.
         public var reason: String?
     }
 
     private struct Row: Sendable {
         let plan: Plan
-        /// Nil: not known here.
+        /// The schedule's firing times. Nil if this node cannot compute them.
         let timing: ScheduleTiming?
-        /// Everything up to here is decided.
+        /// The time up to which all firings are decided.
         var evaluatedUpTo: Timestamp
-        /// Nil: there is nothing to come.
+        /// The time of the next evaluation. Nil if no evaluation is scheduled.
         var evaluateAt: Timestamp?
-        /// What the last look has found and is not decided yet.
+        /// The due times from the last evaluation that are not decided yet.
         var pending: ArraySlice<Timestamp> = []
-        /// Up to here nothing else has to be decided.
+        /// The time up to which the last evaluation searched. `pending` holds all undecided firings until then.
         var horizon: Timestamp
         var recent: [FiringRecord] = []
         var problem: String?
-        /// The newest last. None of these times is decided again, even if the clock was ahead and they come only now: the keys of
-        /// their tasks are free by then.
+        /// The decided firing times, newest last. These times never fire again, even if the clock was ahead and reaches
+        /// them a second time. The keys of their tasks would have expired by then, and could not prevent duplicates.
         var decided: [DecidedRange] = []
-        /// Why the last of `recent` was missed.
+        /// The reason why the last firing in `recent` was missed.
         var missReason: String?
 
         mutating func appendRecent(_ firing: FiringRecord) {
@@ -88,25 +88,25 @@ public struct Timetable: Sendable {
         }
     }
 
-    /// From one time to another, with all that the schedule has in between.
+    /// A range of consecutive firing times that are all decided.
     private struct DecidedRange: Sendable {
         let from: Timestamp
         var to: Timestamp
     }
 
-    /// Ascending by name.
+    /// One row per schedule, sorted by name.
     private var rows: [Row] = []
     private var missed: [Missed] = []
 
     public init() {}
 
-    /// When to look next.
+    /// The earliest time at which a schedule must be evaluated. Nil if no evaluation is scheduled.
     public var nextEvaluation: Timestamp? { rows.lazy.compactMap(\.evaluateAt).min() }
 
-    /// The schedules that are at home here, ascending by name.
+    /// Replaces the set of schedules whose home is this node. `plans` must be sorted by name.
     ///
-    /// - Parameter look: asked of those that are new here: when they fire, and up to when that is decided; nil: nothing is
-    ///   known to be.
+    /// - Parameter resolve: Called for each new or changed schedule. Returns the schedule's timing, and the last time
+    ///   known to be decided, if any.
     public mutating func install(
         _ plans: [Plan], at now: Timestamp,
         _ resolve: (Plan) throws(ScheduleError) -> (timing: ScheduleTiming, decided: Timestamp?)
@@ -128,7 +128,8 @@ public struct Timetable: Sendable {
         }
     }
 
-    /// What to decide next. To be followed by `decided` or `failed`, until there is nothing more.
+    /// Returns the next due firing, or nil if none is due. The caller must call `markDecided` or `scheduleRetry` before
+    /// calling this method again.
     public mutating func nextDue(at now: Timestamp) -> Due? {
         for index in rows.indices {
             rewindIfClockWentBack(index, to: now)
@@ -142,8 +143,8 @@ public struct Timetable: Sendable {
         return nil
     }
 
-    /// A clock that was ahead has decided about times that are yet to come: they are decided again when they come. Those that
-    /// fired have their tasks, and get no others.
+    /// Rewinds a schedule that was evaluated while the clock was ahead, so that those times are evaluated again when
+    /// they arrive. Times that already fired do not create a second task.
     private mutating func rewindIfClockWentBack(_ index: Int, to now: Timestamp) {
         let latest = max(rows[index].plan.since, now)
         guard rows[index].evaluateAt != nil,
@@ -165,7 +166,7 @@ public struct Timetable: Sendable {
         case .none:
             recordMissed(
                 index, timing.recentFirings(after: start, upTo: DueFirings.lateCutoff(at: now)).filter(isUndecided))
-        // The last one stands for all.
+        // The last missed firing runs in place of all missed firings.
         case .one: break
         case .all:
             recordMissed(index, timing.recentFirings(after: rows[index].evaluatedUpTo, upTo: start).filter(isUndecided))
@@ -177,20 +178,20 @@ public struct Timetable: Sendable {
 
     private mutating func recordMissed(_ index: Int, _ times: [Timestamp]) {
         guard let last = times.last else { return }
-        // They are not looked at again, whatever becomes of the next one.
+        // Missed times are never evaluated again, even if the next firing fails.
         rows[index].evaluatedUpTo = max(rows[index].evaluatedUpTo, last)
         for time in times { rows[index].appendRecent(FiringRecord(time: time, outcome: .missed)) }
         rows[index].missReason = rows[index].problem
         missed.append(Missed(name: rows[index].plan.name, times: times, reason: rows[index].problem))
     }
 
-    /// What was found to be missed since this was asked last.
+    /// Removes and returns the firings that were found to be missed since the last call.
     public mutating func takeMissed() -> [Missed] {
         defer { missed = [] }
         return missed
     }
 
-    /// The schedules at home here that have missed their last firing, ascending by name.
+    /// The schedules on this node whose most recent firing was missed, sorted by name.
     public var late: [Missed] {
         rows.compactMap { row in
             guard let last = row.recent.last, last.isMissed else { return nil }
@@ -198,14 +199,14 @@ public struct Timetable: Sendable {
         }
     }
 
-    /// Everything that the last look has found is decided.
+    /// Completes an evaluation whose firings are all decided, and schedules the next evaluation.
     private mutating func scheduleNextEvaluation(_ index: Int, _ timing: ScheduleTiming) {
         rows[index].evaluatedUpTo = max(rows[index].evaluatedUpTo, rows[index].horizon)
         rows[index].problem = nil
         rows[index].evaluateAt = timing.next(after: rows[index].evaluatedUpTo)
     }
 
-    /// It is decided, though perhaps not committed yet.
+    /// Records that a firing is decided, although the decision may not be committed yet.
     public mutating func markDecided(_ due: Due) {
         guard let index = index(of: due), rows[index].pending.first == due.time else { return }
         rows[index].pending.removeFirst()
@@ -224,7 +225,7 @@ public struct Timetable: Sendable {
         }
     }
 
-    /// It cannot be decided now.
+    /// Records that a firing cannot be decided now, and schedules another evaluation.
     public mutating func scheduleRetry(_ due: Due, _ problem: String, at now: Timestamp) {
         guard let index = index(of: due) else { return }
         rows[index].pending = []
@@ -232,7 +233,7 @@ public struct Timetable: Sendable {
         rows[index].evaluateAt = Timestamp(milliseconds: now.milliseconds + Limits.firingRetryDelay)
     }
 
-    /// What became of it is committed.
+    /// Adds a firing's committed outcome to the schedule's recent firings.
     public mutating func recordFiring(_ firing: FiringRecord, for due: Due) {
         guard let index = index(of: due) else { return }
         rows[index].appendRecent(firing)
@@ -248,7 +249,7 @@ public struct Timetable: Sendable {
         return isMatch ? low : nil
     }
 
-    /// Of one schedule, or of all that are at home here.
+    /// Returns the state of the named schedule, or of all schedules on this node if `name` is nil.
     public func states(of name: String?) -> [State] {
         rows.filter { name == nil || $0.plan.name == name }.map {
             State(name: $0.plan.name, version: $0.plan.version, recent: $0.recent, problem: $0.problem)
@@ -257,8 +258,9 @@ public struct Timetable: Sendable {
 }
 
 extension Limits {
-    /// Milliseconds after which a firing is tried again that could not be decided.
+    /// The delay before a firing that could not be decided is retried, in milliseconds.
     public static let firingRetryDelay: Int64 = 250
-    /// Each time that a clock jumps, or a node is busy for longer than a firing may be late, begins another one.
+    /// The number of decided ranges kept per schedule. A new range starts whenever the clock jumps, or the node is busy
+    /// for longer than `scheduleGrace`.
     fileprivate static let decidedRanges = 8
 }

@@ -1,8 +1,8 @@
 import ApusPrimitives
 
 extension View {
-    /// A hash of the whole content (FNV-1a, 64 bits), the same on every machine and in every version that knows the
-    /// same fields. Nodes that show the same number and digest agree on the view.
+    /// A 64-bit FNV-1a hash of the view's content, identical on every machine and in every release that knows the same
+    /// fields. Nodes with the same view number and digest agree on the view.
     public var digest: UInt64 {
         var hash = StableHash()
         hash.mix(number)
@@ -49,7 +49,7 @@ extension View {
     }
 }
 
-/// FNV-1a over 64 bits (Fowler, Noll, Vo). Every value is preceded by its length where it has one.
+/// A 64-bit FNV-1a (Fowler, Noll, Vo) hasher. Variable-length values are prefixed with their length.
 private struct StableHash {
     private(set) var value: UInt64 = 0xCBF2_9CE4_8422_2325
 
@@ -83,7 +83,7 @@ private struct StableHash {
             hash.mix(subscription.task)
         }
         mix(settings.schedules) { $0.mix($1) }
-        // Without any it is the digest of versions that do not know them.
+        // Skips newer settings when they are empty, so that the digest matches that of releases without those settings.
         if !settings.types.isEmpty { mix(settings.types) { $0.mix($1) } }
         if !settings.apps.isEmpty { mix(settings.apps) { $0.mix($1) } }
         if settings.usesTokens {
@@ -132,7 +132,7 @@ private struct StableHash {
             hash.mix(type.defaults)
         }
         mix(app.queues) { hash, queue in
-            // As a queue with these settings and no others.
+            // Hashes the declaration as a queue that has only the declared settings.
             var settings = QueueSettings(name: queue.name)
             for field in queue.fields { settings.set(field) }
             hash.mix(settings)

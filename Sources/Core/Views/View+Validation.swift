@@ -1,10 +1,10 @@
 import ApusPrimitives
 
-/// Why a view is refused.
+/// The reason why a view is rejected.
 public enum ViewError: Error, Hashable, Sendable, CustomStringConvertible {
-    /// It breaks an invariant of `View`.
+    /// The view violates an invariant of `View`.
     case malformed(String)
-    /// It cannot follow the view that it claims to follow.
+    /// The view is not a legal successor of the previous view.
     case illegalChange(String)
 
     public var description: String {
@@ -16,7 +16,7 @@ public enum ViewError: Error, Hashable, Sendable, CustomStringConvertible {
 }
 
 extension View {
-    /// Throws unless the invariants hold. For every view that comes from a peer or from a disk.
+    /// Throws if the view violates an invariant. Call this for every view that is read from a peer or from disk.
     public func validate() throws(ViewError) {
         func require(_ holds: Bool, _ what: @autoclosure () -> String) throws(ViewError) {
             guard holds else { throw .malformed(what()) }
@@ -82,12 +82,14 @@ extension View {
         try require(losses.count <= Limits.lostLedgers, "too many lost task partitions (\(losses.count))")
     }
 
-    /// Throws unless this view may be proposed after `previous`: the rules that safety rests on, for any proposer.
+    /// Throws if this view is not a legal successor of `previous`. Safety depends on these rules, so they apply to
+    /// every proposer:
     ///
-    /// A ledger's term never falls, and rises when its primary changes or was restarted; a takeover lists only replicas
-    /// that `previous` listed; numbers of ledgers are never used again. A founder changes only where another one had taken over, and
-    /// to the new primary. In a forced view every term rises by the jump
-    /// of the view's number, and the numbers of new ledgers leave a gap.
+    /// - A ledger's term never decreases, and increases when its primary changes or restarts.
+    /// - A failover lists only replicas that `previous` listed.
+    /// - Ledger IDs are never reused.
+    /// - A ledger's founder changes only after the ledger has failed over to another node, and only to the new primary.
+    /// - In a forced view, every term increases by the same jump as the view number, and new ledger IDs leave a gap.
     public func validate(after previous: View) throws(ViewError) {
         func require(_ holds: Bool, _ what: @autoclosure () -> String) throws(ViewError) {
             guard holds else { throw .illegalChange(what()) }

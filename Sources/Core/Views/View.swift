@@ -4,8 +4,8 @@ public import ApusPrimitives
 public struct Member: Hashable, Sendable {
     public var id: NodeID
     public var profile: MemberProfile
-    /// It gives away what it has and will leave. A generation that drains never ceases to, so what one proposer has heard all
-    /// later ones know, even those that gossip has not reached yet.
+    /// Whether the member is handing over its work in order to leave. A generation never stops draining, so the view
+    /// records the flag for later proposers that gossip has not reached yet.
     public var isDraining: Bool
 
     public init(id: NodeID, profile: MemberProfile, isDraining: Bool = false) {
@@ -14,21 +14,21 @@ public struct Member: Hashable, Sendable {
         self.isDraining = isDraining
     }
 
-    /// As a replica of ledgers.
+    /// The member's identity as a ledger replica.
     public var replica: StoreHolder { StoreHolder(name: id.name, store: profile.store) }
-    /// As a voter.
+    /// The member's identity as a voter.
     public var voter: StoreHolder { StoreHolder(name: id.name, store: profile.disk) }
 }
 
-/// Who decides about one ledger, and who holds copies of it.
+/// The primary and the backup replicas of one ledger.
 public struct LedgerAssignment: Hashable, Sendable {
     public var id: LedgerID
-    /// Rises with every change of the primary, and when a primary comes back from a restart.
+    /// The ledger's term, which increases whenever the primary changes or restarts.
     public var term: Term
     public var primary: StoreHolder
-    /// Ascending by name, without the primary.
+    /// The replicas other than the primary, sorted by name.
     public var backups: [StoreHolder]
-    /// For whom the ledger was made. Once that node's store has left the view, the ledger only drains.
+    /// The member for which the ledger was created. Once that member's store has left the view, the ledger only drains.
     public var founder: StoreHolder
 
     public init(id: LedgerID, term: Term, primary: StoreHolder, backups: [StoreHolder], founder: StoreHolder) {
@@ -39,17 +39,17 @@ public struct LedgerAssignment: Hashable, Sendable {
         self.founder = founder
     }
 
-    /// Everybody whose copy counts.
+    /// The primary, followed by the backup replicas.
     public var replicas: [StoreHolder] { [primary] + backups }
     public func isHeld(by node: NodeName) -> Bool { primary.name == node || backups.contains { $0.name == node } }
 }
 
-/// A ledger that a view gave up: every store that held a copy is known to be lost.
+/// A ledger that a view removed because all of its replicas are known to be lost.
 public struct LedgerLoss: Hashable, Sendable {
     public var ledger: LedgerID
-    /// Who was its last primary.
+    /// The ledger's last primary.
     public var primary: NodeName
-    /// The view that removed it.
+    /// The number of the view that removed the ledger.
     public var view: UInt64
 
     public init(ledger: LedgerID, primary: NodeName, view: UInt64) {
@@ -59,18 +59,23 @@ public struct LedgerLoss: Hashable, Sendable {
     }
 }
 
-/// A view: the one truth about who is a member, who votes, who owns and who backs up (rule R1).
+/// The numbered cluster configuration. Only a view defines the members, the voters, and each ledger's primary and
+/// backup replicas (rule R1).
 ///
-/// View n + 1 is chosen by single-decree Paxos among the voters of view n, so every number has one content. Nothing
-/// that must be unique is computed from anything else: gossip only suspects. A forced view (`ForcedViews.swift`)
-/// follows n without a majority, under a number far above.
+/// The voters of view n choose view n + 1 by single-decree Paxos, so each number identifies exactly one view. Every
+/// decision that must be unique derives from the view, while gossip only reports suspected failures. A forced view
+/// (`ForcedViews.swift`) follows view n without a majority, and has a much higher number.
 ///
-/// Invariants (`validate`): members, voters and backups ascend by name; a name stands once in each; there are 1 to
-/// `Limits.voters` voters, each a member with that disk; a mark of the tie-breaker stands only where there are two;
-/// exits ascend and are no members; ledger numbers ascend from 1 and are below `nextLedger`; there are
-/// `Limits.keyShards` shards, each of a listed ledger (or all are of ledger 0 while there is no ledger); moves ascend by
-/// shard, each to another listed ledger. Replicas need
-/// not be members: a ledger whose copies are all away stays listed, and is unavailable.
+/// `validate` checks these invariants:
+/// - Members, voters and backup replicas are sorted by name, without duplicate names.
+/// - There are 1 to `Limits.voters` voters, and each voter is a member with the same disk.
+/// - A tiebreak marker is present only if there are two voters.
+/// - Exits are sorted, and are not members.
+/// - Ledger IDs are sorted, at least 1, and below `nextLedger`.
+/// - There are `Limits.keyShards` shards. Each belongs to a listed ledger, or to ledger 0 if there are no ledgers.
+/// - Moves are sorted by shard, and each targets a listed ledger other than the shard's current ledger.
+///
+/// Replicas need not be members. A ledger whose replicas are all down stays listed, but is unavailable.
 public struct View: Hashable, Sendable {
     public var number: UInt64
     public var cluster: ClusterID
@@ -78,23 +83,25 @@ public struct View: Hashable, Sendable {
     public var voters: [StoreHolder]
     public var ledgers: [LedgerAssignment]
     public var nextLedger: LedgerID
-    /// Which ledger each key shard belongs to.
+    /// The ledger of each key shard, indexed by shard.
     public var shards: [LedgerID]
-    /// Shards that are to move: only from here, and only when their ledger's primary says that it is ready (`ShardPlan`).
+    /// The planned shard moves. A shard moves only if it is listed here, and only after its ledger's primary reports
+    /// that the handover is complete (`ShardPlan`).
     public var moves: [ShardMove]
     public var settings: ClusterSettings
-    /// The most recent losses, oldest first: at most `Limits.lostLedgers`.
+    /// The most recently lost ledgers, oldest first. At most `Limits.lostLedgers`.
     public var losses: [LedgerLoss]
-    /// Members of the view before that are no members of this one, and whose process is proven to be gone: nothing that
-    /// they could still start needs to be waited for (rule R3). They never cause a view; ascending.
+    /// The sorted members of the previous view that this view removed and whose exit is proven, so that no fencing
+    /// delay applies to them (rule R3). A change of this list alone never causes a new view.
     public var exits: [NodeID]
-    /// With two voters: the mark in the registry that makes claims about the next view count (`TieBreaker`). Nil: no
-    /// claim counts, only proof.
+    /// The registry marker that validates tiebreak claims for the next view in a two-voter cluster (`TieBreaker`). If
+    /// nil, a voter can continue alone only with an exit proof.
     public var tieMarker: UInt64?
-    /// The tasks of the ledgers that were deleted, so that the sums of the cluster do not fall.
+    /// The task counts of deleted ledgers, kept so that the cluster's totals never decrease.
     public var retired = Retired()
 
-    /// No part of what is agreed on: views that differ only here are equal. A node of an earlier version leaves it out.
+    /// Task counts that are not subject to consensus. Views that differ only in these counts are equal, because earlier
+    /// releases omit them.
     public struct Retired: Hashable, Sendable {
         public var counts = TaskCounts()
 
@@ -124,7 +131,7 @@ public struct View: Hashable, Sendable {
 
     public func member(_ name: NodeName) -> Member? { members.first { $0.id.name == name } }
     public func member(_ id: NodeID) -> Member? { members.first { $0.id == id } }
-    /// The ledger whose primary decides about a key.
+    /// Returns the ledger whose primary makes the decisions about the shard's keys.
     public func home(of shard: KeyShard) -> LedgerAssignment? { ledger(shards[Int(shard.rawValue)]) }
     public func shards(of ledger: LedgerID) -> Set<KeyShard> {
         Set(shards.indices.lazy.filter { shards[$0] == ledger }.map { KeyShard(rawValue: UInt8($0)) })
@@ -134,11 +141,12 @@ public struct View: Hashable, Sendable {
     }
     public func ledger(_ id: LedgerID) -> LedgerAssignment? { ledgers.first { $0.id == id } }
 
-    /// Whether the primary is a member and still has the store that it was listed with: else the tasks answer 503.
+    /// Returns whether the ledger's primary is a member and still has its listed store. If not, requests for the
+    /// ledger's tasks get a 503 response.
     public func isAvailable(_ ledger: LedgerAssignment) -> Bool {
         member(ledger.primary.name)?.replica == ledger.primary
     }
 
-    /// More than half of the voters.
+    /// The number of voters that form a majority.
     public var majority: Int { voters.count / 2 + 1 }
 }

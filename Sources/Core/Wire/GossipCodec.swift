@@ -1,24 +1,25 @@
 public import ApusMembership
 import ApusPrimitives
 
-/// Why a datagram is refused.
+/// The reason why a gossip datagram is rejected.
 public enum GossipDecodingError: Error, Equatable, Sendable {
-    /// Longer than `Limits.datagramBytes`.
+    /// The datagram is longer than `Limits.datagramBytes`.
     case tooLong(Int)
-    /// It does not begin as a gossip datagram does.
+    /// The datagram does not start with the gossip magic number.
     case notGossip
-    /// A version that this build does not speak.
+    /// The datagram has a format version that this build does not support.
     case version(UInt8)
-    /// From a cluster of another name.
+    /// The datagram comes from a cluster with another name.
     case otherCluster
     case malformed(WireError)
 }
 
-/// Gossip datagrams: `AG`, the version, the hash of the cluster's name; then sender, load, view number, body, rumors.
+/// Encodes and decodes gossip datagrams. A datagram consists of the magic number `AG`, the format version, the hash of
+/// the cluster name, the sender, its load, its view number, the body and the rumors.
 ///
-/// The hash keeps clusters apart that share a network by mistake, and the id of the cluster (a field at the end) those that have
-/// one name as well; neither is a protection. The seal that a cluster with a
-/// key puts around the datagram is, and `GossipMessage.budget` leaves the room for it.
+/// The name hash separates clusters that accidentally share a network, and the cluster ID (a trailing field) separates
+/// clusters that also share a name. Neither provides security. A cluster with a key encrypts each datagram, and
+/// `GossipMessage.maximumBytes` reserves space for that overhead.
 public struct GossipCodec: Sendable {
     public static let version = UInt8(Format.current)
     static let magic: UInt16 = 0x4147
@@ -26,7 +27,7 @@ public struct GossipCodec: Sendable {
     private let clusterHash: UInt32
 
     public init(cluster: String) {
-        // FNV-1a of 32 bits.
+        // Computes the 32-bit FNV-1a hash.
         clusterHash = cluster.utf8.reduce(0x811C_9DC5) { ($0 ^ UInt32($1)) &* 0x0100_0193 }
     }
 
@@ -58,7 +59,7 @@ public struct GossipCodec: Sendable {
         } catch {
             throw .malformed(error)
         }
-        // In this order: the version of another cluster is no news.
+        // Checks the cluster first, because the version of another cluster is irrelevant.
         guard header.cluster == clusterHash else { throw .otherCluster }
         guard header.version == Self.version else { throw .version(header.version) }
         do throws(WireError) {
@@ -81,7 +82,7 @@ public struct GossipCodec: Sendable {
     }
 }
 
-/// Each kind has a number of its own for good: nodes of different builds meet during an upgrade.
+/// The wire tags of message bodies. The numbers never change, because different releases communicate during an upgrade.
 private enum BodyTag {
     static let ping: UInt8 = 1
     static let pingRequest: UInt8 = 2
@@ -146,7 +147,7 @@ extension ByteWriter {
         }
     }
 
-    /// A row of a push-pull; its instants travel as ages.
+    /// Writes one record of a push-pull exchange. Instants are encoded as ages.
     public mutating func writeMemberRecord(_ record: MemberRecord) {
         writeNodeID(record.id)
         writeMemberProfile(record.profile)

@@ -12,7 +12,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case offer = 3
     /// Owner to thief: tasks to run.
     case grant = 4
-    /// Owner to executor: asks whether grants arrived. The executor rejects the missing ones from then on.
+    /// Owner to executor: checks whether grants arrived. The executor rejects the missing ones from then on.
     case holds = 5
     /// Any node to the owner: reads a task, or waits for its outcome.
     case lookup = 6
@@ -28,7 +28,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case positions = 11
     /// Member to member: exchanges the full gossip state.
     case pushPull = 12
-    /// Member to voters: requests the permit to start tasks (R3).
+    /// Member to voters: requests the permit that a node needs to start tasks (rule R3).
     case permit = 13
     /// Any node to the owner: reads a task's history and the reason why it is waiting.
     case inspect = 14
@@ -40,11 +40,11 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case keyed = 17
     /// Old home to new home: the keys of shards that are moving.
     case ship = 18
-    /// Any node to each primary: the part of a backup that follows a cursor.
+    /// Any node to each primary: reads the part of a backup file that follows a cursor.
     case export = 81
-    /// Any node to each primary: asks which tasks of a backup the ledger knows.
+    /// Any node to each primary: checks which tasks of a backup file the ledger knows.
     case recognize = 82
-    /// Any node to a primary: restores entries of a backup.
+    /// Any node to a primary: restores entries of a backup file.
     case restore = 83
     /// Any node to all: reads groups of similar dead letters.
     case groups = 19
@@ -52,7 +52,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case order = 20
     /// Any node to all: cancels all unfinished tasks that match a filter.
     case cancelAll = 21
-    /// Any node to the owner: asks whether the dependencies of other tasks have finished.
+    /// Any node to the owner: checks whether the dependencies of other tasks have finished.
     case parents = 24
     /// Any node to the owner: reads a workflow and its tasks.
     case workflow = 25
@@ -60,7 +60,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case extend = 26
     /// Any node to the owner: reads the step counts and blocking tasks of up to 100 workflows.
     case workflowProgress = 77
-    /// Any node to the owner: asks which steps a workflow's groups already contain.
+    /// Any node to the owner: checks which steps a workflow's groups already contain.
     case groupedSteps = 85
     /// Any node to the owner: reads a page of the outcomes of a group.
     case pagedParents = 86
@@ -72,7 +72,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case keep = 48
     /// Any node to a node that stores a large result: reads one part.
     case read = 49
-    /// Node that stores large results to their owner: asks which ones may be deleted.
+    /// Node that stores large results to their owner: checks which results may be deleted.
     case needed = 50
     /// Owner to a node that stores a large result: verifies that replica.
     case scrub = 51
@@ -82,7 +82,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case acquireLeases = 54
     /// A worker's node to an owner: reports the outcomes of the worker's attempts.
     case finish = 55
-    /// Executor to owner: reports progress and a checkpoint. The response may tell the attempt to stop.
+    /// Executor to owner: reports progress and a checkpoint. The response may stop the attempt.
     case note = 59
     /// Any node to all: reads live statistics, several times a second while a client is watching.
     case liveStats = 62

@@ -1,8 +1,9 @@
 public import ApusPrimitives
 
-/// A line of the register: how a task has ended. It has no payload and no result, and an empty text stands for none.
+/// The archive's record of how a task finished, without payload or result. An empty string means that the field is
+/// absent.
 public struct ArchiveEntry: Hashable, Sendable {
-    /// Orders the register, and is the cursor of its pages.
+    /// The sort key of the archive, which is also its pagination cursor.
     public struct Key: Hashable, Comparable, Sendable, CustomStringConvertible {
         public var finishedAt: Timestamp
         public var id: TaskID
@@ -35,9 +36,9 @@ public struct ArchiveEntry: Hashable, Sendable {
     }
 
     public var key: Key
-    /// The raw value of its status.
+    /// The raw value of the task's final status.
     public var status: UInt8
-    /// A manual retry begins a new run.
+    /// The run number, which a manual retry increases.
     public var run: UInt32 = 1
     public var startedAt: Timestamp?
     public var workflow: TaskID?
@@ -49,7 +50,7 @@ public struct ArchiveEntry: Hashable, Sendable {
     public var submittedBy = ""
     public var errorType = ""
     public var cause = ""
-    /// `Limits.metadataEntries` at most.
+    /// The task's metadata, at most `Limits.metadataEntries` labels.
     public var metadata: [Label] = []
 
     public init(_ key: Key, status: UInt8, taskType: String, queue: String) {
@@ -59,7 +60,7 @@ public struct ArchiveEntry: Hashable, Sendable {
         self.queue = queue
     }
 
-    /// Texts between `queue` and the metadata.
+    /// The number of string fields that are encoded between `queue` and the metadata.
     static let trailingTextFields = 6
 }
 
@@ -74,7 +75,7 @@ extension ArchiveEntry.Key: Packable {
     }
 }
 
-// `LineFilter` reads the same layout.
+// `ArchiveFilter` reads this layout directly, so the two must change together.
 extension ArchiveEntry: Packable {
     public func pack(into packer: inout Packer) {
         packer.writeSection { packer in
@@ -121,11 +122,11 @@ extension ArchiveEntry: Packable {
     }
 }
 
-/// Lines that do not hold any more: their tasks were run again, or purged.
+/// Tombstones for archive entries that are obsolete because their tasks were retried or purged.
 public struct HiddenRuns: Hashable, Sendable {
     public struct Entry: Hashable, Sendable {
         public var id: TaskID
-        /// This run and all before it; `.max` for a purge.
+        /// The highest hidden run. All earlier runs are hidden too. `.max` for a purged task.
         public var run: UInt32
 
         public init(_ id: TaskID, upTo run: UInt32 = .max) {

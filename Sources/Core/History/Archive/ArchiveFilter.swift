@@ -1,15 +1,15 @@
 import ApusPrimitives
 
-/// Compares a query with the bytes of a line, since to make a value of each would take many times as long.
+/// Matches a query directly against encoded archive entries, which is many times faster than decoding each entry.
 struct ArchiveFilter {
     private let statuses: UInt64
     private let taskType: [UInt8]?
     private let queue: [UInt8]?
     private let labels: [(key: [UInt8], value: [UInt8])]
-    /// In lower case; empty: every line has it.
+    /// The lowercased search text. Empty text matches every entry.
     private let text: [UInt8]
     private let isASCII: Bool
-    /// The ids that begin with the text; nil: none does.
+    /// The range of task IDs that start with the search text. Nil if the text cannot be an ID prefix.
     private let ids: ClosedRange<TaskID>?
     /// Set if the text could be a short ID, which is the last 8 hexadecimal digits of an ID.
     private let shortID: UInt32?
@@ -32,9 +32,11 @@ struct ArchiveFilter {
         ids?.contains(id) == true || UInt32(truncatingIfNeeded: id.low) == shortID
     }
 
+    /// Returns whether an encoded entry matches the query.
+    ///
     /// - Parameters:
-    ///   - line: stands behind the key of the line.
-    ///   - file: the bytes of `line`.
+    ///   - entry: An unpacker positioned just after the entry's key.
+    ///   - file: The buffer that `entry` reads from.
     func matchesEntry(_ entry: inout Unpacker, id: TaskID, in file: UnsafeBufferPointer<UInt8>) throws(UnpackError)
         -> Bool
     {

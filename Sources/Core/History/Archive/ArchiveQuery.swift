@@ -1,17 +1,17 @@
 public import ApusPrimitives
 
-/// Which lines of the register are wanted.
+/// A search of the archive of finished tasks.
 public struct ArchiveQuery: Hashable, Sendable {
     /// A case-insensitive substring of any text field, or a prefix or the last 8 digits of the task's or workflow's ID.
     public var text: String?
-    /// A bit for the raw value of each status; 0: all.
+    /// The statuses to match, with one bit per raw value. 0 matches all statuses.
     public var statuses: UInt64 = 0
     public var taskType: String?
     public var queue: String?
     public var labels: [ArchiveEntry.Label] = []
-    /// 1...`Limits.pageTasks`
+    /// The page size: 1...`Limits.pageTasks`.
     public var limit: Int
-    /// Only lines before this one.
+    /// The pagination cursor. Only entries with a lower key match.
     public var before: ArchiveEntry.Key?
 
     public init(text: String? = nil, limit: Int = 50) {
@@ -40,23 +40,26 @@ extension ArchiveQuery: Packable {
         queue = try unpacker.readOptional { try $0.readString() }
         labels = try unpacker.readArray { ArchiveEntry.Label(key: try $0.readString(), value: try $0.readString()) }
         before = try unpacker.readOptional { try ArchiveEntry.Key(from: &$0) }
-        // A filter of a later version must not be skipped: everything would fit it.
+        // Rejects unknown trailing filters from a later release. Ignoring a filter would return entries that do not
+        // match.
         guard unpacker.isAtEnd, labels.count <= Limits.metadataEntries else { throw UnpackError() }
     }
 }
 
-/// The newest lines that fit a query: of one node, or of all.
+/// A page of the newest archive entries that match a query, from one node or from the whole cluster.
 public struct ArchivePage: Hashable, Sendable {
-    /// The newest first.
+    /// The matching entries, newest first.
     public var tasks: [ArchiveEntry] = []
-    /// All that fits from this key on is in the page; nil: there is nothing before it.
+    /// The cursor for the next page. This page contains all matches at or above this key. Nil if there are no older
+    /// entries.
     public var next: ArchiveEntry.Key?
-    /// When the oldest line ended; nil: there is none.
+    /// The finish time of the oldest archived task. Nil if the archive is empty.
     public var knownSince: Timestamp?
 
     public init() {}
 
-    /// A page has only what all nodes have searched, and each line once.
+    /// Merges the pages of several nodes. Keeps only the key range that all nodes have searched, and removes
+    /// duplicates.
     public init(merging pages: [ArchivePage], limit: Int) {
         let horizon = pages.compactMap(\.next).max()
         next = horizon
@@ -65,7 +68,7 @@ public struct ArchivePage: Hashable, Sendable {
         sortAndTruncate(to: limit)
     }
 
-    /// Sorts, and keeps the newest line of each task.
+    /// Sorts the entries newest first, keeps the newest entry of each task, and truncates the page to `limit` entries.
     mutating func sortAndTruncate(to limit: Int) {
         var seen: Set<TaskID> = []
         tasks = tasks.sorted { ($0.key, $0.run) > ($1.key, $1.run) }.filter { seen.insert($0.key.id).inserted }

@@ -1,14 +1,14 @@
 public import ApusPrimitives
 
-/// Reads the register of one node, beside its writer. Calls block.
+/// Searches one node's task archive, concurrently with its writer. All methods block.
 ///
-/// Lines lie only about in the order of their ends, since they come from several owners. So a search reads whole segments, the
-/// newest first, until no other one can have a line of the page.
+/// Entries come from several owners, so they are only roughly ordered by finish time. A search therefore reads whole
+/// segments, newest first, until no remaining segment can contain an entry for the page.
 public struct ArchiveSearch: Sendable {
     private let directory: any HistoryDirectory
     private let budget: Int
 
-    /// - Parameter budget: bytes after which a page ends, full or not.
+    /// - Parameter budget: The number of bytes to read before a page ends, even if the page is not full.
     public init(in directory: any HistoryDirectory, budget: Int = Limits.searchedBytes) {
         self.directory = directory
         self.budget = budget
@@ -28,7 +28,7 @@ public struct ArchiveSearch: Sendable {
             if let end = segment.span?.upperBound {
                 if let next = page.next, end < next.finishedAt { break }
                 let horizon = ArchiveEntry.Key(finishedAt: end + .milliseconds(1))
-                // Only where the next page begins earlier than this one.
+                // Stops only if the cursor moves backward, so that pagination always makes progress.
                 if read >= budget, horizon.finishedAt < before {
                     page.next = horizon
                     page.tasks.removeAll { $0.key < horizon }
@@ -61,13 +61,14 @@ public struct ArchiveSearch: Sendable {
         return page
     }
 
-    /// Those of these runs that are hidden here.
+    /// Returns the entries of `runs` that this node's archive hides.
     public func hiddenRuns(among runs: HiddenRuns) throws -> HiddenRuns {
         let hidden = try hiddenRuns(in: try ArchiveSegment.listSegments(in: directory))
         return HiddenRuns(runs.entries.filter { entry in hidden[entry.id].map { entry.run <= $0 } ?? false })
     }
 
-    /// The writer may have closed the segment since it was listed.
+    /// Reads a segment's entries file. Retries under the new file name if the writer closed the segment after it was
+    /// listed.
     private func readEntriesFile(of segment: ArchiveSegment) throws -> [UInt8] {
         if let file = try directory.read(segment.entriesFile, from: 0, count: Limits.segmentFileBytes) { return file }
         guard let closed = try ArchiveSegment.listSegments(in: directory).first(where: { $0.number == segment.number })
@@ -81,7 +82,7 @@ public struct ArchiveSearch: Sendable {
             let file = try directory.read(segment.hiddenFile, from: 0, count: Limits.segmentFileBytes) ?? []
             for block in Blocks.validBodyRanges(in: file) {
                 var unpacker = Unpacker(file, in: block)
-                // Dropped: other nodes hide the same lines.
+                // Dropped: other nodes hold the same tombstones.
                 for entry in (try? HiddenRuns(from: &unpacker))?.entries ?? [] {
                     runs[entry.id] = max(runs[entry.id] ?? 0, entry.run)
                 }
@@ -92,8 +93,8 @@ public struct ArchiveSearch: Sendable {
 }
 
 extension Limits {
-    /// Of the register, for one page at one node.
+    /// The number of archive bytes that one node reads for one page before it stops searching.
     public static let searchedBytes = 64 << 20
-    /// The lines of one page of one node.
+    /// The maximum size of the entries in one node's page.
     public static let archivePageBytes = 2 << 20
 }

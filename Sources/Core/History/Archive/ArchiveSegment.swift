@@ -1,12 +1,13 @@
 import ApusPrimitives
 
-/// A part of the register: the file `7.ended` with lines, and `7.hidden` with what was hidden while that was written.
+/// One segment of the task archive: a file such as `7.ended` with the entries, and `7.hidden` with the tombstones that
+/// were written in the same period.
 ///
-/// A full one is renamed to `7.FIRST.LAST.ended`, with the times of its lines, so that a search knows what to read.
-/// What hides a line is in its segment or in a later one, and so is kept as long as the line.
+/// A full segment is renamed to `7.FIRST.LAST.ended`, with the range of its finish times, so that a search can skip it.
+/// A tombstone is in the same segment as its entry or in a later segment, and so is kept at least as long as the entry.
 struct ArchiveSegment {
     var number: Int
-    /// Nil: the name of its file does not tell.
+    /// The range of the entries' finish times. Nil if the file name has no range, because the segment is still open.
     var span: ClosedRange<Timestamp>?
     var entryBytes = 0
     var hiddenBytes = 0
@@ -17,7 +18,7 @@ struct ArchiveSegment {
         span.map { "\(number).\($0.lowerBound.milliseconds).\($0.upperBound.milliseconds).ended" } ?? "\(number).ended"
     }
 
-    /// Ascending.
+    /// Returns the segments in `directory`, sorted by number.
     static func listSegments(in directory: any HistoryDirectory) throws -> [ArchiveSegment] {
         var segments: [Int: ArchiveSegment] = [:]
         for (name, size) in try directory.fileSizes().sorted(by: { $0.key < $1.key }) {
@@ -37,14 +38,15 @@ struct ArchiveSegment {
         return segments.values.sorted { $0.number < $1.number }
     }
 
-    /// Calls `body` with each line of the whole blocks, the newest block first. The unpacker stands behind the key.
+    /// Calls `body` for each entry in the intact blocks of `file`, newest block first. The unpacker is positioned just
+    /// after the entry's key.
     static func forEachEntry(of file: [UInt8], _ body: (ArchiveEntry.Key, inout Unpacker, _ start: Int) throws -> Void)
     {
         for block in Blocks.validBodyRanges(in: file).reversed() {
             var entries = Unpacker(file, in: block)
             while !entries.isAtEnd {
                 let start = entries.position
-                // Dropped: a line that cannot be read is lost, and the next one is tried.
+                // Dropped: an unreadable entry is skipped, and reading continues with the next entry.
                 try? entries.readSection { try body(try ArchiveEntry.Key(from: &$0), &$0, start) }
             }
         }

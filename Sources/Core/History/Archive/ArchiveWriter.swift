@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// Lines on their way to the register.
+/// Archive entries and tombstones that are waiting to be written.
 public struct ArchiveBatch: Sendable {
     fileprivate var entries = Packer()
     fileprivate var span: ClosedRange<Timestamp>?
@@ -9,7 +9,7 @@ public struct ArchiveBatch: Sendable {
     public init() {}
 
     public var isEmpty: Bool { span == nil && hidden.entries.isEmpty }
-    /// About how many bytes it takes.
+    /// The approximate size of the batch, in bytes.
     public var cost: Int { entries.bytes.count + 20 * hidden.entries.count }
 
     public mutating func add(_ task: ArchiveEntry) {
@@ -26,37 +26,39 @@ public struct ArchiveBatch: Sendable {
     }
 }
 
-/// Appends to the register, and removes its oldest segments when it has more than its room. Calls block.
+/// Appends to the task archive, and removes the oldest segments when the archive exceeds its capacity. All methods
+/// block.
 public struct ArchiveWriter: Sendable {
     private let directory: any HistoryDirectory
     private let capacity: Int
     private let hiddenCapacity: Int
-    /// The last one is written to. Empty: the folder was not looked at yet, or a call has failed since.
+    /// The archive's segments, of which the last is being written. Empty before the directory is first read, and after
+    /// a failed write.
     private var segments: [ArchiveSegment] = []
-    /// Of the lines in the last segment.
+    /// The range of finish times in the last segment.
     private var span: ClosedRange<Timestamp>?
 
-    /// - Parameter room: in bytes; 0 keeps nothing.
+    /// - Parameter capacity: The archive's maximum size in bytes. 0 disables the archive.
     public init(in directory: any HistoryDirectory, capacity: Int, hiddenCapacity: Int = Limits.hiddenBytes) {
         self.directory = directory
         self.capacity = capacity
         self.hiddenCapacity = hiddenCapacity
     }
 
-    /// An empty batch only brings the files within the room.
+    /// Writes a batch, and enforces the capacity. An empty batch only enforces the capacity.
     public mutating func write(_ batch: ArchiveBatch) throws {
         do {
             if segments.isEmpty { try recoverSegments() }
             if capacity > 0 { try append(batch) }
             try evictOldSegments()
         } catch {
-            // Nobody knows what was written, so the next call looks.
+            // The write may have been partial, so the next call reads the directory again.
             segments = []
             throw error
         }
     }
 
-    /// What an earlier process has written to is closed.
+    /// Closes the segments that the previous process left open, then starts a new segment.
     private mutating func recoverSegments() throws {
         segments = try ArchiveSegment.listSegments(in: directory)
         for (index, segment) in segments.enumerated() where segment.span == nil && segment.entryBytes > 0 {
@@ -103,7 +105,7 @@ public struct ArchiveWriter: Sendable {
 
     private mutating func evictOldSegments() throws {
         var (bytes, hidden) = segments.reduce((0, 0)) { ($0.0 + $1.bytes, $0.1 + $1.hiddenBytes) }
-        // Each restart leaves a small one.
+        // Limits the segment count too, because each restart leaves a small segment.
         let maximumSegments = capacity / Limits.segmentBytes + Limits.smallSegments
         while segments.count > 1, bytes > capacity || hidden > hiddenCapacity || segments.count > maximumSegments {
             let oldest = segments.removeFirst()
@@ -116,11 +118,13 @@ public struct ArchiveWriter: Sendable {
 }
 
 extension Limits {
-    /// A segment of the register is full with so many bytes.
+    /// The size at which an archive segment is closed.
     static let segmentBytes = 4 << 20
-    /// What is read of one: its last batch may have been large.
+    /// The maximum number of bytes read from a segment file. A large last batch can make the file exceed
+    /// `segmentBytes`.
     static let segmentFileBytes = 64 << 20
     static let smallSegments = 1000
-    /// What hides lines: a search has all of it in memory. Beyond this the oldest segments go.
+    /// The maximum size of all tombstones, which a search loads into memory. Above this size, the oldest segments are
+    /// removed.
     public static let hiddenBytes = 8 << 20
 }

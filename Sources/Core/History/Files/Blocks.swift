@@ -1,8 +1,10 @@
-/// Files of the past are sequences of blocks, so that a torn or damaged place loses only its block.
+/// The block format of history and archive files. A file is a sequence of checksummed blocks, so a torn write or
+/// corruption loses only the affected block.
 ///
 ///     FF C0 50 01 · length, 4 bytes · checksum, 4 bytes · body
 ///
-/// Numbers are little-endian. No text in UTF-8 has the first two bytes, so a reader finds the next block by them.
+/// Integers are little-endian. The first two bytes never occur in UTF-8 text, so a reader can use them to find the next
+/// block.
 enum Blocks {
     static let headerBytes = 12
     private static let magic: UInt32 = 0x0150_C0FF
@@ -13,7 +15,7 @@ enum Blocks {
         return withUnsafeBytes(of: header) { Array($0) } + body
     }
 
-    /// Where the bodies of the whole blocks lie, in their order.
+    /// Returns the byte ranges of the bodies of all intact blocks, in file order.
     static func validBodyRanges(in file: [UInt8]) -> [Range<Int>] {
         file.withUnsafeBytes { bytes in
             func loadUInt32(at offset: Int) -> UInt32 {
@@ -36,7 +38,8 @@ enum Blocks {
         }
     }
 
-    /// Multiplies eight bytes at a time into a sum, since a search checks all that it reads.
+    /// Computes a multiplicative checksum, eight bytes at a time. Speed matters, because a search verifies every block
+    /// that it reads.
     private static func checksum(_ bytes: UnsafeRawBufferPointer) -> UInt32 {
         var sum = UInt64(bytes.count) &+ 1
         var offset = 0

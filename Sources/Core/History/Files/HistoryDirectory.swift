@@ -1,21 +1,22 @@
 import Synchronization
 
-/// The folder in which a node keeps its past. Calls block, may come from any thread, and sync nothing.
+/// A directory in which a node stores history or archive files. All methods block, can be called from any thread, and
+/// never sync to disk.
 public protocol HistoryDirectory: Sendable {
-    /// The size of each file, by its name.
+    /// Returns the size of each file, keyed by file name.
     func fileSizes() throws -> [String: Int]
-    /// At most `count` bytes from `offset` on; nil: there is no such file.
+    /// Reads up to `count` bytes starting at `offset`. Returns nil if the file does not exist.
     func read(_ name: String, from offset: Int, count: Int) throws -> [UInt8]?
-    /// Makes the file if there is none. After an error a part may have been written.
+    /// Appends to a file, creating the file if needed. After an error, some of the bytes may have been written.
     func append(_ bytes: [UInt8], to name: String) throws
-    /// Replaces a file that has the new name.
+    /// Renames a file, replacing any file that has the new name.
     func rename(_ name: String, to new: String) throws
-    /// A file that is not there is no error.
+    /// Removes a file, if it exists.
     func remove(_ name: String) throws
 }
 
 extension HistoryDirectory {
-    /// Readers see all of the old content, or all of the new.
+    /// Replaces a file atomically, so that readers see either the old or the new content.
     func replace(_ name: String, with bytes: [UInt8]) throws {
         try remove("next")
         try append(bytes, to: "next")
@@ -23,13 +24,13 @@ extension HistoryDirectory {
     }
 }
 
-/// A folder in memory, for the simulator.
+/// An in-memory directory for the simulator.
 public final class InMemoryHistoryDirectory: HistoryDirectory {
-    private let files = Mutex<[String: [UInt8]]>([:])  // Bound: what writes into it.
+    private let files = Mutex<[String: [UInt8]]>([:])  // Bound: the size limits of its writers.
 
     public init() {}
 
-    /// For faults.
+    /// Modifies the files directly, to inject faults.
     public func modifyFiles(_ body: (inout [String: [UInt8]]) -> Void) {
         var all = files.withLock { $0 }
         body(&all)

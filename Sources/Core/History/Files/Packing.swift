@@ -1,9 +1,9 @@
 public import ApusPrimitives
 
-/// Bytes from a disk or a peer are not what a `Packer` writes.
+/// Thrown when bytes from a disk or a peer are not a valid `Packer` encoding.
 public struct UnpackError: Error, Equatable, Sendable {}
 
-/// What lies in files of the past, or goes between nodes about them.
+/// A value that is stored in history or archive files, or sent between nodes in requests about those files.
 public protocol Packable: Sendable {
     func pack(into packer: inout Packer)
     init(from unpacker: inout Unpacker) throws(UnpackError)
@@ -16,14 +16,14 @@ extension Packable {
         return packer.bytes
     }
 
-    /// Bytes after the value are skipped: a later version may add fields there.
+    /// Decodes a value. Ignores trailing bytes, because a later release may add fields there.
     public init(packed bytes: [UInt8]) throws(UnpackError) {
         var unpacker = Unpacker(bytes)
         try self.init(from: &unpacker)
     }
 }
 
-/// Writes numbers as LEB128, and texts and parts behind their lengths.
+/// The encoder for history and archive data. Writes integers as LEB128, and strings and sections with a length prefix.
 public struct Packer: Sendable {
     public var bytes: [UInt8] = []
 
@@ -67,7 +67,8 @@ public struct Packer: Sendable {
         for value in values { write(&self, value) }
     }
 
-    /// A part can be skipped, and may grow at its end. Its length takes two bytes, so it has less than 64 KiB.
+    /// Writes a length-prefixed section, which readers can skip and later releases can extend. The length takes two
+    /// bytes, so a section must be smaller than 64 KiB.
     mutating func writeSection(_ write: (inout Packer) -> Void) {
         let offset = bytes.count
         bytes.append(0)
@@ -78,7 +79,8 @@ public struct Packer: Sendable {
     }
 }
 
-/// Reads what a `Packer` wrote. Nothing traps, and nothing is allocated that the input does not pay for.
+/// Decodes the output of a `Packer`. Invalid input never causes a trap, or an allocation out of proportion to the input
+/// size.
 public struct Unpacker: Sendable {
     let bytes: [UInt8]
     private(set) var position: Int
@@ -137,7 +139,7 @@ public struct Unpacker: Sendable {
         }
     }
 
-    /// Where the next text lies in `bytes`.
+    /// Consumes a string without decoding it, and returns its range in `bytes`.
     mutating func readStringRange() throws(UnpackError) -> Range<Int> {
         try skip(try readSize(upTo: Limits.packedTextBytes))
     }
@@ -158,13 +160,13 @@ public struct Unpacker: Sendable {
         do { return try read(&self) } catch { throw UnpackError() }
     }
 
-    /// Each element takes a byte at least.
+    /// Reads an array. Each element takes at least one byte, which bounds the element count.
     mutating func readArray<Element>(_ read: (inout Unpacker) throws -> Element) throws(UnpackError) -> [Element] {
         let count = try readSize(upTo: end - position)
         do { return try (0..<count).map { _ in try read(&self) } } catch { throw UnpackError() }
     }
 
-    /// What `read` leaves of the part is skipped.
+    /// Reads a length-prefixed section, and skips any bytes that `read` does not consume.
     mutating func readSection<Value>(_ read: (inout Unpacker) throws -> Value) throws(UnpackError) -> Value {
         let (low, high) = (try readByte(), try readByte())
         let range = try skip(Int(low) | Int(high) << 8)
@@ -176,6 +178,6 @@ public struct Unpacker: Sendable {
 }
 
 extension Limits {
-    /// One text in the past: no name, key or value of a task is longer.
+    /// The maximum length of a string in history and archive data. No name, key or value of a task is longer.
     public static let packedTextBytes = 1024
 }

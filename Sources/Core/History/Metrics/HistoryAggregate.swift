@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// The answer to a `PastQuery`. That of a cluster is the sum of those of its nodes.
+/// The result of a `HistoryQuery`. The cluster's result is the sum of its nodes' results.
 public struct HistoryAggregate: Hashable, Sendable {
     private struct Step: Hashable {
         var sampled: UInt64 = 0
@@ -9,7 +9,7 @@ public struct HistoryAggregate: Hashable, Sendable {
 
     public struct Total: Hashable, Sendable {
         public var stats = HistoryStats()
-        /// The step in which the 95th percentile of the run times was highest at one owner; nil: nothing ran.
+        /// The step in which the 95th percentile of the run time was highest on any one owner. Nil if no task ran.
         public fileprivate(set) var worstAt: Timestamp?
         fileprivate var worstRun = Duration.zero
 
@@ -19,21 +19,21 @@ public struct HistoryAggregate: Hashable, Sendable {
         }
     }
 
-    private var steps: [Timestamp: Step] = [:]  // Bound: `Limits.pastSteps`.
-    /// By the names of types, or of queues.
-    public private(set) var totals: [String: Total] = [:]  // Bound: `Limits.pastTotals`, and `other`.
+    private var steps: [Timestamp: Step] = [:]  // Bound: `Limits.historyQuerySteps`.
+    /// The totals, keyed by task type or by queue name.
+    public private(set) var totals: [String: Total] = [:]  // Bound: `Limits.historyTotals`, plus `other`.
     public private(set) var errors = HistoryErrorCounts()
 
     public init() {}
 
-    /// Ascending. `waiting` is the mean of the minutes in which it was counted.
+    /// One row per step, in time order. `waiting` is the mean number of waiting tasks over the sampled minutes.
     public var rows: [(at: Timestamp, stats: HistoryStats, waiting: Double?)] {
         steps.sorted { $0.key < $1.key }.map { at, step in
             (at, step.stats, Self.meanWaiting(step.stats, minutes: step.sampled.nonzeroBitCount))
         }
     }
 
-    /// The mean of the waiting tasks of a total; nil: they were never counted.
+    /// Returns the mean number of waiting tasks of a total, or nil if waiting tasks were never sampled.
     public func meanWaiting(of total: Total) -> Double? {
         Self.meanWaiting(total.stats, minutes: steps.values.reduce(0) { $0 + $1.sampled.nonzeroBitCount })
     }
@@ -42,7 +42,9 @@ public struct HistoryAggregate: Hashable, Sendable {
         minutes == 0 ? nil : Double(stats.waitingMinutes) / Double(minutes)
     }
 
-    /// - Parameter rows: of one sheet, in which the worst steps are looked for.
+    /// Adds the rows that match `query`.
+    ///
+    /// - Parameter rows: The rows of one segment. The worst steps are determined per segment.
     mutating func add(_ rows: [HistoryRow], for query: HistoryQuery) {
         var runs: [String: [Timestamp: DurationSketch]] = [:]
         for row in rows where row.at >= query.from && row.at < query.until {
@@ -132,6 +134,6 @@ extension HistoryAggregate: Packable {
 }
 
 extension Limits {
-    /// Types, or queues, that an answer has totals of.
+    /// The maximum number of task types or queues that have their own total in one result.
     public static let historyTotals = 1000
 }

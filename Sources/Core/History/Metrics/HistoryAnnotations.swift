@@ -1,21 +1,22 @@
 public import ApusPrimitives
 
-/// Something that happened at one moment, and may explain a change in the rows.
+/// An event, such as a deployment, that may explain a change in the metrics history.
 public struct HistoryAnnotation: Hashable, Sendable {
     public enum Kind: UInt8, CaseIterable, Sendable {
-        /// Workers came with another `app`.
+        /// Workers connected with a new `app` version.
         case deploy
         case takeover
     }
 
     public var kind: Kind
-    /// Marks of one kind and key are the same one. Of a deploy it is the version.
+    /// Identifies the annotation among those of its kind. The key of a deployment is the app version.
     public var key: String
     public var text: String
     public var at: Timestamp
-    /// The hour in which it was last seen to hold. So a version that runs for months is not forgotten, and then taken for new.
+    /// The last hour in which the annotation was seen to apply. This keeps a version that runs for months from being
+    /// evicted and then reported as a new deployment.
     public var seenAt: Timestamp
-    /// Ascending, `Limits.markedTypes` at most.
+    /// The affected task types in sorted order, at most `Limits.annotatedTypes`.
     public private(set) var taskTypes: [String] = []
 
     public init(_ kind: Kind, key: String, text: String, at: Timestamp, taskTypes: [String] = []) {
@@ -27,7 +28,8 @@ public struct HistoryAnnotation: Hashable, Sendable {
         add(taskTypes)
     }
 
-    /// It may concern the type: one with all its places taken may have more.
+    /// Returns whether the annotation may apply to a task type. An empty list applies to all types, and so does a full
+    /// list, which may be truncated.
     public func mayAffect(_ taskType: String) -> Bool {
         taskTypes.isEmpty || taskTypes.count == Limits.annotatedTypes || taskTypes.contains(taskType)
     }
@@ -37,9 +39,10 @@ public struct HistoryAnnotation: Hashable, Sendable {
     }
 }
 
-/// The marks that a node knows. Nodes merge theirs: the earliest time of a mark holds, in whatever order they do so.
+/// The annotations that a node knows. Merging keeps the earliest time of each annotation, so the result does not depend
+/// on the order in which nodes merge.
 public struct HistoryAnnotations: Hashable, Sendable {
-    /// Ascending by time, `Limits.pastMarks` of each kind at most.
+    /// The annotations sorted by time, with at most `Limits.historyAnnotations` of each kind.
     public private(set) var all: [HistoryAnnotation] = []
 
     public init(_ annotations: [HistoryAnnotation] = []) { add(annotations) }
@@ -77,7 +80,7 @@ extension HistoryAnnotations: Packable {
     public init(from unpacker: inout Unpacker) throws(UnpackError) {
         let annotations = try unpacker.readArray { unpacker in
             try unpacker.readSection { unpacker -> HistoryAnnotation? in
-                // A later version may know more kinds.
+                // Skips kinds that a later release added.
                 guard let kind = HistoryAnnotation.Kind(rawValue: try unpacker.readByte()) else { return nil }
                 var annotation = HistoryAnnotation(
                     kind, key: try unpacker.readString(), text: try unpacker.readString(),
@@ -92,8 +95,8 @@ extension HistoryAnnotations: Packable {
 }
 
 extension Limits {
-    /// Deploys that are remembered, and as many takeovers.
+    /// The maximum number of retained annotations of each kind (deployments and failovers).
     public static let historyAnnotations = 200
-    /// Types that a deploy names.
+    /// The maximum number of task types that one annotation lists.
     public static let annotatedTypes = 20
 }

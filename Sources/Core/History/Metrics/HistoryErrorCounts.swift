@@ -1,10 +1,10 @@
 public import ApusPrimitives
 
-/// The failed attempts of one group of errors in one queue.
+/// The number of failed attempts for one error group in one queue.
 public struct HistoryErrorCount: Hashable, Sendable {
     public var group: UInt32
     public var subject: HistoryRow.Subject
-    /// Of the first one that was met.
+    /// The cause of the first error that was counted in this group.
     public var cause: String
     public var count: UInt64
     public var first: Timestamp
@@ -19,7 +19,7 @@ public struct HistoryErrorCount: Hashable, Sendable {
     }
 }
 
-/// Counts errors by group. Only the `Limits.pastErrors` most frequent ones are written down or told.
+/// Counts errors by group and queue. Only the `Limits.historyErrors` most frequent entries are stored or reported.
 public struct HistoryErrorCounts: Hashable, Sendable {
     private struct Key: Hashable {
         var group: UInt32
@@ -33,7 +33,7 @@ public struct HistoryErrorCounts: Hashable, Sendable {
     public mutating func add(_ error: HistoryErrorCount) {
         let key = Key(group: error.group, queue: error.subject.queue)
         guard var known = errors[key] else {
-            // The rare half makes room, so that an error that begins late is counted, too.
+            // Evicts the less frequent half, so that errors that first appear later are still counted.
             if errors.count >= Limits.countedErrors {
                 for rare in all.dropFirst(Limits.countedErrors / 2) {
                     errors[Key(group: rare.group, queue: rare.subject.queue)] = nil
@@ -48,7 +48,7 @@ public struct HistoryErrorCounts: Hashable, Sendable {
         errors[key] = known
     }
 
-    /// The most frequent first.
+    /// All entries, most frequent first.
     var all: [HistoryErrorCount] {
         errors.values.sorted { ($1.count, $0.group, $0.subject.queue) < ($0.count, $1.group, $1.subject.queue) }
     }
@@ -89,8 +89,8 @@ extension HistoryErrorCounts: Packable {
 }
 
 extension Limits {
-    /// Groups of errors of a row, and of an answer.
+    /// The maximum number of error groups in one history row or one response.
     public static let historyErrors = 50
-    /// Groups that are counted to find these.
+    /// The maximum number of error groups that are counted in order to find the most frequent ones.
     static let countedErrors = 1000
 }

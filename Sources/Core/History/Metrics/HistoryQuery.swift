@@ -1,22 +1,22 @@
 public import ApusPrimitives
 
-/// Which rows of the history are wanted.
+/// A query for rows of the metrics history.
 public struct HistoryQuery: Hashable, Sendable {
     public enum Dimension: String, CaseIterable, Sendable {
         case taskType = "task_type"
         case queue
     }
 
-    /// Both are begins of steps, and `until` is not in the span.
+    /// The start of the time range. `from` and `until` are aligned to `step`, and `until` is exclusive.
     public private(set) var from: Timestamp
     public private(set) var until: Timestamp
     public let step: HistoryStep
     public var taskType: String?
     public var queue: String?
-    /// What totals are wanted by; nil: none.
+    /// The dimension by which totals are grouped. Nil if no totals are needed.
     public var by: Dimension?
 
-    /// The span grows to whole steps.
+    /// Creates a query whose time range is widened to whole steps.
     public init(
         from: Timestamp, until: Timestamp, step: HistoryStep, taskType: String? = nil, queue: String? = nil,
         by: Dimension? = nil
@@ -61,7 +61,7 @@ extension HistoryQuery: Packable {
     }
 }
 
-/// A node is to add up these sheets, and those of its present process.
+/// A request that a node aggregate the listed segments, together with the segments of its current process.
 public struct HistoryAggregateRequest: Hashable, Packable {
     public var query: HistoryQuery
     public var files: [HistorySegmentFile]
@@ -83,6 +83,6 @@ public struct HistoryAggregateRequest: Hashable, Packable {
 }
 
 extension Limits {
-    /// Rows of one answer.
+    /// The maximum number of steps (rows) in one query result.
     public static let historyQuerySteps = 2000
 }

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// How long a row of the history is, in seconds. Each step divides an hour.
+/// The time resolution of history rows, in seconds. Every step divides an hour evenly.
 public enum HistoryStep: Int64, CaseIterable, Sendable {
     case minute = 60
     case quarter = 900
@@ -8,17 +8,19 @@ public enum HistoryStep: Int64, CaseIterable, Sendable {
 
     public var milliseconds: Int64 { rawValue * 1000 }
 
-    /// The begin of the step that has this time.
+    /// Returns the start of the step that contains `time`.
     public func start(of time: Timestamp) -> Timestamp {
         Timestamp(milliseconds: max(0, time.milliseconds) / milliseconds * milliseconds)
     }
 }
 
-/// What the tasks of one process of a node did in a minute, or in a quarter of an hour.
+/// The task statistics of one node process for one minute, or for 15 minutes after downsampling.
 ///
-/// Rows add up. A process that stops writes the row of the minute that it has begun, and the next process another one.
+/// Rows are additive. A stopping process writes a row for its partial minute, and the next process writes another row
+/// for the same minute.
 public struct HistoryRow: Hashable, Sendable {
-    /// The tasks of one type in one queue. With an empty type it is the queue itself: what waits, and whether it is paused.
+    /// The task type and queue that statistics refer to. An empty type refers to the queue itself: its waiting tasks
+    /// and paused state.
     public struct Subject: Hashable, Comparable, Sendable {
         public var taskType: String
         public var queue: String
@@ -28,16 +30,16 @@ public struct HistoryRow: Hashable, Sendable {
             self.queue = queue
         }
 
-        /// All beyond `Limits.pastSubjects`. No queue has this name.
+        /// The subject that collects all statistics beyond `Limits.historySubjects`. No real queue can have this name.
         public static let other = Subject(taskType: "(other)", queue: "(other)")
 
         public static func < (a: Subject, b: Subject) -> Bool { (a.taskType, a.queue) < (b.taskType, b.queue) }
     }
 
     public var at: Timestamp
-    /// The minutes in which waiting tasks were counted: a bit for each minute of the hour.
+    /// The minutes in which waiting tasks were counted, with one bit per minute of the hour.
     public var sampled: UInt64 = 0
-    public private(set) var stats: [Subject: HistoryStats] = [:]  // Bound: `Limits.pastSubjects`, and `other`.
+    public private(set) var stats: [Subject: HistoryStats] = [:]  // Bound: `Limits.historySubjects`, plus `other`.
     public var errors = HistoryErrorCounts()
 
     public init(at: Timestamp) { self.at = at }
@@ -47,7 +49,7 @@ public struct HistoryRow: Hashable, Sendable {
         body(&stats[hasCapacity ? subject : .other, default: HistoryStats()])
     }
 
-    /// The waiting tasks of the row's minute are in it.
+    /// Records that the row includes a sample of the waiting tasks for its minute.
     public mutating func markSampled() { sampled |= 1 << UInt64(max(0, at.milliseconds) / 60_000 % 60) }
 
     mutating func add(_ other: HistoryRow) {
@@ -73,7 +75,7 @@ extension HistoryRow: Packable {
 
     public init(from unpacker: inout Unpacker) throws(UnpackError) { try self.init(from: &unpacker) { _ in true } }
 
-    /// Figures of other subjects are not even read.
+    /// Decodes a row, skipping the statistics of subjects that `isWanted` rejects.
     init(from unpacker: inout Unpacker, only isWanted: (Subject) -> Bool) throws(UnpackError) {
         self.init(at: try unpacker.readTimestamp())
         sampled = try unpacker.readVarint()
@@ -90,6 +92,6 @@ extension HistoryRow: Packable {
 }
 
 extension Limits {
-    /// Pairs of a type and a queue that a row tells apart.
+    /// The maximum number of distinct task type and queue pairs in one row.
     public static let historySubjects = 500
 }

@@ -1,14 +1,15 @@
 public import ApusPrimitives
 
-/// The rows of one process of a node in one hour: a file, such as `496920.node-1.18f3a.minutes`.
+/// Identifies the history rows of one node process for one hour, stored in a file such as
+/// `496920.node-1.18f3a.minutes`.
 ///
-/// Only that process adds rows, at the end. So each copy is a beginning of the same bytes, and the longest is the best.
-/// An answer takes each sheet from one node, which is why nothing is counted twice.
+/// Only that process appends rows, so every replica is a prefix of the same bytes, and the longest replica is the most
+/// complete. A query reads each segment from exactly one node, so no row is counted twice.
 public struct HistorySegment: Hashable, Comparable, Sendable {
-    /// Since 1970.
+    /// The segment's hour, counted from 1970.
     public var hour: Int
     public var node: NodeName
-    /// Tells the processes of the node apart.
+    /// The ID that distinguishes the processes of one node.
     public var process: UInt64
 
     public init(at time: Timestamp, node: NodeName, process: UInt64) {
@@ -24,10 +25,10 @@ public struct HistorySegment: Hashable, Comparable, Sendable {
     }
 }
 
-/// A sheet as a node has it.
+/// One node's file of a history segment.
 public struct HistorySegmentFile: Hashable, Sendable {
     public var segment: HistorySegment
-    /// Its minutes were folded to quarters of an hour.
+    /// Whether the per-minute rows were downsampled to 15-minute rows.
     public var isDownsampled: Bool
     public var size: Int
 
@@ -41,7 +42,7 @@ public struct HistorySegmentFile: Hashable, Sendable {
         "\(segment.hour).\(segment.node).\(String(segment.process, radix: 16)).\(isDownsampled ? "quarters" : "minutes")"
     }
 
-    /// Nil: the file is something else.
+    /// Parses a file name. Returns nil if the file is not a history segment.
     init?(name: String, size: Int) {
         let parts = name.split(separator: ".", omittingEmptySubsequences: false)
         guard parts.count >= 4, let hour = UInt32(parts[0]), let process = UInt64(parts[parts.count - 2], radix: 16),
@@ -73,16 +74,17 @@ extension HistorySegmentFile: Packable {
     }
 }
 
-/// What a node has of the history.
+/// The history files and annotations that one node stores.
 public struct HistoryInventory: Hashable, Sendable {
-    /// Of the node's present process.
+    /// The ID of the node's current process.
     public var process: UInt64
     public var files: [HistorySegmentFile]
     public var annotations: HistoryAnnotations
-    /// Of its first row; nil: it has none.
+    /// The time of the node's oldest row. Nil if the node has no rows.
     public var knownSince: Timestamp?
 
-    /// Which node is to add up which sheets. A process that answers adds up its own, since it also has the running minute.
+    /// Assigns each segment to the node that has its best replica. Omits the segments of responding processes, because
+    /// each process aggregates its own segments together with its current minute.
     public static func assignSegments(from inventories: [NodeName: HistoryInventory]) -> [NodeName:
         [HistorySegmentFile]]
     {
@@ -115,7 +117,7 @@ extension HistoryInventory: Packable {
     }
 }
 
-/// A part of a sheet, on its way to a node that keeps a copy.
+/// A chunk of a segment file, sent to a node that stores a replica.
 public struct HistorySegmentChunk: Hashable, Packable {
     public var bytes: [UInt8]
 

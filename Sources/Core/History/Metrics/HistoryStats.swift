@@ -1,33 +1,33 @@
 public import ApusPrimitives
 
-/// What happened to some tasks in some time. Figures add up, over types, nodes and time.
+/// Statistics for a set of tasks over a period. Values can be summed across task types, nodes and time.
 public struct HistoryStats: Hashable, Sendable {
     public var accepted: UInt64 = 0
-    /// Attempts.
+    /// The number of attempts that started.
     public var started: UInt64 = 0
-    /// Tasks, by how they have ended.
+    /// The number of tasks that completed. The next three properties count the tasks with other outcomes.
     public var completed: UInt64 = 0
     public var failed: UInt64 = 0
     public var cancelled: UInt64 = 0
     public var expired: UInt64 = 0
-    /// Those that have timed out are among them.
+    /// The number of attempts that failed, including those that timed out.
     public var failedAttempts: UInt64 = 0
     public var timedOut: UInt64 = 0
-    /// Attempts whose executor was lost, or that were given back or cancelled.
+    /// The number of attempts that lost their executor, were returned to the owner, or were cancelled.
     public var interrupted: UInt64 = 0
-    /// Open tasks that did not run, counted once a minute and added up. Only queues have them.
+    /// The sum of the per-minute samples of the number of waiting tasks. Recorded only for queues.
     public var waitingMinutes: UInt64 = 0
-    /// Of a task that has started, or of the oldest ready task of a queue.
+    /// The longest wait of a task that started, or of a queue's oldest ready task.
     public var longestWait = Duration.zero
     public var isPaused = false
-    /// From when a task was due to its first start.
+    /// The times from a task becoming due until its first start.
     public var waits = DurationSketch()
-    /// Of attempts that have completed or failed.
+    /// The run times of attempts that completed or failed.
     public var runs = DurationSketch()
 
     public init() {}
 
-    /// Sums wrap around, since the other figures may come from a peer.
+    /// Merges in other statistics. The sums wrap on overflow, because the values may come from a peer.
     public mutating func add(_ other: HistoryStats) {
         accepted &+= other.accepted
         started &+= other.started
@@ -77,10 +77,10 @@ extension HistoryStats: Packable {
 }
 
 extension Packer {
-    /// In milliseconds.
+    /// Writes a duration in milliseconds.
     mutating func writeDuration(_ value: Duration) { writeVarint(UInt64(clamping: min(value.milliseconds, 1 << 40))) }
 
-    /// The first bucket that is not empty, and the counts from there on.
+    /// Writes the index of the first non-empty bucket, followed by the counts from that bucket on.
     fileprivate mutating func writeDurationSketch(_ value: DurationSketch) {
         let rest = value.counts.drop { $0 == 0 }
         writeSize(rest.startIndex)

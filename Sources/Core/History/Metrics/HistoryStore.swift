@@ -1,21 +1,22 @@
 public import ApusPrimitives
 
-/// The files of a node's history: its own sheets, copies of those of others, and the marks. Calls block.
+/// Stores a node's metrics history: its own hourly segments, replicas of other nodes' segments, and the annotations.
+/// All methods block.
 ///
-/// | sheets | are |
+/// | Segments | Retention |
 /// | --- | --- |
-/// | of the newest `Limits.hoursOfMinutes` hours | kept by minutes |
-/// | older ones | folded to quarters of an hour |
-/// | beyond `Limits.hoursOfQuarters` hours | removed |
+/// | the newest `Limits.minuteRetentionHours` hours | one row per minute |
+/// | older hours | downsampled to one row per 15 minutes |
+/// | older than `Limits.quarterRetentionHours` hours | removed |
 ///
-/// Hours count only if they have a sheet, so a clock that jumps ahead removes nothing. Beyond its room the oldest sheets
-/// are folded early, and then removed.
+/// Only hours that have a segment count toward these limits, so a forward jump of the clock removes nothing. If the
+/// store exceeds its capacity, the oldest segments are downsampled early, and then removed.
 public struct HistoryStore: Sendable {
     private let directory: any HistoryDirectory
     private let node: NodeName
     private let process: UInt64
     private let capacity: (bytes: Int, files: Int)
-    /// Sheets up to this hour were removed: they are not fetched again.
+    /// The latest hour whose segments were removed. Segments up to this hour are not fetched again.
     private var removedHour = -1
     private static let annotationsFile = "marks"
 
@@ -29,7 +30,8 @@ public struct HistoryStore: Sendable {
         self.capacity = capacity
     }
 
-    /// Ascending. A process that was killed while it folded a sheet has left both forms: the minutes come first.
+    /// Returns the segment files in ascending order. A process that was killed while downsampling leaves both forms of
+    /// a segment, and the per-minute file then comes first.
     private func listFiles() throws -> [HistorySegmentFile] {
         try directory.fileSizes().compactMap { HistorySegmentFile(name: $0.key, size: $0.value) }
             .sorted { ($0.segment, $0.isDownsampled ? 1 : 0) < ($1.segment, $1.isDownsampled ? 1 : 0) }
@@ -88,9 +90,10 @@ public struct HistoryStore: Sendable {
         return downsampled
     }
 
-    // MARK: Copies
+    // MARK: Replication
 
-    /// What is to be fetched of these files of another node: each with the size that it has here.
+    /// Returns the files of another node that this node lacks or has only partly. Each result has the size of the local
+    /// replica.
     public func filesToFetch(from offered: [HistorySegmentFile]) throws -> [HistorySegmentFile] {
         let local = Dictionary(try listFiles().map { ($0.segment, $0) }) { first, _ in first }
         return offered.compactMap { file in
@@ -102,12 +105,13 @@ public struct HistoryStore: Sendable {
         }
     }
 
-    /// What follows the size of `file`, `Limits.sheetPartBytes` at most.
+    /// Reads up to `Limits.historyChunkBytes` of a segment file, starting at the offset `file.size`.
     public func readChunk(after file: HistorySegmentFile) throws -> HistorySegmentChunk {
         HistorySegmentChunk(try directory.read(file.name, from: file.size, count: Limits.historyChunkBytes) ?? [])
     }
 
-    /// - Returns: false: the sheet has changed here meanwhile, and the part is not taken.
+    /// Appends a fetched chunk to the local replica of a segment. Returns false, without writing, if the chunk is empty
+    /// or the replica has changed since the fetch.
     public func appendChunk(_ chunk: HistorySegmentChunk, after file: HistorySegmentFile) throws -> Bool {
         let sizes = try directory.fileSizes()
         let other = HistorySegmentFile(file.segment, isDownsampled: !file.isDownsampled)
@@ -120,19 +124,19 @@ public struct HistoryStore: Sendable {
 
     private func readAnnotations() throws -> HistoryAnnotations {
         let bytes = try directory.read(Self.annotationsFile, from: 0, count: capacity.bytes) ?? []
-        // Dropped: what is damaged comes back from other nodes.
+        // Dropped: corrupt annotations are restored from other nodes.
         return Blocks.validBodyRanges(in: bytes).first.flatMap { try? HistoryAnnotations(packed: Array(bytes[$0])) }
             ?? HistoryAnnotations()
     }
 
-    /// Nil: there is no such file.
+    /// Reads the rows of a segment file. Returns nil if the file does not exist.
     private func readRows(of file: HistorySegmentFile, only isWanted: (HistoryRow.Subject) -> Bool = { _ in true })
         throws -> [HistoryRow]?
     {
         guard let bytes = try directory.read(file.name, from: 0, count: Limits.historyBytes) else { return nil }
         return Blocks.validBodyRanges(in: bytes).compactMap { body in
             var unpacker = Unpacker(bytes, in: body)
-            return try? HistoryRow(from: &unpacker, only: isWanted)  // Dropped: a damaged row is a gap in the history.
+            return try? HistoryRow(from: &unpacker, only: isWanted)  // Dropped: a corrupt row is a gap in the history.
         }
     }
 
@@ -145,7 +149,9 @@ public struct HistoryStore: Sendable {
             annotations: try readAnnotations(), knownSince: begins.min() ?? files.first?.segment.start)
     }
 
-    /// - Parameter running: the row that this process has not written yet.
+    /// Aggregates the requested segments and the segments of this process.
+    ///
+    /// - Parameter currentRow: The row for the current minute, which this process has not written yet.
     public func aggregate(for request: HistoryAggregateRequest, currentRow: HistoryRow) throws -> HistoryAggregate {
         let query = request.query
         let current = HistorySegment(at: currentRow.at, node: node, process: process)
@@ -163,13 +169,13 @@ public struct HistoryStore: Sendable {
 }
 
 extension Limits {
-    /// A day, the hour that runs, and the one in which that day began.
+    /// The number of hours kept at one-minute resolution: one day, plus the partial hour at each end.
     public static let minuteRetentionHours = 26
-    /// The same for a week.
+    /// The number of hours kept in total: one week, plus the partial hour at each end.
     public static let quarterRetentionHours = 170
-    /// What the sheets of a node take, with its copies of others.
+    /// The maximum size of a node's history segments, including its replicas of other nodes' segments.
     public static let historyBytes = 64 << 20
     public static let historyFiles = 8192
-    /// Of a sheet, in one message.
+    /// The maximum size of a segment chunk in one message.
     public static let historyChunkBytes = 512 << 10
 }

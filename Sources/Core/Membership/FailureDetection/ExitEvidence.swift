@@ -1,36 +1,38 @@
 import ApusPrimitives
 
-/// Who has seen that a process has ended (rule R3).
+/// The evidence that a member's process has exited. A proven exit lets a new primary skip the fencing delay (rule R3).
 ///
-/// A **proof** is one member's own evidence:
-/// - its connection was reset or closed without a goodbye, and a new one refused (`exitProof`); or
-/// - it was told of another's proof, pinged the accused at once, and the datagram came back since nobody listens at the
-///   port (`portUnreachable`). Without another's proof that means nothing: the accused may not have opened its port
-///   yet.
+/// A **proof** is one member's own observation, of one of two kinds:
+/// - The member's connection to the accused was reset or closed without a goodbye, and reconnecting was refused
+///   (`exitProof`).
+/// - The member learned of another member's proof, pinged the accused immediately, and found the port closed
+///   (`portUnreachable`). A closed port alone proves nothing, because the accused may not have opened it yet.
 ///
-/// What another machine tells may be a firewall's word: it shortens what a majority decides, and lets nobody decide alone. That
-/// takes the word of this node's own machine about a process of its own (`MemberRecord.isEndSeen`).
+/// A rejection from another machine may come from a firewall. Such a proof can speed up a majority's decision, but
+/// never lets a node decide alone. Deciding alone needs proof from this node's own machine about a process on that
+/// machine (`MemberRecord.hasLocalExitProof`).
 ///
-/// One observer is not enough: what stands between it and the accused may forge both. An exit is **proven** for a node that
-/// has a proof of its own and knows of that of another living member; or has one of its own and nobody to ask, since
-/// every other member is dead, has left, or has been seen to be gone by this node itself. A suspect without proof may
-/// be asked, so it is waited for until its own time is up. `dead` with proof then spreads, and who hears it takes it
-/// over.
+/// One observer is not enough, because a device between the observer and the accused could forge both observations. A
+/// node considers an exit **proven** if it has its own proof and knows of another living member's proof. Its own proof
+/// suffices if no other witness is possible, because every other member is dead, has left, or was seen to exit by this
+/// node. A suspect without proof is a possible witness until its suspicion expires. The node then spreads a `dead`
+/// rumor with proof, which receivers adopt.
 ///
-/// A refutation makes a proof void: the accused lives. But one of an earlier suspicion may still be about when its
-/// author is gone, so the own proof is insisted on once, under the higher incarnation; the second refutation counts.
+/// A refutation invalidates all proofs, because it shows that the accused is alive. However, the refutation of an
+/// earlier suspicion may still be circulating after its author has exited. The node therefore reasserts its own proof
+/// once, under the higher incarnation, and accepts the second refutation.
 struct ExitEvidence: Hashable, Sendable {
     let subject: NodeID
-    /// This node has seen it.
+    /// Whether this node observed the exit itself.
     var isOwn = false
-    /// Others who have; more of them do not matter.
+    /// The other members that observed the exit, at most `GossipLimits.witnesses`.
     private(set) var witnesses: [NodeName] = []
-    /// The own proof has outlived a refutation.
+    /// Whether this node has already reasserted its proof after a refutation.
     var hasSurvivedRefutation = false
 
     init(of subject: NodeID) { self.subject = subject }
 
-    /// Whether that is news, to be spread.
+    /// Records a member's proof. Returns true if the proof is new and should be gossiped.
     mutating func addProof(from name: NodeName, isOwn: Bool) -> Bool {
         if isOwn {
             defer { self.isOwn = true }
@@ -42,16 +44,16 @@ struct ExitEvidence: Hashable, Sendable {
     }
 }
 
-/// How an exit is proven.
+/// Collects exit evidence, and decides when an exit is proven.
 extension GossipProtocol {
-    /// This node has seen that the process has ended.
+    /// Handles this node's own observation that the process `id` has exited.
     mutating func handleOwnExitProof(of id: NodeID, at now: Instant, into effects: inout [Effect]) {
         guard phase == .active, let known = table[id] else { return }
         recordExitProof(id, incarnation: known.incarnation, by: own.id.name, at: now, into: &effects)
     }
 
-    /// Takes in the proof of this node or of another living member (`isWitness`). Of a living one it makes a suspect;
-    /// of one that was declared dead without proof it tells how it died.
+    /// Records a proof from this node or from another living member (see `isWitness`). A living subject becomes a
+    /// suspect. For a subject already declared dead without proof, the proof can establish that it exited.
     mutating func recordExitProof(
         _ id: NodeID, incarnation: Incarnation, by witness: NodeName, at now: Instant, into effects: inout [Effect]
     ) {
@@ -68,22 +70,22 @@ extension GossipProtocol {
             queue.enqueue(.suspect(known.id, known.incarnation, by: witness, hasProof: true))
         }
         if isNew { isUrgent = true }
-        // As often as it is told: the first ping, or what came back, may be lost.
+        // Pings on every report, because an earlier ping or its error response may have been lost.
         if mayConfirm { pingToConfirmExit(of: known, at: now, into: &effects) }
     }
 
-    /// Whether there is something to prove.
+    /// Returns whether a further exit proof could change the member's record.
     private func needsExitProof(_ record: MemberRecord) -> Bool {
         record.state.isLiving
             || record.state == .dead && (!record.isExitProven || !record.hasLocalExitProof && isOnLocalHost(record))
     }
 
-    /// Whether the member runs on this node's machine.
+    /// Returns whether the member runs on this node's machine.
     private func isOnLocalHost(_ record: MemberRecord) -> Bool {
         return settings.ownHosts.map { $0.contains(record.profile.gossip.host) } ?? true
     }
 
-    /// Of the evidence of `id`, which this makes room for.
+    /// Returns the index of the evidence for `id`, creating the entry if needed. Evicts the oldest entry at the limit.
     private mutating func ensureEvidenceIndex(for id: NodeID) -> Int {
         if let index = evidence.firstIndex(where: { $0.subject == id }) { return index }
         if evidence.count >= GossipLimits.evidence { evidence.removeFirst() }
@@ -91,7 +93,7 @@ extension GossipProtocol {
         return evidence.endIndex - 1
     }
 
-    /// Whether its proof of the end of `accused` counts: another living member.
+    /// Returns whether a proof from `name` counts, which requires a living member other than this node and the accused.
     func isWitness(_ name: NodeName, against accused: NodeID) -> Bool {
         name != own.id.name && name != accused.name && table[name]?.state.isLiving == true
     }
@@ -100,12 +102,14 @@ extension GossipProtocol {
         evidence.contains { $0.subject == id && (name == own.id.name ? $0.isOwn : $0.witnesses.contains(name)) }
     }
 
-    /// Whether another's proof is known, which an unreachable port would confirm.
+    /// Returns whether another member has reported a proof that this node has not confirmed yet. A closed port would
+    /// confirm it.
     func hasUnconfirmedExitProof(_ id: NodeID) -> Bool {
         evidence.contains { $0.subject == id && !$0.isOwn && !$0.witnesses.isEmpty }
     }
 
-    /// A ping whose datagram comes back if nobody is there. One that is under way may have been sent before the end.
+    /// Pings the accused to find out whether its port is closed. Sends the ping even during a probe, whose ping may
+    /// have preceded the exit.
     private mutating func pingToConfirmExit(of record: MemberRecord, at now: Instant, into effects: inout [Effect]) {
         if let probe = probes.first(where: { $0.target == record.id }) {
             send(
@@ -119,7 +123,8 @@ extension GossipProtocol {
         }
     }
 
-    /// What becomes of the evidence when the accused is alive under a higher incarnation.
+    /// Discards the evidence against a member that is alive under a higher incarnation. Reasserts this node's own proof
+    /// once.
     mutating func reviseEvidenceAfterRefutation(of id: NodeID, at now: Instant, into effects: inout [Effect]) {
         guard let index = evidence.firstIndex(where: { $0.subject == id }) else { return }
         let refuted = evidence.remove(at: index)
@@ -128,10 +133,11 @@ extension GossipProtocol {
         recordExitProof(id, incarnation: record.incarnation, by: own.id.name, at: now, into: &effects)
     }
 
-    /// Declares dead whose exit is proven by now, and says so of those declared dead before.
+    /// Declares members dead whose exit is now proven, and adds the proof to members that were already declared dead.
     mutating func applyProvenExits(at now: Instant, into effects: inout [Effect]) {
         guard phase == .active else { return }
-        // A death may take away the last one to be asked about others; but who is buried here was none of those.
+        // Computed once: a death could remove the last potential witness, but members that this loop declares dead
+        // never counted as such.
         let hasPotentialWitness = table.rows.contains { $0.state.isLiving && !hasExitProof(of: $0.id, by: own.id.name) }
         while let index = evidence.firstIndex(where: { $0.isOwn && !($0.witnesses.isEmpty && hasPotentialWitness) }) {
             let id = evidence.remove(at: index).subject
@@ -147,7 +153,7 @@ extension GossipProtocol {
         evidence = evidence.filter { item in table[item.subject].map(needsExitProof) ?? false }
     }
 
-    /// Adds to a death that it is proven.
+    /// Stores a dead member's record with its exit now proven, and gossips the proof.
     mutating func publishProvenExit(_ record: MemberRecord, as rumor: Rumor, into effects: inout [Effect]) {
         table.insertOrReplace(record)
         queue.enqueue(rumor)

@@ -1,9 +1,10 @@
-/// How well this node itself seems to be doing (Lifeguard's local health multiplier).
+/// An estimate of this node's own health (Lifeguard's local health multiplier).
 ///
-/// The score rises when the fault may be ours: a probe fails, nacks are missing, somebody suspects us, the process was
-/// not running; it falls with every answered probe. Periods and timeouts are stretched by score + 1.
+/// The score increases when the fault may be local: a probe fails, nacks are missing, a peer suspects this node, or the
+/// process was paused. The score decreases with every acknowledged probe. Periods and timeouts are multiplied by `score
+/// + 1`.
 struct LocalHealth: Hashable, Sendable {
-    /// 0: healthy; `levels` - 1: the worst.
+    /// The health score, from 0 (healthy) to `levels - 1` (worst).
     private(set) var score = 0
     let levels: Int
 

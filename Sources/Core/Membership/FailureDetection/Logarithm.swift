@@ -1,7 +1,9 @@
-/// The natural logarithm. The standard library has none, and the platforms' differ in the last digit.
+/// Returns the natural logarithm. The standard library has no such function, and the platforms' versions differ in the
+/// last digit.
 func logarithm(_ value: Double) -> Double {
     precondition(value > 0 && value.isFinite, "The logarithm needs a positive, finite value.")
-    // ln(m 2^e) = e ln 2 + 2 artanh((m - 1) / (m + 1)), whose series falls by a factor of 9 or more per term.
+    // Uses ln(m 2^e) = e ln 2 + 2 artanh((m - 1) / (m + 1)). Each term of the series is at least 9 times smaller than
+    // the previous term.
     let t = (value.significand - 1) / (value.significand + 1)
     var power = t
     var sum = 0.0

@@ -1,17 +1,18 @@
 import ApusPrimitives
 
-/// A question whether one member is there: first asked directly, then through helpers, until its end.
+/// A liveness check of one member in progress. The target is pinged directly, and then through helpers, until the probe
+/// times out.
 struct Probe: Hashable, Sendable {
     let target: NodeID
     let sequence: UInt32
     let startedAt: Instant
-    /// When helpers are asked; nil once they were.
+    /// The time at which helpers are requested to ping the target. Nil after the requests were sent.
     var directDeadline: Instant?
-    /// When it has failed.
+    /// The time at which the probe fails.
     var end: Instant
-    /// Who was asked to ping the target.
+    /// The members that were requested to ping the target.
     var helpers: [NodeName] = []
-    /// Those of them that said they have no answer.
+    /// The helpers that reported no response from the target.
     var nacks: [NodeName] = []
 
     var deadline: Instant { min(directDeadline ?? end, end) }
@@ -22,17 +23,17 @@ struct Probe: Hashable, Sendable {
     }
 }
 
-/// A ping on behalf of another member.
+/// A ping that this node sent on behalf of another member.
 struct RelayedProbe: Hashable, Sendable {
     let target: NodeID
-    /// Of our ping.
+    /// The sequence number of this node's ping to the target.
     let sequence: UInt32
-    /// Who wants to know, and by which sequence it knows its request.
+    /// The address of the requesting member, which identifies its request by `originSequence`.
     let origin: Address
     let originSequence: UInt32
-    /// When the origin is told that there is no answer yet; nil once it was.
+    /// The time at which a nack is sent to the origin. Nil if no nack is pending.
     var nackDeadline: Instant?
-    /// After that an ack is of no use to the origin.
+    /// The time after which an ack is no longer useful to the origin.
     let end: Instant
 
     var deadline: Instant { min(nackDeadline ?? end, end) }

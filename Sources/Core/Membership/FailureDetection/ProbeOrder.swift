@@ -1,15 +1,15 @@
 import ApusPrimitives
 
-/// Whom to probe next: everybody once in a round, in an order shuffled anew for each (SWIM, section 4.3), so that the
-/// time to the first probe of a dead member is bounded by two rounds.
+/// The order in which members are probed. Each round probes every member once, in a newly shuffled order (SWIM, section
+/// 4.3), so a dead member is probed within two rounds.
 struct ProbeOrder: Hashable, Sendable {
     private var names: [NodeName] = []
-    /// Index of the next one.
+    /// The index of the next member to probe.
     private var cursor = 0
 
     var count: Int { names.count }
 
-    /// At a random place: a new member may wait for its first probe as long as any other.
+    /// Inserts a member at a random position, so that its first probe comes no sooner or later than any other member's.
     mutating func insert(_ name: NodeName, using random: inout SeededGenerator) {
         guard !names.contains(name) else { return }
         let index = Int.random(in: 0...names.count, using: &random)

@@ -1,20 +1,22 @@
 import ApusPrimitives
 
-/// How long the network takes: the median of the last answered pings, whomever they went to, in whole milliseconds.
+/// Estimates the network round-trip time as the median of the most recent acknowledged pings to any member, in whole
+/// milliseconds.
 ///
-/// A median, so that one slow member does not make all the others wait. Zero before the first sample.
+/// Using the median prevents one slow member from lengthening the timeouts for all members. The estimate is zero before
+/// the first sample.
 struct RoundTripEstimator: Hashable, Sendable {
     static let sampleCount = 15
 
-    /// In the order in which they came; full, it is a ring.
+    /// The samples in arrival order, used as a ring buffer once full.
     private var recent: [Int64] = []
     private var oldest = 0
-    /// The same, ascending.
+    /// The same samples as `recent`, in ascending order.
     private var ordered: [Int64] = []
 
     var median: Duration { .milliseconds(ordered.isEmpty ? 0 : ordered[ordered.count / 2]) }
 
-    /// Whether the median has changed.
+    /// Adds a round-trip time, and returns whether the median changed.
     mutating func addSample(_ duration: Duration) -> Bool {
         let before = ordered.isEmpty ? 0 : ordered[ordered.count / 2]
         let sample = duration.milliseconds

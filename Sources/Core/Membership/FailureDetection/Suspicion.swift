@@ -1,26 +1,29 @@
 import ApusPrimitives
 
-/// A suspect's reprieve (Lifeguard, section IV-B): it starts long and shrinks with each independent accuser.
+/// The timer for a suspected member (Lifeguard, section IV-B). The timeout starts long, and shrinks with each
+/// independent accuser.
 ///
-/// With c confirmations of the K needed it lasts max - (max - min) x log(c + 1) / log(K + 1), counted from its start.
-/// Deviations: an accuser that has proof of the process's end counts as one confirmation more. And a confirmation never
-/// ends a suspicion at once, however late it comes: the suspect has the time of one probe still. Else two members that
-/// were slow at the same time, and suspected everybody meanwhile, would confirm each other and bury the healthy before
-/// these have heard of it.
+/// With c of the K required confirmations, the timeout is max - (max - min) * log(c + 1) / log(K + 1), counted from the
+/// start of the suspicion.
+///
+/// This timer deviates from the paper in two ways. An exit proof counts as one additional confirmation. And a late
+/// confirmation never ends a suspicion immediately, but leaves the suspect the duration of one probe. Otherwise, two
+/// members that were slow at the same time, and so suspected everyone, would confirm each other's suspicions and
+/// declare healthy members dead before those could refute.
 struct Suspicion: Hashable, Sendable {
     let subject: NodeID
     private(set) var startedAt: Instant
-    /// When the suspect is dead.
+    /// The time at which the suspect is declared dead.
     private(set) var deadline: Instant
     let shortest: Duration
     let longest: Duration
-    /// K: confirmations that make it shortest. 0 in a cluster of two.
+    /// The number of confirmations (K) that reduce the timeout to `shortest`. 0 in a two-node cluster.
     let confirmationsNeeded: Int
-    /// The first accuser, then those who confirmed; at most `needed` + 1.
+    /// The first accuser, followed by the confirming members. At most `confirmationsNeeded + 1` names.
     private(set) var accusers: [NodeName]
-    /// An accuser has proof.
+    /// Whether an accuser has an exit proof.
     private(set) var hasProof = false
-    /// What a suspect has left when it is confirmed late.
+    /// The minimum time that a late confirmation leaves the suspect to refute.
     let grace: Duration
 
     init(
@@ -40,7 +43,7 @@ struct Suspicion: Hashable, Sendable {
 
     var confirmations: Int { min(confirmationsNeeded, accusers.count - 1 + (hasProof ? 1 : 0)) }
 
-    /// Whether that is news, to be spread.
+    /// Records a confirmation from `accuser`. Returns true if the confirmation is new and should be gossiped.
     mutating func confirm(by accuser: NodeName, at now: Instant) -> Bool {
         guard accusers.count <= confirmationsNeeded, !accusers.contains(accuser) else { return false }
         accusers.append(accuser)
@@ -48,7 +51,7 @@ struct Suspicion: Hashable, Sendable {
         return true
     }
 
-    /// An accuser has proof.
+    /// Records that an accuser has an exit proof, which counts as one more confirmation.
     mutating func recordExitProof(at now: Instant) {
         hasProof = true
         shortenDeadline(at: now)
@@ -64,7 +67,7 @@ struct Suspicion: Hashable, Sendable {
         return max(shortest, longest - (longest - shortest) * fraction)
     }
 
-    /// Time in which this process did not run does not count: the refutation may lie unread in the socket.
+    /// Extends the timer by the length of a local pause, because a refutation may be waiting unread in the socket.
     mutating func postpone(by gap: Duration) {
         startedAt += gap
         deadline += gap

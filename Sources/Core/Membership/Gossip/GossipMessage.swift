@@ -1,30 +1,32 @@
 public import ApusPrimitives
 
-/// One datagram: who sends it and how loaded it is, what it is for, and as many rumors as fit.
+/// One gossip datagram: the sender and its load, a body, and as many rumors as fit.
 public struct GossipMessage: Hashable, Sendable {
     public enum Body: Hashable, Sendable {
-        /// Asks for an `ack`. Only `target` itself sends it: a process that has its address now, or another generation, does
-        /// not.
+        /// Requests an `ack`. Only `target` itself responds, not another generation or a process that now has its
+        /// address.
         case ping(sequence: UInt32, target: NodeID)
-        /// Asks to ping `target` at `address`, and to pass its ack on, or to send a `nack` in time.
+        /// Requests that the receiver ping `target` at `address` and relay the ack, or send a `nack` if no ack arrives
+        /// in time.
         indirect case pingRequest(sequence: UInt32, target: NodeID, address: Address)
-        /// `of` is alive: it says so itself, or a helper passes it on. The sequence is that of the ping or the request.
+        /// Confirms that `of` is alive, sent directly or relayed by a helper. `sequence` matches the ping or the ping
+        /// request.
         case ack(sequence: UInt32, of: NodeID)
-        /// The helper is there, the target has not answered it yet (Lifeguard, section IV-A).
+        /// Reports that the helper is alive but the target has not responded yet (Lifeguard, section IV-A).
         case nack(sequence: UInt32)
-        /// The sender introduces itself (its own alive rumor comes first) and asks for a `welcome`.
+        /// Introduces the sender, whose own alive rumor comes first, and requests a `welcome`.
         case join
-        /// Answers a join with the rumors of members that fit; the rest comes by push-pull.
+        /// Responds to a join with rumors about as many members as fit. The remaining members follow by push-pull.
         case welcome
-        /// Nothing but rumors.
+        /// Carries only rumors.
         case gossip
     }
 
     public var sender: NodeID
-    /// See `Membership.cluster`.
+    /// The first half of the sender's cluster ID, or 0 if the sender has no cluster yet.
     public var cluster: UInt64
     public var load: LoadDigest
-    /// The view that the sender has installed; 0: none.
+    /// The number of the view that the sender has installed, or 0 if there is none.
     public var viewNumber: UInt64
     public var body: Body
     public var rumors: [Rumor]
@@ -41,26 +43,28 @@ public struct GossipMessage: Hashable, Sendable {
     }
 }
 
-/// Sizes on the wire, byte for byte what the codec writes: how the machine knows what fits in a datagram. The codec's
-/// tests compare the two for every kind of message.
+/// Computes encoded sizes, so that the state machine knows what fits in a datagram. The sizes must match `GossipCodec`
+/// exactly, which its tests check for every kind of message.
 extension GossipMessage {
-    /// Added around every datagram of a cluster that has a key: nonce, tag, key number, spare.
+    /// The bytes that encryption adds to each datagram if the cluster has a key: nonce, tag, key number and spare
+    /// bytes.
     public static let encryptionOverheadBytes = 40
-    /// What a message may take.
+    /// The maximum encoded size of a message before encryption.
     public static let maximumBytes = Limits.datagramBytes - encryptionOverheadBytes
-    /// Rumors of one message: more of the shortest do not fit in the budget, and their count takes one byte.
+    /// The maximum number of rumors per message. More would not fit even at the smallest size, and this count encodes
+    /// in one byte.
     public static let maximumRumors = 112
 
-    /// Magic number, version, hash of the cluster's name.
+    /// The size of the header: the magic number, the version and the hash of the cluster name.
     static let headerBytes = 7
-    /// A numbered field at the end.
+    /// The size of the trailing numbered field that holds `cluster`.
     static let clusterBytes = 10
 
     public var encodedBytes: Int {
         rumors.reduce(encodedBytesWithoutRumors) { $0 + $1.encodedBytes }
     }
 
-    /// Including the count of rumors.
+    /// The encoded size without the rumors, but including the byte for the rumor count.
     var encodedBytesWithoutRumors: Int {
         Self.headerBytes + sender.encodedBytes + 16 + varintBytes(viewNumber) + body.encodedBytes + 1
             + (cluster == 0 ? 0 : Self.clusterBytes)
@@ -106,5 +110,5 @@ extension MemberProfile {
     var encodedBytes: Int { gossip.encodedBytes + peer.encodedBytes + http.encodedBytes + 19 }
 }
 
-/// Length of `value` in LEB128.
+/// Returns the length of `value` in LEB128 encoding.
 func varintBytes(_ value: UInt64) -> Int { max(1, (UInt64.bitWidth - value.leadingZeroBitCount + 6) / 7) }

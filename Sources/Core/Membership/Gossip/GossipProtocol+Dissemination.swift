@@ -1,8 +1,10 @@
 import ApusPrimitives
 
-/// Messages and what rides on them.
+/// Sends gossip messages and piggybacks rumors on them.
 extension GossipProtocol {
-    /// - Parameter first: rumors that this message is for; those of the queue follow as far as they fit.
+    /// Sends a message with as many rumors as fit.
+    ///
+    /// - Parameter leadingRumors: Rumors to include before those from the queue.
     mutating func send(
         _ body: GossipMessage.Body, to address: Address, leadingRumors: [Rumor] = [], into effects: inout [Effect]
     ) {
@@ -28,10 +30,10 @@ extension GossipProtocol {
         effects.append(.send(message, to: address))
     }
 
-    /// Sends what news there is to some living members, and the load in any case. Those of whose end there is some
-    /// proof are left out: a rumor is sent so often and no more.
+    /// Sends the pending rumors and this node's load to up to `fanout` random living members. Skips members with exit
+    /// evidence, because each rumor has a limited number of transmissions.
     ///
-    /// - Parameter excluded: an index of the table.
+    /// - Parameter excluded: The table index of a member to skip.
     mutating func sendGossip(toAtMost fanout: Int, except excluded: Int? = nil, into effects: inout [Effect]) {
         let count = table.livingCount
         guard count > 0 else { return }
@@ -40,7 +42,8 @@ extension GossipProtocol {
         }
         var candidates = table.livingIndices.count { !isExcluded($0) }
         var remaining = min(fanout, candidates)
-        // Each as likely as any other (Knuth, algorithm S), from a random place on, since the last may get less news.
+        // Samples uniformly (Knuth's algorithm S). Starts at a random position, because later recipients may get fewer
+        // rumors.
         var position = Int.random(in: 0..<count, using: &random)
         while remaining > 0 {
             let index = table.livingIndices[position]
@@ -54,7 +57,8 @@ extension GossipProtocol {
         }
     }
 
-    /// This node, and as many living members as fit, chosen at random: those who join together meet more quickly.
+    /// Builds a welcome message that lists this node and as many living members as fit. The members are chosen
+    /// randomly, so that nodes that join together discover each other sooner.
     mutating func makeWelcomeMessage() -> GossipMessage {
         var message = GossipMessage(
             sender: own.id, cluster: cluster, load: own.load, viewNumber: own.viewNumber, body: .welcome,
@@ -69,7 +73,7 @@ extension GossipProtocol {
         return message
     }
 
-    /// At most `count` of `candidates` (indices of the table), in random order.
+    /// Returns up to `count` of the table indices in `candidates`, in random order.
     mutating func pickRandom(_ count: Int, of candidates: [Int]) -> ArraySlice<Int> {
         var remaining = candidates
         let taken = min(count, remaining.count)
@@ -79,7 +83,8 @@ extension GossipProtocol {
         return remaining[..<taken]
     }
 
-    /// Whether an answer that nobody waits for may still be sent in this period: no flood of nonsense becomes two.
+    /// Counts one unsolicited reply against this period's budget, and returns false if the budget is exhausted. The
+    /// budget prevents the node from amplifying a flood of invalid messages.
     mutating func consumeReplyBudget() -> Bool {
         guard unsolicitedReplies < GossipLimits.unsolicitedReplies else { return false }
         unsolicitedReplies += 1

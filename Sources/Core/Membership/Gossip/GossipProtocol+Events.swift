@@ -1,52 +1,56 @@
 public import ApusPrimitives
 
 extension GossipProtocol {
-    /// What the machine is told.
+    /// An input to the state machine.
     public enum Event: Hashable, Sendable {
-        /// `nextDeadline` has come.
+        /// `nextDeadline` has passed.
         case tick
-        /// A datagram that the codec accepted.
+        /// A datagram arrived and was decoded.
         case received(GossipMessage, from: Address)
-        /// Try these addresses, at once and as long as this node is alone; repeatable, they are added to those known.
+        /// Adds seed addresses, which the node contacts immediately and retries while it has no peers. May be sent
+        /// repeatedly.
         case join(seeds: [Address])
-        /// Spread that this node leaves; `left` follows within half a second.
+        /// Announces that this node is leaving. The `left` effect follows within half a second.
         case leave
-        /// This node goes on under a new generation of its name.
+        /// This node continues under a new generation of its name.
         case restart(NodeID)
-        /// Its connection was reset, and a new one refused: that process is gone, as far as this node can see.
+        /// The peer's connection was reset and reconnecting was refused, which is this node's proof that the peer's
+        /// process has exited.
         case exitProof(NodeID)
-        /// Its connection was lost, which need not mean anything.
+        /// The connection to the peer was lost. The peer may still be alive.
         case connectionLost(NodeID)
-        /// A datagram to that address came back: its host says that nobody listens there (ECONNREFUSED). An unreachable
-        /// host or network is none.
+        /// A datagram to this address was rejected because no process listens on the port (ECONNREFUSED). An
+        /// unreachable host or network does not count.
         case portUnreachable(Address)
         case loadChanged(LoadDigest)
         /// This node has installed a view.
         case viewChanged(number: UInt64, of: ClusterID)
         case profileChanged(MemberProfile)
-        /// A peer's full state, by push-pull.
+        /// A peer's full member list arrived through a push-pull exchange.
         case merge([MemberRecord], from: NodeID)
     }
 
-    /// What the machine asks for.
+    /// An output of the state machine, for the caller to perform or handle.
     public enum Effect: Hashable, Sendable {
         case send(GossipMessage, to: Address)
-        /// A generation is new (`was` is nil), changed its state, or (`was` is its state) its profile, or its exit is
-        /// proven now.
+        /// A member is new (`was` is nil) or changed state. If `was` equals the current state, the member's profile
+        /// changed or its exit was just proven.
         indirect case memberChanged(MemberRecord, was: MemberState?)
         case loadChanged(NodeID, LoadDigest, viewNumber: UInt64)
-        /// Exchange full states with it over TCP; both sides then get `.merge`.
+        /// Requests an exchange of full member lists with the peer over TCP. Both nodes then receive a `.merge` event.
         case pushPull(NodeID)
-        /// A ping was answered by its target itself.
+        /// The target of a ping acknowledged it directly, after this round-trip time.
         case probeAcknowledged(NodeID, after: Duration)
-        /// `by` holds this node's generation for dead or left, which is final: return under a new one. Told once.
+        /// The node `by` considers this node's generation dead or left, which is final. The caller must restart under a
+        /// new generation. Emitted once.
         case declaredDead(by: NodeID)
-        /// A later generation of this node's name is over: return under one above it. Told once.
+        /// A later generation of this node's name has ended. The caller must restart under an even higher generation.
+        /// Emitted once.
         case laterGenerationEnded(NodeID)
-        /// A later generation of this node's name is about, and does not end: another process has the name. Told once for
-        /// each.
+        /// Another running process uses this node's name with a later generation. Emitted once per conflicting
+        /// generation.
         case nameTaken(NodeID)
-        /// The farewell was spread; nothing is sent any more.
+        /// The leave announcement has been spread, and the node sends no more messages.
         case left
     }
 }

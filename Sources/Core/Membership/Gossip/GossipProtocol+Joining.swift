@@ -1,6 +1,6 @@
 import ApusPrimitives
 
-/// Coming, going, and coming back.
+/// Handles joining, leaving and rejoining the cluster.
 extension GossipProtocol {
     mutating func join(_ addresses: [Address], at now: Instant, into effects: inout [Effect]) {
         for address in addresses where !seeds.contains(address) { seeds.append(address) }
@@ -10,7 +10,8 @@ extension GossipProtocol {
         if table.livingCount == 0 { startJoinBackoff(at: now) }
     }
 
-    /// Alone: everybody who may be there. In company: a few of those who should be, so that a partition heals.
+    /// Retries joining. A node without peers contacts all seeds and dead members. A node with peers contacts a few of
+    /// them, so that a partition eventually heals.
     mutating func rejoin(at now: Instant, into effects: inout [Effect]) {
         let dead = table.rows.filter { $0.state == .dead }.sorted { $0.since > $1.since }
         let candidates = nonMemberAddresses(among: seeds + dead.map(\.profile.gossip))
@@ -28,7 +29,7 @@ extension GossipProtocol {
         }
     }
 
-    /// Those addresses, once each, where no living member is.
+    /// Returns the distinct addresses that belong neither to this node nor to a living member.
     private func nonMemberAddresses(among addresses: [Address]) -> [Address] {
         var found: [Address] = []
         for address in addresses where address != own.profile.gossip && !found.contains(address) {
@@ -38,7 +39,8 @@ extension GossipProtocol {
         return found
     }
 
-    /// Says with the join whom this node holds dead at that address, so that one of the two returns at once.
+    /// Sends a join to each address. The join names any member at that address that this node considers dead, so that
+    /// one of the two nodes immediately rejoins under a new generation.
     private mutating func sendJoins(to addresses: [Address], into effects: inout [Effect]) {
         for address in addresses.prefix(GossipLimits.seeds) {
             awaitsWelcome = true
@@ -87,11 +89,12 @@ extension GossipProtocol {
         }
     }
 
-    /// What a record tells beyond a rumor: the end of a generation never met, and a load told more recently.
+    /// Merges the parts of a record that rumors do not carry: the tombstone of an unknown generation, or a more recent
+    /// load.
     private mutating func mergeTombstoneOrLoad(_ record: MemberRecord, at now: Instant, into effects: inout [Effect]) {
         let index = table.index(of: record.id.name)
         if !record.state.isLiving {
-            // Tombstones keep their age on the way, or they would outlive themselves going round.
+            // A tombstone keeps its age when it is copied. Otherwise, it would circulate forever.
             let since = min(record.since, now)
             guard index.map({ table.rows[$0].id.generation < record.id.generation }) ?? true,
                 since >= now - settings.tombstoneLifetime
@@ -110,7 +113,7 @@ extension GossipProtocol {
         }
     }
 
-    // MARK: Leaving and returning
+    // MARK: Leaving and rejoining
 
     mutating func leave(at now: Instant) {
         guard phase == .active else { return }
@@ -129,7 +132,8 @@ extension GossipProtocol {
         isUrgent = true
     }
 
-    /// Spread often enough, to nobody, or for long enough.
+    /// Finishes leaving once the announcement has been sent often enough, no peers remain, or the round limit is
+    /// reached.
     mutating func finishLeavingIfAnnounced(into effects: inout [Effect]) {
         guard case .leaving(_, let rounds) = phase else { return }
         guard table.livingCount == 0 || rounds > 8 || !queue.contains(ownRumor) else { return }
@@ -137,8 +141,8 @@ extension GossipProtocol {
         effects.append(.left)
     }
 
-    /// The new generation keeps whom the old one knew to live; suspects get their time anew. It forgets whom it held
-    /// dead: it was cut off itself, and reaches for them again.
+    /// Restarts the protocol under a new generation. Keeps the living members, and restarts the suspicion timers.
+    /// Removes the dead members and contacts them again, because this node may have been the one that was partitioned.
     mutating func restart(as id: NodeID, at now: Instant, into effects: inout [Effect]) {
         precondition(
             id.name == own.id.name && id.generation > own.id.generation,

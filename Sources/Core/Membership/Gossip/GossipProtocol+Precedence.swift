@@ -1,14 +1,16 @@
 import ApusPrimitives
 
-/// What a rumor does to the member table: the rules of precedence, and what follows from a change of state.
+/// Applies rumors to the member table according to the precedence rules, and handles the resulting state changes.
 extension GossipProtocol {
-    /// Who told something: a rumor's way here.
+    /// The peer from which a rumor was received.
     struct RumorSource {
         let id: NodeID
         let viewNumber: UInt64
     }
 
-    /// - Parameter corrections: what the teller should hear, since its news is out of date.
+    /// Applies one received rumor to the member table.
+    ///
+    /// - Parameter corrections: Collects rumors to send back to `source` if its information is outdated.
     mutating func applyRumor(
         _ rumor: Rumor, from source: RumorSource, corrections: inout [Rumor], at now: Instant,
         into effects: inout [Effect]
@@ -21,7 +23,7 @@ extension GossipProtocol {
         if id.generation < known.id.generation {
             if rumor.state.isLiving { corrections.append(Rumor(known, reportedBy: own.id.name)) }
         } else if id.generation > known.id.generation {
-            // Whatever is said of it: that it exists means that the older one is gone.
+            // Any rumor about a newer generation shows that the older generation has ended.
             if known.state.isLiving {
                 markDeadOrLeft(
                     known, as: .dead(known.id, known.incarnation, by: own.id.name, isProven: false), at: now,
@@ -33,7 +35,8 @@ extension GossipProtocol {
         }
     }
 
-    /// A generation that was not known. Only its own word, which has the profile, brings it in.
+    /// Adds a previously unknown generation. Only an alive rumor can add a member, because only that rumor has the
+    /// profile.
     private mutating func admitMember(_ rumor: Rumor, at now: Instant, into effects: inout [Effect]) {
         guard case .alive(let id, let incarnation, let profile) = rumor else { return }
         guard livingCount < settings.members else {
@@ -61,7 +64,7 @@ extension GossipProtocol {
         case (.suspect(_, let incarnation, let accuser, let hasProof), .alive),
             (.suspect(_, let incarnation, let accuser, let hasProof), .suspect):
             guard incarnation >= known.incarnation, accuser != known.id.name else { return }
-            // In between, the suspect refuted what was held against it here.
+            // A higher incarnation means that the suspect has refuted this node's earlier suspicion.
             let isRefuted = incarnation > known.incarnation
             let hasValidProof = hasProof && isWitness(accuser, against: known.id)
             if !hasValidProof || isRefuted {
@@ -106,7 +109,8 @@ extension GossipProtocol {
         }
     }
 
-    /// Begins or confirms a suspicion, by this node's own evidence or by what `accuser` says. Spreads it if it is news.
+    /// Starts or confirms a suspicion, based on this node's evidence or on a rumor from `accuser`. Gossips the
+    /// suspicion if it is new.
     mutating func markSuspect(
         _ known: MemberRecord, incarnation: Incarnation, by accuser: NodeName, hasProof: Bool = false,
         isNewProof: Bool = false, at now: Instant, into effects: inout [Effect]
@@ -136,12 +140,12 @@ extension GossipProtocol {
         let rumor = Rumor.suspect(record.id, record.incarnation, by: accuser, hasProof: hasProof)
         queue.enqueue(rumor)
         if accuser == own.id.name, settings.hasLifeguard {
-            // The sooner it knows, the sooner it can refute.
+            // Notifies the suspect directly, so that it can refute sooner.
             send(.gossip, to: record.profile.gossip, leadingRumors: [rumor], into: &effects)
         }
     }
 
-    /// Makes a generation `dead` or `left`, for good.
+    /// Permanently marks a generation as `dead` or `left`, and gossips the change.
     mutating func markDeadOrLeft(_ known: MemberRecord, as rumor: Rumor, at now: Instant, into effects: inout [Effect])
     {
         var record = known
@@ -159,14 +163,16 @@ extension GossipProtocol {
         if table.livingCount == 0, known.state.isLiving { startJoinBackoff(at: now) }
     }
 
-    /// Suspicions whose time is up.
+    /// Declares dead every suspect whose suspicion has timed out.
     mutating func expireSuspicions(at now: Instant, into effects: inout [Effect]) {
         for suspicion in suspicions where suspicion.deadline <= now {
             declareDead(suspicion.subject, isProven: false, at: now, into: &effects)
         }
     }
 
-    /// - Parameter isSeen: by this node, on its own machine.
+    /// Declares a living member dead, and notifies the cluster and the member.
+    ///
+    /// - Parameter hasLocalProof: Whether this node observed the exit on its own machine.
     mutating func declareDead(
         _ id: NodeID, isProven: Bool, hasLocalProof: Bool = false, at now: Instant, into effects: inout [Effect]
     ) {
@@ -175,7 +181,7 @@ extension GossipProtocol {
         known.hasLocalExitProof = hasLocalProof
         let rumor = Rumor.dead(id, known.incarnation, by: own.id.name, isProven: isProven)
         markDeadOrLeft(known, as: rumor, at: now, into: &effects)
-        // Should it be there after all, it has to know.
+        // If the member is alive after all, it must learn that it was declared dead.
         send(.gossip, to: known.profile.gossip, leadingRumors: [rumor], into: &effects)
     }
 }

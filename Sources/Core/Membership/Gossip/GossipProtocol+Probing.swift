@@ -1,6 +1,7 @@
 import ApusPrimitives
 
-/// The protocol period: pings, pings through others, and what their outcome says of the target and of this node.
+/// Runs the protocol period: sends direct and indirect pings, and updates the target's state and this node's local
+/// health from the results.
 extension GossipProtocol {
     mutating func beginProtocolPeriod(at now: Instant, into effects: inout [Effect]) {
         nextPeriod = now + health.scaled(settings.period)
@@ -18,8 +19,8 @@ extension GossipProtocol {
         sendGossip(toAtMost: settings.fanout, except: target, into: &effects)
     }
 
-    /// Every observer asks a suspect itself, that whose time is up first: its ping tells the accusation, the ack brings
-    /// the refutation. One in a period, however many suspects there are.
+    /// Probes the suspect whose deadline is nearest. The ping carries the suspicion, and the ack carries the
+    /// refutation. Each observer probes one suspect per period, however many suspects there are.
     private mutating func probeSuspect(at now: Instant, into effects: inout [Effect]) {
         guard !suspicions.isEmpty else { return }
         let next = suspicions.filter { suspicion in !probes.contains { $0.target == suspicion.subject } }
@@ -27,7 +28,7 @@ extension GossipProtocol {
         if let next, let index = table.index(of: next.subject.name) { startProbe(of: index, at: now, into: &effects) }
     }
 
-    /// Starts a probe round unless one is under way.
+    /// Starts a probe of the member at `index`, unless a probe of that member is in progress.
     mutating func startProbe(of index: Int, at now: Instant, into effects: inout [Effect]) {
         let id = table.rows[index].id
         guard table.rows[index].state.isLiving, probes.count < GossipLimits.probes,
@@ -44,7 +45,8 @@ extension GossipProtocol {
             leadingRumors: suspicionRumors(about: id), into: &effects)
     }
 
-    /// The buddy system: a suspect hears of it with every ping.
+    /// Returns the suspicion to attach to messages for a suspect (Lifeguard's buddy system). Empty if the member is not
+    /// suspected.
     func suspicionRumors(about id: NodeID) -> [Rumor] {
         guard settings.hasLifeguard, let suspicion = suspicions.first(where: { $0.subject == id }),
             let record = table[id]
@@ -80,8 +82,8 @@ extension GossipProtocol {
         }
     }
 
-    /// Helpers that are missing are made up for: where there is none, as among two, the target is pinged again at every
-    /// timeout until the end of the probe, and once where there are too few.
+    /// Pings the target again to compensate for missing helpers. With too few helpers, the ping is repeated once. With
+    /// no helpers, as in a two-node cluster, the ping is repeated at every timeout until the probe ends.
     private mutating func repeatDirectPing(_ index: Int, at now: Instant, into effects: inout [Effect]) {
         let probe = probes[index]
         guard probe.helpers.count < settings.indirectProbes, let target = table.index(of: probe.target.name) else {
@@ -93,7 +95,8 @@ extension GossipProtocol {
             leadingRumors: suspicionRumors(about: probe.target), into: &effects)
     }
 
-    /// No ack came. Helpers that did not even send a nack hint at a fault of this node's own (Lifeguard, IV-A).
+    /// Suspects the target of a probe that got no ack. Helpers that sent no nack suggest a local fault, and worsen this
+    /// node's health (Lifeguard, section IV-A).
     private mutating func handleFailedProbe(_ probe: Probe, at now: Instant, into effects: inout [Effect]) {
         health.worsen(by: probe.helpers.isEmpty ? 1 : probe.helpers.count - probe.nacks.count)
         guard let record = table[probe.target], record.state.isLiving else { return }
@@ -106,7 +109,7 @@ extension GossipProtocol {
         if let index = relays.firstIndex(where: { $0.sequence == sequence }) {
             guard relays[index].target == member, sender == member else { return }
             let relay = relays.remove(at: index)
-            // The target's refutation, if it made one, has just been learnt.
+            // Forwards the target's current incarnation, which includes any refutation that arrived with the ack.
             let record = table[member].flatMap { $0.state == .alive ? [Rumor($0, reportedBy: own.id.name)] : nil }
             send(
                 .ack(sequence: relay.originSequence, of: member), to: relay.origin, leadingRumors: record ?? [],
@@ -131,8 +134,8 @@ extension GossipProtocol {
         probes[index].nacks.append(sender.name)
     }
 
-    /// Nobody listens where a member should: that confirms another's proof; without one there is no use in waiting for
-    /// its ack.
+    /// Handles a closed gossip port at a member's address. A closed port confirms another member's exit proof. Without
+    /// such a proof, the node starts a probe, or contacts the helpers without waiting for a direct ack.
     mutating func handlePortUnreachable(_ address: Address, at now: Instant, into effects: inout [Effect]) {
         guard phase == .active else { return }
         for index in table.rows.indices where table.rows[index].profile.gossip == address {
@@ -149,9 +152,10 @@ extension GossipProtocol {
         }
     }
 
-    // MARK: Pings on behalf of others
+    // MARK: Relayed pings
 
-    /// Pings only whom this node knows, and where it knows him to be: else anybody could have it send datagrams to any address.
+    /// Pings `target` on behalf of `origin`. Pings only known members at their known addresses, so that a forged
+    /// request cannot make this node send datagrams to an arbitrary address.
     mutating func handlePingRequest(
         _ sequence: UInt32, target: NodeID, origin: Address, now: Instant, into effects: inout [Effect]
     ) {

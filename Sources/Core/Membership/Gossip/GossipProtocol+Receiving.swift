@@ -1,6 +1,6 @@
 import ApusPrimitives
 
-/// What a datagram does.
+/// Handles incoming gossip datagrams.
 extension GossipProtocol {
     mutating func receive(
         _ message: GossipMessage, from address: Address, at now: Instant, into effects: inout [Effect]
@@ -8,7 +8,7 @@ extension GossipProtocol {
         guard phase != .gone else { return }
         let sender = message.sender
         guard acceptSenderCluster(message, from: address) else {
-            // One that is in no cluster yet is of none that has this one's name.
+            // A sender that has no cluster yet does not belong to another cluster with the same name.
             let isForeign = message.cluster != 0 && cluster != 0
             if isForeign { foreignNodes.recordDatagram(sender.name, from: address, at: now) }
             return
@@ -45,21 +45,25 @@ extension GossipProtocol {
         handleMessageBody(message, from: address, isKnown: isKnown, needsState: needsState, at: now, into: &effects)
     }
 
-    /// That generation cannot come back: not believed, save that it may know better (`Accusation.swift`).
-    /// - Parameter index: of the row of that name.
+    /// Returns whether the generation `id` is dead, has left or was replaced. Rumors from such a sender are ignored,
+    /// except as `GossipProtocol+Refutation.swift` describes.
+    ///
+    /// - Parameter index: The table index of the row for that name.
     func isEndedGeneration(_ id: NodeID, row index: Int) -> Bool {
         let known = table.rows[index].id.generation
         return id.generation < known || id.generation == known && !table.rows[index].state.isLiving
     }
 
-    /// What strangers and those who join say to the detriment of others does not count: they have been away.
+    /// Returns whether to trust a rumor. Accusations against other members are ignored if the sender is unknown or
+    /// joining, because the sender has been out of contact.
     private func shouldApplyRumor(_ rumor: Rumor, of message: GossipMessage) -> Bool {
         if rumor.state == .alive || rumor.subject.name == own.id.name { return true }
         return message.body != .join
             && table.index(of: message.sender.name).map { table.rows[$0].id == message.sender } ?? false
     }
 
-    /// A stranger that believes this node dead: it is the one that was away.
+    /// Declares dead an unknown node that considers this node dead, because the unknown node is the one that was out of
+    /// contact.
     private mutating func rejectUnknownAccuser(_ accuser: NodeID, at address: Address, into effects: inout [Effect]) {
         guard consumeReplyBudget() else { return }
         let deathRumor = Rumor.dead(accuser, Incarnation(0), by: own.id.name, isProven: false)
@@ -71,7 +75,8 @@ extension GossipProtocol {
         into effects: inout [Effect]
     ) {
         let source = RumorSource(id: message.sender, viewNumber: message.viewNumber)
-        // Members answer no ping of a process whose name a later one has, so it holds them all dead. Only they can tell it why.
+        // Members ignore pings from a process whose name a later generation has taken, so that process considers them
+        // all dead. Only their messages can reveal the later generation to it.
         if let later = message.rumors.first(where: { $0.subject.name == own.id.name && $0.subject > own.id }) {
             return handleLaterGeneration(later, at: now, into: &effects)
         }
@@ -82,7 +87,7 @@ extension GossipProtocol {
         }
     }
 
-    /// Takes load and view number from the header. Whether the sender is a living member.
+    /// Stores the load and view number from the message header. Returns whether the sender is a living member.
     private mutating func updateSenderLoad(
         _ message: GossipMessage, of index: Int?, at now: Instant, into effects: inout [Effect]
     ) -> Bool {
@@ -101,7 +106,7 @@ extension GossipProtocol {
     ) {
         switch message.body {
         case .ping(_, let target):
-            // For another generation of this name.
+            // The ping is addressed to another generation of this node's name, so the sender needs the current one.
             if target.name == own.id.name, target != own.id, consumeReplyBudget() {
                 send(.gossip, to: address, leadingRumors: [ownRumor], into: &effects)
             }
@@ -122,7 +127,7 @@ extension GossipProtocol {
             return
         case .gossip: break
         }
-        // Somebody whom this node does not know: each introduces itself to the other.
+        // The sender is unknown, so a join makes the two nodes introduce themselves to each other.
         if !isKnown, phase == .active, consumeReplyBudget() {
             send(.join, to: address, leadingRumors: [ownRumor], into: &effects)
         }

@@ -1,11 +1,12 @@
 import ApusPrimitives
 
-/// What others say of this node: it refutes suspicions; a verdict it has to accept, with one exception.
+/// Handles rumors about this node. The node refutes a suspicion, but must accept being declared dead, with one
+/// exception.
 ///
-/// After a partition two members may hold each other dead. Both returning under new generations would do, but a
-/// majority would then pay for what a minority believed. So the one that outranks the other, by view number and then by
-/// name, ignores the verdict and passes its own. The same holds for the verdict of a generation never met: one that
-/// could hear but not be heard, say, and has returned meanwhile.
+/// After a partition, two members may each consider the other dead. Both could rejoin under new generations, but then
+/// the majority would be disrupted by a minority's mistake. Instead, the member that outranks the other (by view
+/// number, then by name) ignores the declaration and sends its own. The same rule applies to a declaration from an
+/// unknown generation, such as a node that could receive but not send, and has since rejoined.
 extension GossipProtocol {
     var ownRumor: Rumor { Rumor(own, reportedBy: own.id.name) }
 
@@ -24,7 +25,8 @@ extension GossipProtocol {
         guard phase == .active else { return }
         switch rumor {
         case .alive(_, let incarnation, _):
-            // Nobody but this node raises it; but once somebody has, lower ones would be ignored.
+            // Only this node should raise its incarnation. But if a higher one is circulating, peers would ignore lower
+            // ones.
             if incarnation > own.incarnation { announceAlive(above: incarnation) }
         case .suspect(_, let incarnation, _, _):
             if incarnation >= own.incarnation {
@@ -37,14 +39,14 @@ extension GossipProtocol {
         }
     }
 
-    /// The rumor is of a later generation of this node's name.
+    /// Handles a rumor about a later generation of this node's name.
     mutating func handleLaterGeneration(_ rumor: Rumor, at now: Instant, into effects: inout [Effect]) {
         if rumor.state.isLiving || !supersedeGeneration(rumor.subject, into: &effects) {
             recordNameConflict(rumor.subject, isConfirmed: false, at: now, into: &effects)
         }
     }
 
-    /// Spreads that this node is alive, under an incarnation that overrides `incarnation`.
+    /// Gossips that this node is alive, with an incarnation higher than `incarnation`.
     mutating func announceAlive(above incarnation: Incarnation) {
         own.incarnation = max(own.incarnation, incarnation).next
         queue.enqueue(ownRumor)
@@ -59,9 +61,11 @@ extension GossipProtocol {
 
     func declaresSelfDead(_ rumor: Rumor) -> Bool { rumor.subject == own.id && !rumor.state.isLiving }
 
-    /// Whether, of two that hold each other dead, this one stays. Both sides come to the same answer.
+    /// Returns whether this node wins when it and `source` each consider the other dead. Both nodes compute the same
+    /// winner.
     ///
-    /// A view whose number has jumped was forced without the others. If those go on they are a majority, and stay.
+    /// The higher view number wins, unless the gap shows that the higher view was forced. A side that kept running
+    /// without the forced view is the majority, and wins.
     func outranks(_ source: RumorSource) -> Bool {
         guard source.viewNumber != own.viewNumber else { return own.id.name < source.id.name }
         let isAhead = own.viewNumber > source.viewNumber
@@ -69,8 +73,8 @@ extension GossipProtocol {
         return isAhead == (gap < Limits.minimumForcedLead)
     }
 
-    /// Somebody speaks under this node's name. One datagram may come from anybody, and does not end a node: only an answer to a
-    /// ping shows that a process is there.
+    /// Handles a message from another process that uses this node's name. Anyone can forge a single datagram, so the
+    /// conflict is confirmed only when that process acknowledges a ping.
     mutating func handleMessageFromOwnName(
         _ message: GossipMessage, from address: Address, at now: Instant, into effects: inout [Effect]
     ) {
@@ -85,15 +89,17 @@ extension GossipProtocol {
         recordNameConflict(sender, isConfirmed: false, at: now, into: &effects)
         guard let known = nameConflict, known.generation == sender.generation, !known.isReported, consumeReplyBudget()
         else { return }
-        // The same for each ping: it may say more before its answer is here.
+        // Reuses the sequence number, because the other process may send more messages before its ack arrives.
         let sequence = known.sequence ?? allocateSequenceNumber()
         nameConflict?.sequence = sequence
         send(.ping(sequence: sequence, target: sender), to: address, into: &effects)
     }
 
-    /// A later generation of this node's name is about. What others say of it may be what is left of one that has ended,
-    /// if this node's clock was set back since and its disk is new: they will notice soon, and then this one takes its
-    /// place. If they do not, or it speaks for itself, another process has the name.
+    /// Records that a later generation of this node's name exists, and reports a name conflict once it is certain.
+    ///
+    /// Rumors alone may describe a process that has exited, if this node has a new disk and its clock was set back.
+    /// Peers soon detect that exit, and this node then supersedes the generation. The conflict is real if the
+    /// generation responds itself, or is still considered alive after `nameConflictTimeout`.
     mutating func recordNameConflict(_ id: NodeID, isConfirmed: Bool, at now: Instant, into effects: inout [Effect]) {
         guard id.generation > own.id.generation, id.generation >= nameConflict?.generation ?? own.id.generation else {
             return
@@ -108,8 +114,10 @@ extension GossipProtocol {
         effects.append(.nameTaken(id))
     }
 
-    /// That later generation is over.
-    /// - Returns: whether there can be one above it, and again and again: no clock leads to so high ones.
+    /// Requests a restart with a generation above `id`, a later generation of this node's name that has ended.
+    ///
+    /// - Returns: False if `id` exceeds `Generation.last`. No clock produces such a generation, and it cannot safely be
+    ///   superseded.
     private mutating func supersedeGeneration(_ id: NodeID, into effects: inout [Effect]) -> Bool {
         guard id.generation <= .last else { return false }
         guard phase == .active, !isDeclaredDead else { return true }

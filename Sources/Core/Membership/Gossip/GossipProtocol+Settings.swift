@@ -1,73 +1,81 @@
 import ApusPrimitives
 
 extension GossipProtocol {
-    /// The protocol's constants. The defaults are for a local network; those that the paper derives from others are
-    /// derived here too.
+    /// The parameters of the gossip protocol. The defaults suit a local network. Values that the papers derive from
+    /// other parameters are derived here too.
     public struct Settings: Hashable, Sendable {
-        /// One member is probed in each (SWIM: T').
+        /// The protocol period, in which one member is probed (SWIM: T').
         public var period: Duration = .milliseconds(200)
-        /// Members that are asked to ping one that did not answer (SWIM: k).
+        /// The number of helpers that ping a member that did not respond directly (SWIM: k).
         public var indirectProbes = 3
-        /// Paces, times log10 of the members, that a suspect has at least (Lifeguard: alpha).
+        /// The shortest suspicion timeout in probe durations, before scaling by log10 of the member count (Lifeguard:
+        /// alpha).
         public var suspicionMultiplier = 4
-        /// The longest suspicion over the shortest: how long a suspect has that nobody else suspects (Lifeguard: beta).
+        /// The ratio of the longest suspicion timeout to the shortest. The longest timeout applies if no other member
+        /// confirms the suspicion (Lifeguard: beta).
         public var suspicionSpread = 6
-        /// Independent confirmations that bring a suspicion down to its shortest (Lifeguard: K); fewer if there are
-        /// fewer others.
+        /// The number of independent confirmations that reduce a suspicion to the shortest timeout (Lifeguard: K).
+        /// Small clusters need fewer.
         public var confirmations = 2
-        /// Greatest factor by which poor local health stretches periods and timeouts (Lifeguard: S + 1).
+        /// The largest factor by which poor local health lengthens periods and timeouts (Lifeguard: S + 1).
         public var healthLevels = 8
-        /// Lifeguard (Dadgar, Phillips, Currey: "Lifeguard: Local Health Awareness for More Accurate Failure
-        /// Detection", 2017). Without it, for comparison only, this is SWIM as it was:
-        /// - the local health multiplier is always 1, and helpers send no nacks (section IV-A, LHA Probe);
-        /// - a suspicion lasts the shortest time from the start, no matter who confirms it (section IV-B, LHA Suspicion, also
-        ///   called dogpile);
-        /// - nobody tells a suspect so, nor asks it more often than others: it has to hear it by gossip (section IV-C,
-        ///   Buddy System).
+        /// Whether the Lifeguard extensions are enabled (Dadgar, Phillips, Currey: "Lifeguard: Local Health Awareness
+        /// for More Accurate Failure Detection", 2017). Disabling them, which is only useful for comparison, gives
+        /// plain SWIM:
+        /// - The local health multiplier is always 1, and helpers send no nacks (section IV-A, LHA Probe).
+        /// - A suspicion always has the shortest timeout, regardless of confirmations (section IV-B, LHA Suspicion,
+        ///   also called dogpile).
+        /// - A suspect is neither notified directly nor probed more often, and must learn of the suspicion by gossip
+        ///   (section IV-C, Buddy System).
         public var hasLifeguard = true
-        /// Sendings of a rumor over the decimal digits of the number of members (SWIM: lambda).
+        /// The number of transmissions of a rumor per decimal digit of the member count (SWIM: lambda).
         public var retransmitMultiplier = 4
-        /// Members to which news goes at once, and in every period in which there is any.
+        /// The number of members that receive gossip in each period, and immediately when a rumor is urgent.
         public var fanout = 3
         public var pushPullInterval: Duration = .seconds(30)
-        /// Between attempts to reach seeds and the dead, for ever. The first attempts come sooner: see `joinDelay`.
+        /// The interval between attempts to contact seeds and dead members, which never stop. The first attempts come
+        /// sooner; see `joinDelay`.
         public var rejoinInterval: Duration = .seconds(10)
-        /// Living members, this node included; more are turned away.
+        /// The maximum number of living members, including this node. Further nodes are rejected.
         public var members = Limits.members
-        /// How long others may hold a later generation of this node's name for alive before it counts as another process:
-        /// longer than a suspicion lasts on a local network.
+        /// How long peers may report a later generation of this node's name as alive before this node concludes that
+        /// another process has the name. Longer than a suspicion lasts on a local network.
         public var nameConflictTimeout: Duration = .seconds(30)
-        /// The addresses of this machine: its own kernel tells truly that a process has ended, while a refusal from another
-        /// machine may be that of a firewall. Nil: every machine is believed.
-        public var ownHosts: Set<String>?  // Bound: addresses of this machine.
-        /// How long the dead and the left are remembered (and shown).
+        /// The addresses of this machine. Only the local kernel reliably reports that a process has exited, because a
+        /// rejected connection to another machine may be caused by a firewall. If nil, every machine is trusted.
+        public var ownHosts: Set<String>?  // Bound: the addresses of this machine.
+        /// How long dead and left members are remembered and displayed.
         public var tombstoneLifetime: Duration = .seconds(86_400)
 
         public init() {}
 
-        /// Without Lifeguard there is one level: health is always good.
+        /// The number of local health levels. Without Lifeguard there is only one level, so health is always good.
         var localHealthLevels: Int { hasLifeguard ? healthLevels : 1 }
 
-        /// A tick that comes later than this after its deadline means that this process was not running.
+        /// How late a tick must be to indicate that this process was paused.
         public var pauseThreshold: Duration { period / 2 }
 
-        /// Between the sendings of a farewell, and until urgent news is sent a second time.
+        /// The interval between transmissions of a leave announcement, and the delay before urgent rumors are sent
+        /// again.
         public var urgentInterval: Duration { period / 4 }
 
-        /// Before the next attempt to join, after `attempts` without success: doubling from one period.
+        /// Returns the delay before the next join attempt after `attempts` failures. The delay starts at one period and
+        /// doubles up to `rejoinInterval`.
         func joinDelay(attempts: Int) -> Duration {
             attempts < 16 ? min(period * (1 << attempts), rejoinInterval) : rejoinInterval
         }
 
-        /// - Parameter members: living ones, this node included.
+        /// Returns the number of confirmations that reduce a suspicion to the shortest timeout.
+        ///
+        /// - Parameter members: The number of living members, including this node.
         func confirmationsNeeded(members: Int) -> Int { hasLifeguard ? max(0, min(confirmations, members - 2)) : 0 }
 
-        /// alpha x max(1, log10 N) x pace.
+        /// Returns the shortest suspicion timeout for N members: alpha * max(1, log10 N) * probe duration.
         func shortestSuspicion(members: Int, at timing: ProbeTiming) -> Duration {
             timing.probe * suspicionMultiplier * max(1, logarithm(Double(max(members, 1))) / logarithm(10))
         }
 
-        /// lambda x ceiling(log10(N + 1)).
+        /// Returns how often a rumor is sent among N members: lambda * ceil(log10(N + 1)).
         func retransmitLimit(members: Int) -> Int {
             var digits = 1
             var power = 10
@@ -80,15 +88,16 @@ extension GossipProtocol {
     }
 }
 
-/// How fast the protocol can go on the network at hand.
+/// The probe timeouts, scaled to the measured round-trip time of the network.
 struct ProbeTiming: Hashable, Sendable {
-    /// How long a probe takes, and the unit of a suspicion: the period, or five round trips where the network is too
-    /// slow for that (a probe needs three: its own ping's, and two on the way through a helper); at most ten periods.
+    /// The duration of a probe, which is also the unit of suspicion timeouts. Equals the period, or five round trips on
+    /// a slower network, up to ten periods. A probe needs three round trips: one for the direct ping, and two for a
+    /// ping through a helper.
     let probe: Duration
-    /// Until others are asked to ping too. Two fifths of the probe: the helpers' round trips and their nack have to fit
-    /// into the rest.
+    /// The wait for a direct ack before helpers are contacted. Two fifths of the probe duration, which leaves time for
+    /// the helpers' round trips and nacks.
     let timeout: Duration
-    /// Until a helper says that it has no answer either: 80 % of the timeout (Lifeguard, section IV-A).
+    /// The wait before a helper sends a nack, which is 80% of `timeout` (Lifeguard, section IV-A).
     let nackDelay: Duration
 
     init(_ settings: GossipProtocol.Settings, roundTrip: Duration) {
@@ -98,27 +107,28 @@ struct ProbeTiming: Hashable, Sendable {
     }
 }
 
-/// Bounds of what the machine remembers, beside `Settings.members` for the living.
+/// Limits on the state of the gossip protocol. `Settings.members` limits the living members.
 enum GossipLimits {
-    /// Dead and left members remembered; the oldest is forgotten first.
+    /// The maximum number of dead and left members remembered. The oldest is evicted first.
     static let tombstones = 256
-    /// Rumors waiting to be spread; the one sent most often is dropped first.
+    /// The maximum number of queued rumors. The most often sent rumor is dropped first.
     static let rumors = 512
-    /// Addresses to join by; the one given first is dropped first.
+    /// The maximum number of seed addresses. The oldest is dropped first.
     static let seeds = 64
-    /// Members whose end somebody has seen and that is not proven yet; the oldest evidence is dropped first. With more
-    /// than half of them gone, there is no majority that could use it.
+    /// The maximum number of members with exit evidence that is not proven yet. The oldest evidence is dropped first.
+    /// If more than half of the members have exited, no majority remains to use the evidence.
     static let evidence = Limits.members / 2
-    /// Others who have proof: one is enough, two are heard of sooner.
+    /// The maximum number of witnesses recorded per exit. One witness is enough, but the proofs of two spread faster.
     static let witnesses = 2
-    /// Nodes of other clusters that are remembered, to be named.
+    /// The maximum number of foreign nodes remembered for reporting.
     static let foreignNodes = 8
-    /// Probes under way: one per period, more after lost connections and proofs.
+    /// The maximum number of concurrent probes. One starts in each period, and lost connections and exit proofs start
+    /// more.
     static let probes = 32
-    /// Pings on behalf of others; a request beyond that is answered by a nack.
+    /// The maximum number of concurrent relayed pings. Further ping requests get a nack.
     static let relays = 256
-    /// Answers in one period that nobody waits for: welcomes, introductions, corrections.
+    /// The maximum number of unsolicited replies per period: welcomes, introductions and corrections.
     static let unsolicitedReplies = 64
-    /// Those who are not living members, reached for in one attempt while there are living ones.
+    /// The number of seeds and dead members contacted per rejoin attempt while this node has living peers.
     static let rejoinTargets = 3
 }

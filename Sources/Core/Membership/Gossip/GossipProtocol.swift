@@ -1,60 +1,65 @@
 public import ApusPrimitives
 
-/// Who is there: SWIM (Das, Gupta, Motivala 2002) with Lifeguard (Dadgar, Phillips, Currey 2017), as a machine without
-/// I/O. It suspects and it spreads what it suspects; who owns what is decided by views alone.
+/// The gossip protocol for membership and failure detection: SWIM (Das, Gupta, Motivala 2002) with Lifeguard (Dadgar,
+/// Phillips, Currey 2017), as a state machine without I/O. Gossip only detects and spreads failures. Only views decide
+/// task ownership.
 ///
-/// **Identity** is name and generation. Of every name one generation is known. News of an older one is ignored, a newer
-/// one replaces it at once: the older is dead. `dead` and `left` are final for a generation; who is told that its own
-/// is over returns under a new one (`declaredDead`, `restart`).
+/// **Identity.** A member is identified by name and generation, and one generation is known per name. Rumors about an
+/// older generation are ignored. A newer generation immediately replaces the older one, which is then dead. `dead` and
+/// `left` are final for a generation, so a node that learns of its own death rejoins under a new generation
+/// (`declaredDead`, `restart`).
 ///
-/// **Precedence** of news about one generation (SWIM, section 4.2), i being its incarnation here and j the rumor's:
-/// - alive(j) over alive(i), suspect(i) if j > i
-/// - suspect(j) over alive(i) if j >= i; over suspect(i) if j >= i, as a confirmation
-/// - dead(any) over alive, suspect; left(any) over alive, suspect, dead
+/// **Precedence** of rumors about one generation (SWIM, section 4.2), where i is the known incarnation and j is the
+/// rumor's:
+/// - alive(j) overrides alive(i) and suspect(i) if j > i.
+/// - suspect(j) overrides alive(i) if j >= i, and confirms suspect(i) if j >= i.
+/// - dead(any) overrides alive and suspect. left(any) overrides alive, suspect and dead.
 ///
-/// **Period.** Every 200 ms one member, in shuffled round robin, is pinged. No ack within 80 ms: three others are asked
-/// to ping it. No ack by the end of the period: it is suspect. Poor local health stretches all of these. A suspect is
-/// told so in the first place (Lifeguard's buddy system) and refutes by a higher incarnation; else it is dead after a
-/// time that independent accusers shorten (`Suspicion`). A lost connection or an unreachable port starts such a probe
-/// at once.
+/// **Probing.** Every 200 ms, the node pings one member in shuffled round-robin order. If no ack arrives within 80 ms,
+/// three other members (the *helpers*) ping the target too. If no ack arrives by the end of the period, the target
+/// becomes a suspect. Poor local health lengthens all of these times. The suspect is notified first (Lifeguard's buddy
+/// system), and can refute the suspicion with a higher incarnation. Otherwise, it is declared dead after a timeout that
+/// independent accusers shorten (`Suspicion`). A lost connection or an unreachable port starts a probe immediately.
 ///
-/// **Proof.** The owner may see that a process is gone: its connection was reset and a new one refused (`exitProof`).
-/// Such a suspicion is spread at once, and who hears it and has no proof of its own pings at once: an unreachable port
-/// is one too. Two members with proof, or one alone in the world, declare the peer dead at once, and its exit proven
-/// (`ExitEvidence`). The accused may still refute.
+/// **Exit proofs.** The caller reports an `exitProof` if a peer's connection was reset and reconnecting was refused.
+/// The resulting suspicion is gossiped immediately. Receivers without their own proof ping the suspect at once, and a
+/// closed port is their proof. Two members with proof, or one if no other member remains, declare the peer dead
+/// immediately with its exit proven (`ExitEvidence`). Until then, the accused can still refute.
 ///
-/// Deviations from the papers, besides generations and proof:
-/// - Every message carries the sender's load and view number, so some gossip is sent in every period, news or not.
-/// - A sender is not believed when its generation is over for us: it is told so instead. What strangers and those who
-///   join say against others does not count either: they have been away. When two members hold each other dead (a
-///   partition that healed), the one with the lower view number, then the greater name, has to return.
-/// - The dead are remembered, and reached for every 10 s as seeds are: a partition heals whatever its shape.
-/// - A late tick means that this process did not run: suspicions and probes are postponed by the gap.
-/// - Urgent news (death, proof, a refutation, a farewell) goes to three members at once, and to three 50 ms later,
-///   since the first may be lost.
-/// - The papers' timeouts suppose a network that is much faster than the period. Where the median round trip is above a
-///   fifth of it, a probe takes five round trips, and suspicions last in proportion (`Pace`); else every other probe
-///   would fail on a link of 100 ms, and the living would be declared dead.
-/// - Beside the one whose turn it is, a suspect is probed in every period, that whose time is up first. The paper's
-///   buddy system tells a suspect only when its turn comes, which with ten members is every 1.8 s, and a suspicion may
-///   last 0.8 s: with 10 % loss an observer that missed the refutation could declare a living member dead. The request
-///   to helpers tells the suspicion too, the ack that they pass on the target's incarnation, and the ack to a suspect's
-///   own ping that it is suspected.
-/// - Where there are fewer helpers than asked for, the target is pinged again at the timeout: two members alone, with
-///   10 % loss, would suspect each other twice in five seconds.
+/// Besides generations and exit proofs, the protocol deviates from the papers in these ways:
+/// - Every message carries the sender's load and view number, so the node gossips in every period even without rumors.
+/// - Rumors from a generation that this node considers ended are ignored, and the sender is notified instead.
+///   Accusations from unknown or joining nodes are also ignored, because those nodes have been out of contact. If two
+///   members consider each other dead after a partition, the member with the lower view number, or else the greater
+///   name, must rejoin.
+/// - Dead members are remembered, and contacted every 10 s like seeds, so that any kind of partition heals.
+/// - A late tick means that this process was paused. Suspicions and probes are postponed by the length of the pause.
+/// - Urgent rumors (deaths, proofs, refutations and leave announcements) go to three members immediately, and to three
+///   members 50 ms later in case the first messages are lost.
+/// - The papers' timeouts assume a network that is much faster than the period. If the median round trip exceeds a
+///   fifth of the period, a probe lasts five round trips and suspicions last proportionally longer (`ProbeTiming`).
+///   Otherwise, every other probe would fail on a 100 ms link, and healthy members would be declared dead.
+/// - Each period also probes the suspect whose deadline is nearest. The paper's buddy system notifies a suspect only in
+///   its regular turn, which with ten members is every 1.8 s, while a suspicion may last only 0.8 s. With 10% packet
+///   loss, an observer that missed the refutation could then declare a healthy member dead. For the same reason, ping
+///   requests carry the suspicion, relayed acks carry the target's incarnation, and the ack to a suspect's own ping
+///   carries the suspicion.
+/// - If too few helpers are available, the target is pinged again at the timeout. Otherwise, two members with 10%
+///   packet loss would suspect each other twice in five seconds.
 public struct GossipProtocol: Sendable {
-    /// Whether this node takes part.
+    /// This node's participation in the protocol.
     enum Phase: Hashable, Sendable {
-        /// Can transition to: leaving.
+        /// The node participates normally. Can transition to `leaving`.
         case active
-        /// The farewell is being spread. Can transition to: gone, active (under a new generation).
+        /// The node is spreading its leave announcement. Can transition to `gone`, or to `active` under a new
+        /// generation.
         case leaving(next: Instant, rounds: Int)
-        /// Nothing is sent any more. Can transition to: active (under a new generation).
+        /// The node sends no more messages. Can transition to `active` under a new generation.
         case gone
     }
 
     let settings: Settings
-    /// Which cluster this node belongs to, by the first half of its id; 0: to none yet. See `Strangers`.
+    /// The first half of this node's cluster ID, or 0 if the node has no cluster yet. See `ForeignNodes`.
     var cluster: UInt64
     public internal(set) var foreignNodes = ForeignNodes()
     var own: MemberRecord
@@ -73,43 +78,44 @@ public struct GossipProtocol: Sendable {
     var nextSequence: UInt32
 
     var seeds: [Address] = []
-    /// Attempts to join since this node was last in company.
+    /// The number of join attempts since this node last had a living peer.
     var joinAttempts = 0
-    /// A join was sent, and no welcome has come yet.
+    /// Whether a join was sent and no welcome has arrived yet.
     var awaitsWelcome = false
-    /// Where the last attempt to reach those who are not living members stopped.
+    /// The position in the list of seeds and dead members at which the next rejoin attempt continues.
     var rejoinCursor = 0
 
-    /// Nil before the first event.
+    /// The start of the next protocol period. Nil before the first event.
     var nextPeriod: Instant?
     var nextRejoin = Instant.distantFuture
     var nextPushPull = Instant.distantFuture
-    /// Answers of courtesy sent in this period.
+    /// The number of unsolicited replies sent in the current period.
     var unsolicitedReplies = 0
-    /// Set by an event that makes urgent news; the news goes out at its end.
+    /// Whether the current event produced urgent rumors, which are sent when the event has been handled.
     var isUrgent = false
-    /// When urgent news is sent a second time: others may have lost the first.
+    /// The time at which urgent rumors are sent again, in case the first messages were lost.
     var nextRepeat = Instant.distantFuture
-    /// The owner has been told that this generation is over.
+    /// Whether the caller has been notified that this generation must be replaced.
     var isDeclaredDead = false
-    /// The highest other generation of this node's name that was heard of, above its own.
+    /// The highest known generation of this node's name that is above the node's own generation.
     var nameConflict: NameConflict?
 
     struct NameConflict: Sendable {
         let generation: Generation
-        /// Of the ping that asks whether it is there.
+        /// The sequence number of the ping that checks whether the other process exists.
         var sequence: UInt32?
         let since: Instant
-        /// The owner has been told.
+        /// Whether the `nameTaken` effect has been emitted.
         var isReported = false
     }
-    /// When the next `.tick` is due. One in the past (before the first event always) is due at once.
+    /// The time at which the next `.tick` is due. Before the first event, the deadline is in the past, so a tick is due
+    /// immediately.
     public private(set) var nextDeadline = Instant.zero
-    /// Members turned away since there were as many as there may be (`Settings.members`).
+    /// The number of new members rejected because the cluster had reached `Settings.members`.
     public internal(set) var rejectedMembers: UInt64 = 0
 
-    /// - Parameter viewNumber: of the view that the node brings along: already its first word is to tell others that there
-    ///   is a cluster.
+    /// - Parameter viewNumber: The number of the view that the node already has. Even the node's first message must
+    ///   show peers that a cluster exists.
     public init(
         myself: NodeID, profile: MemberProfile, viewNumber: UInt64 = 0, cluster: ClusterID? = nil,
         settings: Settings = Settings(), seed: UInt64
@@ -124,29 +130,29 @@ public struct GossipProtocol: Sendable {
         nextSequence = UInt32(truncatingIfNeeded: random.next())
     }
 
-    // MARK: What is known
+    // MARK: Queries
 
     public var myself: NodeID { own.id }
     public var incarnation: Incarnation { own.incarnation }
-    /// 0: healthy.
+    /// This node's local health score, where 0 is healthy.
     public var localHealthScore: Int { health.score }
 
-    /// Everybody known, this node, the dead and the left included, ascending by name.
+    /// All known members sorted by name, including this node and the dead and left members.
     public var members: [MemberRecord] {
         var all = table.rows
         all.insert(own, at: all.firstIndex { $0.id.name > own.id.name } ?? all.endIndex)
         return all
     }
 
-    /// The living others, ascending by name.
+    /// The living members other than this node, sorted by name.
     public var livingOthers: [MemberRecord] { table.living }
 
     public func member(_ name: NodeName) -> MemberRecord? { name == own.id.name ? own : table[name] }
 
-    /// What a push-pull carries: the same as `members`.
+    /// Returns the records to send in a push-pull exchange, which are the same as `members`.
     public func fullState() -> [MemberRecord] { members }
 
-    /// Living members, this node included.
+    /// The number of living members, including this node.
     var livingCount: Int { table.livingCount + 1 }
 
     private var earliestDeadline: Instant {
@@ -205,7 +211,7 @@ public struct GossipProtocol: Sendable {
         guard nextPeriod == nil else { return }
         own.since = now
         own.reportedAt = now
-        // A random phase: nodes started together do not probe in step.
+        // A random offset prevents nodes that start together from probing in lockstep.
         nextPeriod = now + settings.period * Double.random(in: 0..<1, using: &random)
         nextRejoin = now + settings.rejoinInterval
         nextPushPull = now + settings.pushPullInterval * Double.random(in: 0.5..<1, using: &random)
@@ -213,7 +219,8 @@ public struct GossipProtocol: Sendable {
         nextDeadline = earliestDeadline
     }
 
-    /// If this process was not running, what it missed is no fault of the others.
+    /// Postpones all deadlines if this process was paused, so that peers are not blamed for responses that it could not
+    /// read.
     private mutating func compensateForPause(at now: Instant) {
         guard now > nextDeadline else { return }
         let gap = now - nextDeadline

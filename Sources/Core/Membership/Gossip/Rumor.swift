@@ -1,18 +1,20 @@
 public import ApusPrimitives
 
-/// One piece of news about one generation of a node. Spread by every message until it was sent often enough.
+/// An update about one generation of a node. Every gossip message piggybacks pending rumors until they reach their
+/// retransmit limit.
 public enum Rumor: Hashable, Sendable {
-    /// Told first by the member itself, which alone raises its incarnation.
+    /// The member is alive. This rumor originates from the member, which alone may raise its incarnation.
     case alive(NodeID, Incarnation, MemberProfile)
-    /// `by` did not get an answer. `hasProof`: it saw with its own eyes that the process has ended (`ExitEvidence`).
+    /// The accuser `by` got no response from the member. `hasProof` is true if the accuser itself observed the
+    /// process's exit (`ExitEvidence`).
     case suspect(NodeID, Incarnation, by: NodeName, hasProof: Bool)
-    /// `by` waited for a refutation, in vain; or `isProven`: two members saw that the process has ended, or one where
-    /// there was no other.
+    /// The accuser `by` received no refutation in time. If `isProven` is true, two members observed the process's exit
+    /// instead, or one if no other member remained.
     case dead(NodeID, Incarnation, by: NodeName, isProven: Bool)
-    /// Told first by the member itself.
+    /// The member has left the cluster. This rumor originates from the member.
     case left(NodeID, Incarnation)
 
-    /// Whom it is about.
+    /// The member that the rumor is about.
     public var subject: NodeID {
         switch self {
         case .alive(let id, _, _), .suspect(let id, _, _, _), .dead(let id, _, _, _), .left(let id, _): id
@@ -27,7 +29,7 @@ public enum Rumor: Hashable, Sendable {
         }
     }
 
-    /// The state that it claims.
+    /// The member state that the rumor claims.
     public var state: MemberState {
         switch self {
         case .alive: .alive
@@ -37,7 +39,7 @@ public enum Rumor: Hashable, Sendable {
         }
     }
 
-    /// A proof, of one member or of two.
+    /// Whether the rumor carries an exit proof from at least one member.
     var hasProof: Bool {
         switch self {
         case .suspect(_, _, _, let hasProof): hasProof
@@ -46,7 +48,7 @@ public enum Rumor: Hashable, Sendable {
         }
     }
 
-    /// What `record` says, as news told by `teller`.
+    /// Creates a rumor that reports the state in `record`, with `reporter` as the accuser.
     init(_ record: MemberRecord, reportedBy reporter: NodeName) {
         switch record.state {
         case .alive: self = .alive(record.id, record.incarnation, record.profile)

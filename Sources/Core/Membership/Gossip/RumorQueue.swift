@@ -1,10 +1,10 @@
 import ApusPrimitives
 
-/// Rumors that are still to be spread, those sent least often first, then the newest.
+/// The rumors waiting to be gossiped, ordered by fewest transmissions and then newest first.
 ///
-/// A rumor replaces older ones about the same name. Only suspicions of one generation and incarnation by different
-/// accusers stand side by side, since each confirms the others; and a proof beside the death that it bears out. After
-/// its limit of sendings a rumor is dropped.
+/// A rumor replaces older rumors about the same name, with two exceptions. Suspicions of one generation and incarnation
+/// from different accusers coexist, because they confirm each other. A suspicion that carries a proof also coexists
+/// with the death that it proves. A rumor is dropped when it reaches the retransmit limit.
 struct RumorQueue: Hashable, Sendable {
     private struct Entry: Hashable, Sendable {
         let rumor: Rumor
@@ -17,7 +17,7 @@ struct RumorQueue: Hashable, Sendable {
         }
     }
 
-    /// In the order of sending.
+    /// The entries in sending order.
     private var entries: [Entry] = []
     private var nextOrder: UInt64 = 0
     let capacity: Int
@@ -31,7 +31,7 @@ struct RumorQueue: Hashable, Sendable {
     mutating func enqueue(_ rumor: Rumor) {
         entries.removeAll { Self.replaces(rumor, $0.rumor) }
         if entries.count >= capacity { entries.removeLast() }
-        // The newest of those never sent: first of all.
+        // The newest unsent rumor has the highest priority.
         entries.insert(Entry(rumor: rumor, bytes: rumor.encodedBytes, order: nextOrder), at: 0)
         nextOrder += 1
     }
@@ -46,7 +46,7 @@ struct RumorQueue: Hashable, Sendable {
         }
     }
 
-    /// Rumors that fit together in `budget` bytes, counted as sent once more.
+    /// Returns the highest-priority rumors that together fit in `budget` bytes, and counts one transmission for each.
     mutating func selectRumors(fitting budget: Int, retransmitLimit: Int, excluding included: [Rumor] = []) -> [Rumor] {
         var selected: [Rumor] = []
         var remaining = budget

@@ -1,9 +1,11 @@
-/// How much one part of something long may hold. Who packs parts, and who reads them, take this one value.
+/// The size limit of one part of a long list, such as a journal record or a message. The encoder and the decoder share
+/// one value.
 ///
-/// A part ends at the count or at the bytes, whichever comes first. It has one element at least, however large that is.
+/// A part ends when it reaches the element count or the byte size, whichever comes first. A part always has at least
+/// one element, however large that element is.
 public struct Bound: Hashable, Sendable {
     public var count: Int
-    /// About how many bytes the elements take together.
+    /// The approximate total size of the elements of one part.
     public var bytes: Int
 
     public init(count: Int = Limits.partCount, bytes: Int) {
@@ -11,10 +13,10 @@ public struct Bound: Hashable, Sendable {
         self.bytes = bytes
     }
 
-    /// At most so many elements.
+    /// Returns this bound with its element count capped at `count`, but no lower than 1.
     public func limited(to count: Int) -> Bound { Bound(count: min(self.count, max(1, count)), bytes: bytes) }
 
-    /// The room of a part that is being filled.
+    /// Tracks the remaining capacity of a part while the part is being filled.
     public struct Budget: Sendable {
         private let bound: Bound
         public private(set) var count = 0
@@ -22,11 +24,12 @@ public struct Bound: Hashable, Sendable {
 
         fileprivate init(_ bound: Bound) { self.bound = bound }
 
-        /// Elements that may still come, if they are small.
+        /// The number of elements that can still be added, ignoring the byte limit.
         public var remainingCount: Int { bound.count - count }
         public var isFull: Bool { count >= bound.count || bytes >= bound.bytes }
 
-        /// Whether an element of this size goes into the part, or some that belong together: then they are counted.
+        /// Reserves capacity for `count` elements that belong together and take `cost` bytes in total. Returns false if
+        /// they do not fit.
         public mutating func reserve(_ cost: Int, count added: Int = 1) -> Bool {
             guard count == 0 || count + added <= bound.count && bytes + cost <= bound.bytes else { return false }
             count += added
@@ -39,7 +42,7 @@ public struct Bound: Hashable, Sendable {
 }
 
 extension Collection {
-    /// All elements, cut into parts that keep to `bound`.
+    /// Splits the collection into consecutive parts that each stay within `bound`.
     @inlinable public func parts(within bound: Bound, cost: (Element) -> Int) -> [SubSequence] {
         var parts: [SubSequence] = []
         var remaining = self[...]
@@ -51,26 +54,30 @@ extension Collection {
         return parts
     }
 
-    /// The first part of them.
+    /// Returns the longest prefix that stays within `bound`.
     @inlinable public func firstPart(within bound: Bound, cost: (Element) -> Int) -> SubSequence {
         var budget = bound.budget
         return prefix { budget.reserve(cost($0)) }
     }
 }
 
-// Where an earlier version has written more than it should have, readers take that all the same, in journals and from neighbours. What
-// is written today keeps to the narrower bound.
+// Earlier releases exceeded some limits. Decoders accept those larger values, from journals and from peers, while
+// encoders observe the stricter limit.
 extension Limits {
-    /// Entries, records or keys of one part: of a journal's record, or of a message between nodes.
+    /// The maximum number of entries, records or keys in one journal record or one message between nodes.
     public static let partCount = 2048
-    /// What readers take of them. Apus 1.1 packed its journals by bytes alone: 256 KiB, of which each element counts 64 at least.
+    /// The largest element count that decoders accept. Apus 1.1 limited journal records only by size: 256 KiB, with
+    /// each element counting as at least 64 bytes.
     public static var readablePartCount: Int {
         return 4097
     }
-    /// A payload: items of `for_each` came from results, and were not looked at.
+    /// The largest payload that decoders accept. Earlier releases turned results into `for_each` payloads without
+    /// checking their size.
     public static let readablePayloadBytes = resultBytes
-    /// The ref of a step: `for_each` has appended `-999` or `-then` to its own.
+    /// The longest step ref that decoders accept. Earlier releases appended `-999` or `-then` to the ref of a
+    /// `for_each` step.
     public static let readableRefBytes = nameBytes + 5
-    /// Tasks that were accepted together: a workflow, its steps, and one that gathers them, which was not counted.
+    /// The most tasks that decoders accept as one workflow submission: the steps, the workflow task, and a gathering
+    /// step that earlier releases did not count.
     public static let readableWorkflowTasks = workflowTasks + 2
 }

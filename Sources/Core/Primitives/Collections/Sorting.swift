@@ -23,10 +23,10 @@ extension Array {
     @inlinable package mutating func sort() where Element: Comparable { self = sorted(by: <) }
 }
 
-/// The offsets `0..<count` in sorted order. Callers must not inline or specialize it.
+/// Returns the offsets `0..<count` in sorted order. This function must not be inlined or specialized.
 @usableFromInline @inline(never) @_semantics("optimize.no.crossmodule")
 func sortedOffsets(count: Int, by precedes: (Int, Int) throws -> Bool) rethrows -> [Int] {
-    // Not an `Array`, whose `sort` is the one above.
+    // Uses `ContiguousArray`, because `Array.sort` would resolve to the shadowing method above and recurse.
     var offsets = ContiguousArray(0..<count)
     try offsets.sort(by: precedes)
     return Array(offsets)

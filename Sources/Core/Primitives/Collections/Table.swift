@@ -1,26 +1,28 @@
-/// Names that come from outside, with what is known of them. It has a bound, an age, and a figure for `/metrics`.
+/// A bounded map with expiring entries, for keys that come from clients or peers. A table reports its usage to
+/// `/metrics`.
 ///
-/// Its entries stand in a line, the one that was set last at the end. So those that are too old stand first, and so does the one that
-/// has to go for room. No change looks at more than `Limits.tableStep` entries, however many there are.
+/// The entries form a linked list in the order in which they were last set, so expired entries and the next entry to
+/// evict are at the front. One update expires at most `Limits.tableExpiryBatch` entries, regardless of the table's
+/// size.
 ///
-/// It is inlinable, since each request between nodes goes through one.
+/// The methods are inlinable, because every request between nodes uses a table.
 public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
     public enum WhenFull: Sendable {
-        /// The one that was set longest ago makes room.
+        /// Evicts the least recently set entry.
         case dropOldest
-        /// Nothing new is taken until something is removed, or too old.
+        /// Rejects new keys until an entry is removed or expires.
         case reject
     }
 
     @usableFromInline typealias Entry = (key: Key, value: Value, setAt: Instant, before: Int?, after: Int?)
 
-    /// As the metrics have it: `lost_links`.
+    /// The table's name in metrics, such as `lost_links`.
     public let name: String
     public let limit: Int
-    /// An entry that has not been set for longer is none.
+    /// The time after which an entry expires, counted from when the entry was last set.
     public let age: Duration
     @usableFromInline let whenFull: WhenFull
-    /// Entries that went, or were not taken, for lack of room.
+    /// The number of entries that were evicted or rejected because the table was full.
     @usableFromInline var dropped: UInt64 = 0
 
     @usableFromInline var indices: [Key: Int] = [:]  // Bound: `limit`.
@@ -43,7 +45,7 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
         return entry.value
     }
 
-    /// All that are not too old, the one that was set longest ago first.
+    /// Returns all unexpired entries, least recently set first.
     public func unexpiredEntries(at now: Instant) -> [(key: Key, value: Value)] {
         var found: [(key: Key, value: Value)] = []
         var next = first
@@ -54,7 +56,7 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
         return found
     }
 
-    /// - Returns: false: it is full.
+    /// Inserts or replaces an entry. Returns false if the table is full and rejects the key.
     @discardableResult @inlinable public mutating func set(_ key: Key, to value: Value, at now: Instant) -> Bool {
         remove(key)
         removeExpired(at: now)
@@ -72,15 +74,15 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
         return true
     }
 
-    /// As if it were set again.
+    /// Restarts an entry's expiry time, as if its value were set again.
     @inlinable public mutating func renew(_ key: Key, at now: Instant) {
         if let index = indices[key], let entry = entries[index] { set(key, to: entry.value, at: now) }
     }
 
-    /// It keeps its place in the line.
+    /// Modifies an entry's value without changing its expiry time or eviction order.
     @inlinable public mutating func update(_ key: Key, _ change: (inout Value) -> Void) {
         guard let index = indices[key], var entry = entries[index] else { return }
-        // Else the change would copy what is in it.
+        // Releases the stored reference first, to avoid a copy-on-write of the value.
         entries[index] = nil
         change(&entry.value)
         entries[index] = entry
@@ -95,7 +97,7 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
         return entry.value
     }
 
-    /// Removes some of those that are too old.
+    /// Removes up to `Limits.tableExpiryBatch` expired entries.
     @inlinable public mutating func removeExpired(at now: Instant) {
         for _ in 0..<Limits.tableExpiryBatch {
             guard let first, let oldest = entries[first], now - oldest.setAt > age else { return }
@@ -109,13 +111,14 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
     }
 }
 
-/// How full a table is, for `/metrics` and `status`.
+/// The usage of a table, for `/metrics` and `status`.
 public struct TableStats: Hashable, Sendable {
     public var name: String
     public var entries: Int
     public var limit: Int
     public var dropped: UInt64
-    /// What a person can do against a table that refuses; nil: it makes room by itself.
+    /// The action that an operator can take when the table rejects new entries. Nil if the table evicts entries
+    /// automatically.
     public var remedy: String?
 
     public init(_ name: String, entries: Int, limit: Int, dropped: UInt64 = 0, remedy: String? = nil) {
@@ -126,9 +129,9 @@ public struct TableStats: Hashable, Sendable {
         self.remedy = remedy
     }
 
-    /// A sentence for `status`, if there is little room left.
+    /// Returns a warning for `status` if the table is nearly full and has a remedy, or nil otherwise.
     ///
-    /// - Parameter owner: whose table it is.
+    /// - Parameter owner: The table's owner, which becomes the subject of the sentence.
     public func capacityWarning(for owner: String) -> String? {
         guard let remedy, entries * 100 >= limit * Limits.tableWarningPercent else { return nil }
         let words = name.split(separator: "_").joined(separator: " ")
@@ -137,8 +140,8 @@ public struct TableStats: Hashable, Sendable {
 }
 
 extension Limits {
-    /// Entries of a table that one call goes through.
+    /// The maximum number of entries that one call expires.
     @usableFromInline static let tableExpiryBatch = 200
-    /// Percent of a table from which on people are warned.
+    /// The percentage of a table's capacity at which operators get a warning.
     static let tableWarningPercent = 80
 }

@@ -1,13 +1,13 @@
-/// One of the 256 parts that all keys are divided into (`Limits.keyShards`). A view says which ledger each shard belongs to:
-/// that ledger's primary is the **home** of the shard's keys, the one node that decides about them.
+/// One of the 256 partitions of the key space (`Limits.keyShards`). The view assigns each shard to a ledger. That
+/// ledger's primary is the **home** of the shard's keys, the only node that makes decisions about them.
 ///
-/// The hash is part of the protocol: nodes of all versions have to find the same home.
+/// The hash function is part of the protocol, because nodes of all releases must find the same home.
 public struct KeyShard: RawRepresentable, Hashable, Comparable, Sendable {
-    /// What keys are for; the same text in another space is another key.
+    /// The purpose of a key. The same text in two namespaces is two different keys.
     public enum Namespace: UInt8, Sendable {
         case idempotency = 1
         case ordering = 2
-        /// The name of a queue, where its rate and its concurrency are counted.
+        /// A queue name. The home of the name enforces the queue's rate and concurrency limits.
         case queue = 3
     }
 
@@ -15,7 +15,7 @@ public struct KeyShard: RawRepresentable, Hashable, Comparable, Sendable {
 
     public init(rawValue: UInt8) { self.rawValue = rawValue }
 
-    /// FNV-1a over the space and the key, folded to 8 bits.
+    /// Finds the shard of a key by hashing the namespace and the key with FNV-1a, folded to 8 bits.
     public init(of key: String, in namespace: Namespace) {
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
         func mix(_ byte: UInt8) { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
@@ -29,7 +29,8 @@ public struct KeyShard: RawRepresentable, Hashable, Comparable, Sendable {
     public static func < (a: KeyShard, b: KeyShard) -> Bool { a.rawValue < b.rawValue }
 }
 
-/// A key shard that is to belong to another ledger, once its present one has handed over what it knows of the keys.
+/// A planned move of a key shard to another ledger. The move takes effect after the current ledger has handed over the
+/// shard's keys.
 public struct ShardMove: Hashable, Sendable {
     public var shard: KeyShard
     public var to: LedgerID

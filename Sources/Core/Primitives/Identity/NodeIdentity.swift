@@ -1,15 +1,15 @@
-/// The name of a node: stable across restarts, unique in a cluster, 1 to 63 characters of `[a-z0-9._-]`, the first a
-/// letter or a digit.
+/// The name of a node, which is stable across restarts and unique in a cluster. A name has 1 to 63 characters from
+/// `[a-z0-9._-]`, and starts with a letter or a digit.
 public struct NodeName: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let rawValue: String
 
-    /// Nil if `text` is not a name.
+    /// Returns nil if `text` is not a valid name.
     public init?(_ text: String) {
         guard Self.isValid(text) else { return nil }
         rawValue = text
     }
 
-    /// Names of nodes and of queues follow one rule.
+    /// Returns whether `text` is a valid name. Queue names follow the same rule as node names.
     public static func isValid(_ text: String) -> Bool {
         let bytes = text.utf8
         guard let first = bytes.first, bytes.count <= Limits.nameBytes else { return false }
@@ -22,33 +22,35 @@ public struct NodeName: Hashable, Comparable, Sendable, CustomStringConvertible 
     public var description: String { rawValue }
 }
 
-/// Which start of a node's process this is: the greater of the last one persisted plus 1, and milliseconds since 1970.
+/// Identifies one start of a node's process. A new generation is the last persisted generation plus 1, or the current
+/// time in milliseconds since 1970 if that is greater.
 public struct Generation: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let rawValue: UInt64
 
     public init(_ rawValue: UInt64) { self.rawValue = rawValue }
 
-    /// No process has a higher one: they begin as milliseconds since 1970.
+    /// The highest valid generation. Generations derive from the wall clock, so no real process exceeds this value.
     public static let last = Generation(1 << 62)
 
     public static func < (a: Generation, b: Generation) -> Bool { a.rawValue < b.rawValue }
     public var description: String { String(rawValue) }
 }
 
-/// How often a generation has refuted a suspicion. Starts at 0.
+/// The SWIM incarnation number, which starts at 0 and increases whenever a node refutes a suspicion.
 public struct Incarnation: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let rawValue: UInt32
 
     public init(_ rawValue: UInt32) { self.rawValue = rawValue }
 
-    /// Saturates: a peer may have claimed the greatest one.
+    /// The next incarnation. Saturates, because a peer may have sent the maximum value.
     public var next: Incarnation { Incarnation(rawValue == .max ? .max : rawValue + 1) }
 
     public static func < (a: Incarnation, b: Incarnation) -> Bool { a.rawValue < b.rawValue }
     public var description: String { String(rawValue) }
 }
 
-/// One life of a node: its name and its generation. What is addressed to another generation is refused.
+/// Identifies one process of a node by name and generation. A node rejects messages that are addressed to another
+/// generation.
 public struct NodeID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let name: NodeName
     public let generation: Generation
@@ -62,8 +64,8 @@ public struct NodeID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var description: String { "\(name)@\(generation)" }
 }
 
-/// Names one store that can be lost: a data directory (for votes), or what a replica holds of ledgers. Drawn at random
-/// when the store is made, so that an empty one is never taken for the one it replaces.
+/// Identifies storage that can be lost: a data directory (for votes) or a node's ledger replicas. The ID is chosen
+/// randomly when the store is created, so an empty store is never mistaken for the store that it replaces.
 public struct StoreID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let rawValue: UInt64
 
@@ -73,8 +75,9 @@ public struct StoreID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var description: String { hexadecimal(rawValue, digits: 16) }
 }
 
-/// Who votes, or holds a copy: a name *and* the store that it had when it was listed. The same name with another store is
-/// a wiped disk: it neither votes nor counts until a view names the new one.
+/// Identifies a voter or a replica by its node name *and* the store that the node had when the view listed it. The same
+/// name with another store indicates a wiped disk, which neither votes nor counts as a replica until a view lists the
+/// new store.
 public struct StoreHolder: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var name: NodeName
     public var store: StoreID
@@ -88,7 +91,7 @@ public struct StoreHolder: Hashable, Comparable, Sendable, CustomStringConvertib
     public var description: String { "\(name)/\(store)" }
 }
 
-/// The UUID of a cluster, drawn by its founder. A node of another cluster is refused.
+/// The UUID of a cluster, chosen randomly by the founding node. Nodes reject peers that have another cluster ID.
 public struct ClusterID: Hashable, Sendable, CustomStringConvertible {
     public let high: UInt64
     public let low: UInt64
@@ -100,7 +103,7 @@ public struct ClusterID: Hashable, Sendable, CustomStringConvertible {
 
     public var description: String { hexadecimal(high, digits: 16) + hexadecimal(low, digits: 16) }
 
-    /// The 32 hexadecimal digits that `description` prints.
+    /// Parses the 32 hexadecimal digits that `description` prints.
     public init?(_ text: String) {
         guard text.utf8.count == 32, let high = UInt64(text.prefix(16), radix: 16),
             let low = UInt64(text.suffix(16), radix: 16), !text.contains("+")
@@ -109,7 +112,7 @@ public struct ClusterID: Hashable, Sendable, CustomStringConvertible {
     }
 }
 
-/// A numeric address and a port. Names are resolved before they get here.
+/// A numeric IP address and a port. Callers resolve host names before they create an address.
 public struct Address: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let host: String
     public let port: UInt16
@@ -119,7 +122,7 @@ public struct Address: Hashable, Comparable, Sendable, CustomStringConvertible {
         self.port = port
     }
 
-    /// `host:port`, or `[host]:port` for IPv6.
+    /// Parses `host:port`, or `[host]:port` for IPv6.
     public init?(_ text: String) {
         guard let colon = text.lastIndex(of: ":"), let port = UInt16(text[text.index(after: colon)...]) else {
             return nil
@@ -138,19 +141,20 @@ public struct Address: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var description: String { host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)" }
 }
 
-/// Where and what a node is: told by the node itself, spread by gossip, recorded by views.
+/// A node's addresses, stores and slot count. The node announces its own profile, gossip spreads it, and views record
+/// it.
 public struct MemberProfile: Hashable, Sendable {
-    /// UDP, for gossip.
+    /// The UDP address for gossip.
     public var gossip: Address
-    /// TCP, for links between nodes.
+    /// The TCP address for links between nodes.
     public var peer: Address
-    /// TCP, for clients.
+    /// The TCP address for HTTP clients.
     public var http: Address
-    /// The data directory: who votes is identified by it.
+    /// The ID of the data directory, which identifies the node as a voter.
     public var disk: StoreID
-    /// What the node holds of ledgers: replicas are identified by it.
+    /// The ID of the ledger store, which identifies the node as a replica.
     public var store: StoreID
-    /// Execution slots.
+    /// The number of execution slots.
     public var slots: UInt16
 
     public init(gossip: Address, peer: Address, http: Address, disk: StoreID, store: StoreID, slots: UInt16) {
@@ -163,7 +167,7 @@ public struct MemberProfile: Hashable, Sendable {
     }
 }
 
-/// `value` in lower-case hexadecimal digits, padded with zeros on the left.
+/// Returns `value` in lowercase hexadecimal, left-padded with zeros to `digits` characters.
 func hexadecimal(_ value: UInt64, digits: Int) -> String {
     let text = String(value, radix: 16)
     return String(repeating: "0", count: max(0, digits - text.utf8.count)) + text

@@ -1,4 +1,4 @@
-/// Names a ledger. Numbers are given by views and never used again in a cluster.
+/// Identifies a ledger. Views assign the numbers, and a cluster never reuses one.
 public struct LedgerID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let rawValue: UInt32
 
@@ -8,7 +8,8 @@ public struct LedgerID: Hashable, Comparable, Sendable, CustomStringConvertible 
     public var description: String { "L\(rawValue)" }
 }
 
-/// Counts the primaries that a ledger has had. A replica that has seen a term refuses lower ones.
+/// A counter that increases whenever a ledger gets a new primary process. A replica that has seen a term rejects
+/// entries from lower terms.
 public struct Term: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let rawValue: UInt64
 
@@ -20,11 +21,12 @@ public struct Term: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var description: String { String(rawValue) }
 }
 
-/// The id of a task: a UUID of version 7 (RFC 9562, section 5.7).
+/// The ID of a task: a version 7 UUID (RFC 9562, section 5.7).
 ///
-/// 48 bits of milliseconds since 1970, 12 bits of their fraction (method 3 of section 6.2: 4,096 ids a millisecond without
-/// the time running ahead), then a random part whose upper 20 bits are the tag of the ledger that accepted the task: a
-/// hint whom to ask first, never the truth about who owns it.
+/// The ID has 48 bits of milliseconds since 1970, then a 12-bit fraction of a millisecond (method 3 of section 6.2,
+/// which allows 4,096 IDs per millisecond without running ahead of the clock), then a random part. The upper 20 bits of
+/// the random part are the tag of the ledger that accepted the task. The tag is only a hint for which node to query
+/// first, and does not determine the owner.
 public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let high: UInt64
     public let low: UInt64
@@ -34,8 +36,8 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
         self.low = low
     }
 
-    /// An id that everybody makes alike who makes one for this purpose: that of what follows when `task` ends, once in each
-    /// run of it. It has the time of that end, and the ledger of the task.
+    /// Derives the ID of the follow-up task that is created when `task` finishes, once per run. Every node derives the
+    /// same ID, which contains the finish time and the ledger tag of `task`.
     public init(after task: TaskID, run: UInt32, endedAt: Timestamp) {
         var hash = SeededGenerator(seed: task.high ^ task.low &* 0x9E37_79B9_7F4A_7C15 &+ UInt64(run))
         let milliseconds = UInt64(max(0, endedAt.milliseconds)) & (1 << 48 - 1)
@@ -46,10 +48,10 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
     static let tagBits: UInt64 = 20
     static let tagShift: UInt64 = 62 - tagBits
 
-    /// Time in units of 1/4096 ms since 1970: what `TaskIDGenerator` counts.
+    /// The ID's time in units of 1/4096 ms since 1970, the unit that `TaskIDGenerator` counts in.
     var ticks: UInt64 { (high >> 16) << 12 | high & 0xFFF }
 
-    /// When the id was made, by the clock of the node that made it.
+    /// The time at which the ID was generated, by the clock of the generating node.
     public var createdAt: Timestamp { Timestamp(milliseconds: Int64(high >> 16)) }
 
     /// The lower 20 bits of the number of the ledger that accepted the task.
@@ -59,9 +61,9 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
 
     public static func < (a: TaskID, b: TaskID) -> Bool { (a.high, a.low) < (b.high, b.low) }
 
-    /// The 8-4-4-4-12 form in lower case.
+    /// The ID in lowercase 8-4-4-4-12 form.
     public var description: String {
-        // Written several times for each task.
+        // Writes the bytes directly for speed, because each task's ID is formatted several times.
         String(unsafeUninitializedCapacity: 36) { text in
             var position = 0
             for index in 0..<32 {
@@ -78,7 +80,7 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
         }
     }
 
-    /// Any UUID in the 8-4-4-4-12 form, in either case; nil for anything else.
+    /// Parses any UUID in 8-4-4-4-12 form, in upper or lower case. Returns nil for other input.
     public init?(_ text: some StringProtocol) {
         var value: (UInt64, UInt64) = (0, 0)
         var position = 0
@@ -103,14 +105,16 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
     }
 }
 
-/// Makes task ids whose time is max(last + 1, now), so that they are unique and ascending in one process.
+/// Generates task IDs that are unique and ascending within one process. Each ID's time is `max(last + 1, now)`.
 public struct TaskIDGenerator: Sendable {
     private var lastTicks: UInt64 = 0
     private var random: SeededGenerator
 
     public init(seed: UInt64) { random = SeededGenerator(seed: seed) }
 
-    /// - Parameter microseconds: wall-clock time since 1970.
+    /// Returns a new ID for a task that `ledger` accepts.
+    ///
+    /// - Parameter microseconds: The wall-clock time since 1970.
     public mutating func next(for ledger: LedgerID, microseconds: UInt64) -> TaskID {
         let now = ((microseconds / 1000) << 12) | ((microseconds % 1000) * 4096 / 1000)
         lastTicks = max(lastTicks &+ 1, now)
@@ -121,10 +125,11 @@ public struct TaskIDGenerator: Sendable {
     }
 }
 
-/// Which attempt of a task: ordered, given to handlers as their fencing token.
+/// Identifies and orders the attempts of a task. Handlers receive the token so that external systems can reject older
+/// attempts.
 ///
-/// A manual retry begins a new run; a takeover begins a new term; within them attempts are counted. So of two tokens of
-/// one task the greater one was granted later, also when the primaries that granted them never heard of each other.
+/// A manual retry starts a new run, a failover starts a new term, and attempts are counted within both. Of two tokens
+/// for one task, the greater was therefore granted later, even if the granting primaries never communicated.
 public struct FencingToken: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let run: UInt32
     public let term: Term

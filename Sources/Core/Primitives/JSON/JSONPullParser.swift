@@ -1,17 +1,17 @@
-/// Bytes that are not JSON.
+/// A JSON syntax error.
 public struct JSONError: Error, Hashable {
-    /// From the start of the parser's bytes.
+    /// The position of the error, in bytes from the start of the input.
     public var offset: Int
     public var reason: String
 }
 
-/// Reads JSON (RFC 8259) from bytes value by value, without a tree: what a caller skips is validated and handed back as a
-/// range, so that payloads are kept as they were sent.
+/// A streaming JSON parser (RFC 8259) that reads one value at a time, without building a tree. A skipped value is
+/// validated and returned as a byte range, so payloads can be stored exactly as they were sent.
 ///
-/// It accepts what Foundation's decoder accepts, except that it is stricter where the RFC wants or allows it: no comma
-/// before the end, UTF-8 only, and at most `maximumDepth` nested arrays and objects. Numbers are checked by grammar, not by
-/// magnitude. A byte-order mark, which some programs write before the document, is passed over. A duplicate key is the
-/// caller's to refuse: in objects that it only skips both are kept.
+/// The parser accepts the same input as Foundation's decoder, but is stricter where the RFC requires or allows it: no
+/// trailing commas, only UTF-8, and at most `maximumDepth` nested arrays and objects. Numbers are checked for syntax,
+/// not for magnitude. A leading byte order mark is ignored. The caller is responsible for rejecting duplicate keys; a
+/// skipped object keeps both.
 public struct JSONPullParser: Sendable {
     public enum Kind: Sendable {
         case object
@@ -21,7 +21,7 @@ public struct JSONPullParser: Sendable {
         case boolean
         case null
 
-        /// With its article, for messages.
+        /// The kind's name with its article, for error messages.
         public var name: String {
             switch self {
             case .object: "an object"
@@ -40,7 +40,8 @@ public struct JSONPullParser: Sendable {
     private let maximumDepth: Int
     private var depth = 0
 
-    /// - Parameter range: what to read of `bytes`; all of them if nil. Offsets always count from the start of `bytes`.
+    /// - Parameter range: The part of `bytes` to parse, or nil for all of it. Offsets always count from the start of
+    ///   `bytes`.
     public init(_ bytes: [UInt8], in range: Range<Int>? = nil, maximumDepth: Int = Limits.jsonDepth) {
         self.bytes = bytes
         position = range?.lowerBound ?? 0
@@ -51,7 +52,7 @@ public struct JSONPullParser: Sendable {
 
     // MARK: Values
 
-    /// What comes next, without consuming it.
+    /// Returns the kind of the next value without consuming the value.
     public mutating func peek() throws(JSONError) -> Kind {
         skipWhitespace()
         guard position < end else { throw syntaxError("unexpected end of input; expected a value") }
@@ -66,7 +67,7 @@ public struct JSONPullParser: Sendable {
         }
     }
 
-    /// Validates the next value and returns where it is.
+    /// Validates and consumes the next value, and returns its byte range.
     @discardableResult
     public mutating func skipValue() throws(JSONError) -> Range<Int> {
         let kind = try peek()
@@ -88,20 +89,21 @@ public struct JSONPullParser: Sendable {
         return start..<position
     }
 
-    /// The next value, which `peek` has told is a string.
+    /// Reads the next value. The caller must have checked with `peek` that the value is a string.
     public mutating func readString() throws(JSONError) -> String {
         let string = try scanString()
         return decodedText(of: string)
     }
 
-    /// The next value, which `peek` has told is a number; infinite if it is too large for a double.
+    /// Reads the next value, which `peek` must have identified as a number. Returns infinity if the number is too large
+    /// for a `Double`.
     public mutating func readNumber() throws(JSONError) -> Double {
         let start = position
         try scanNumber()
         return Double(String(decoding: bytes[start..<position], as: UTF8.self)) ?? .infinity
     }
 
-    /// Nothing but white space may be left.
+    /// Throws if any input other than whitespace remains.
     public mutating func finish() throws(JSONError) {
         skipWhitespace()
         guard position == end else { throw syntaxError("unexpected data after the JSON value") }
@@ -119,7 +121,8 @@ public struct JSONPullParser: Sendable {
         guard depth <= maximumDepth else { throw syntaxError("nested deeper than \(maximumDepth) levels") }
     }
 
-    /// The next key, and past its colon; nil, and past the brace, if there is none. `isFirst` starts as true.
+    /// Reads the next key and its colon. At the end of the object, consumes the closing brace and returns nil. Pass
+    /// true as `isFirst` on the first call.
     public mutating func nextKey(isFirst: inout Bool) throws(JSONError) -> String? {
         guard let key = try scanKey(isFirst: &isFirst) else { return nil }
         return decodedText(of: key)
@@ -136,7 +139,8 @@ public struct JSONPullParser: Sendable {
         return key
     }
 
-    /// Whether another element follows; past the bracket if not. `isFirst` starts as true.
+    /// Returns whether the array has another element. If not, consumes the closing bracket. Pass true as `isFirst` on
+    /// the first call.
     public mutating func nextElement(isFirst: inout Bool) throws(JSONError) -> Bool {
         try nextMember(isFirst: &isFirst, closing: UInt8(ascii: "]"))
     }
@@ -165,16 +169,18 @@ public struct JSONPullParser: Sendable {
 
     // MARK: Paths
 
-    /// The value at `path`, as it is spelled; nil: there is none. What follows it is not read.
+    /// Returns the raw bytes of the value at `path`, or nil if there is no such value. Input after the value is not
+    /// parsed.
     ///
-    /// - Parameter path: names of members as they are spelled, escapes too, and numbers of elements from 0.
+    /// - Parameter path: Zero-based array indices, and member names exactly as the input spells them, including
+    ///   escapes.
     public static func value(at path: ArraySlice<Substring>, in json: [UInt8]) -> ArraySlice<UInt8>? {
         var parser = JSONPullParser(json, maximumDepth: Limits.resultDepth)
-        // Dropped: what is not JSON has no values.
+        // Dropped: invalid JSON has no value at any path.
         return try? path.allSatisfy { try parser.descend(into: $0) } ? json[parser.skipValue()] : nil
     }
 
-    /// Whether the next value has a member or element `step`, which then comes next.
+    /// Advances to the member or element `step` of the next value. Returns false if there is no such member or element.
     private mutating func descend(into step: Substring) throws(JSONError) -> Bool {
         var isFirst = true
         switch try peek() {
@@ -226,7 +232,7 @@ public struct JSONPullParser: Sendable {
         position += length
     }
 
-    /// `-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?`
+    /// Consumes a number of the form `-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?`.
     private mutating func scanNumber() throws(JSONError) {
         if bytes[position] == UInt8(ascii: "-") { position += 1 }
         if position < end, bytes[position] == UInt8(ascii: "0") {
@@ -256,14 +262,14 @@ public struct JSONPullParser: Sendable {
 
     private func isDigit(_ byte: UInt8) -> Bool { byte &- 0x30 < 10 }
 
-    /// A string in `bytes`. The range is between its quotes.
+    /// The location of a string in `bytes`. The range excludes the quotes.
     private typealias ScannedString = (range: Range<Int>, hasEscapes: Bool)
 
     private func decodedText(of string: ScannedString) -> String {
         string.hasEscapes ? unescaped(string.range) : String(decoding: bytes[string.range], as: UTF8.self)
     }
 
-    /// Past the closing quote.
+    /// Validates and consumes a string, including its closing quote.
     private mutating func scanString() throws(JSONError) -> ScannedString {
         position += 1
         let start = position
@@ -308,7 +314,7 @@ public struct JSONPullParser: Sendable {
         }
     }
 
-    /// The value of `\uXXXX`.
+    /// Returns the code unit of the `\uXXXX` escape at `index`, or nil if there is no valid escape.
     private func codeUnit(at index: Int) -> UInt32? {
         guard index + 6 <= end, bytes[index] == UInt8(ascii: "\\"), bytes[index + 1] == UInt8(ascii: "u") else {
             return nil
@@ -325,7 +331,7 @@ public struct JSONPullParser: Sendable {
         return value
     }
 
-    /// One character of two to four bytes, as table 3-7 of the Unicode standard allows it.
+    /// Consumes one UTF-8 sequence of two to four bytes, validated according to table 3-7 of the Unicode standard.
     private mutating func scanMultibyte(_ lead: UInt8) throws(JSONError) {
         let second: ClosedRange<UInt8>
         let length: Int
@@ -346,7 +352,7 @@ public struct JSONPullParser: Sendable {
         position += length
     }
 
-    /// The text between the quotes of a string that was scanned.
+    /// Decodes the escapes in a validated string. `range` excludes the quotes.
     private func unescaped(_ range: Range<Int>) -> String {
         var text: [UInt8] = []
         text.reserveCapacity(range.count)

@@ -16,7 +16,7 @@ extension UInt32: JSONWritable {}
 extension UInt64: JSONWritable {}
 
 extension Double: JSONWritable {
-    /// Whole numbers without a fraction; what JSON cannot say (infinity, NaN) as null.
+    /// Writes whole numbers without a fraction. Writes infinity and NaN as null, because JSON cannot represent them.
     public func write(to json: inout JSONWriter) {
         guard isFinite else { return json.writeNull() }
         if let whole = Int64(exactly: self) { return whole.write(to: &json) }
@@ -34,14 +34,14 @@ extension Array: JSONWritable where Element: JSONWritable {
     @inlinable public func write(to json: inout JSONWriter) { json.writeArray(self) }
 }
 
-/// Ascending by key.
+/// Writes the members sorted by key.
 extension Dictionary: JSONWritable where Key == String, Value: JSONWritable {
     @inlinable public func write(to json: inout JSONWriter) { json.writeObject(sorted { $0.key < $1.key }) }
 }
 
 extension TaskID: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        // By hand: a batch answers with thousands of them.
+        // Formats the ID without a `String`, because a batch response contains thousands of IDs.
         withUnsafeTemporaryAllocation(of: UInt8.self, capacity: 36) { text in
             var position = 0
             for digit in UInt64(0)..<32 {

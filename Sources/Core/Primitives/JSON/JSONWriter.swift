@@ -1,12 +1,12 @@
-/// What can be written as JSON. Unlike with `JSONEncoder`, members keep the order in which they are written, and payloads
-/// and results are spliced byte for byte. Submitting costs a third less with answers that are written by hand.
+/// A value that can write itself as JSON. Unlike with `JSONEncoder`, members keep the order in which they are written,
+/// and payloads and results are copied byte for byte. Writing responses this way makes a submission a third cheaper.
 public protocol JSONWritable {
     func write(to json: inout JSONWriter)
 }
 
 /// Appends JSON to a buffer.
 ///
-/// Its generic functions are inlinable, so that documents of other targets get them specialised: each task is written with them.
+/// The generic methods are inlinable so that other modules can specialize them, because every task document uses them.
 public struct JSONWriter: Sendable {
     @usableFromInline var buffer: [UInt8]
 
@@ -17,27 +17,27 @@ public struct JSONWriter: Sendable {
         buffer.reserveCapacity(capacity)
     }
 
-    /// `value` as a document of its own.
+    /// Returns `value` encoded as a complete JSON document.
     @inlinable public static func bytes(of value: some JSONWritable, reserving capacity: Int = 512) -> [UInt8] {
         var json = JSONWriter(reserving: capacity)
         value.write(to: &json)
         return json.bytes
     }
 
-    /// An object whose members `body` puts, in the order in which it puts them.
+    /// Writes an object with the members that `body` adds, in the order in which they are added.
     @inlinable public mutating func writeObject<Key: CodingKey>(
         _ keys: Key.Type, _ body: (inout JSONObjectWriter<Key>) -> Void
     ) {
         buffer.append(UInt8(ascii: "{"))
         var object = JSONObjectWriter<Key>(json: JSONWriter(reserving: 0))
-        // Swapped, so that the buffer always has one owner and is never copied.
+        // Swapping keeps the buffer uniquely referenced, so it is never copied.
         swap(&self, &object.json)
         body(&object)
         swap(&self, &object.json)
         buffer.append(UInt8(ascii: "}"))
     }
 
-    /// An object with keys that are data, in the order of `members`.
+    /// Writes an object with dynamic keys, in the order of `members`.
     @inlinable public mutating func writeObject(_ members: some Sequence<(key: String, value: some JSONWritable)>) {
         buffer.append(UInt8(ascii: "{"))
         var isFirst = true
@@ -64,10 +64,10 @@ public struct JSONWriter: Sendable {
 
     @inlinable public mutating func writeNull() { buffer.append(contentsOf: "null".utf8) }
 
-    /// JSON that was validated before.
+    /// Appends JSON that has already been validated.
     @inlinable public mutating func writeRaw(_ json: some Collection<UInt8>) { buffer.append(contentsOf: json) }
 
-    /// ASCII that needs no escape, in quotes.
+    /// Writes a quoted string. `text` must be ASCII that needs no escaping.
     mutating func writeUnescapedString(_ text: some Collection<UInt8>) {
         buffer.append(UInt8(ascii: "\""))
         buffer.append(contentsOf: text)
@@ -107,7 +107,7 @@ public struct JSONWriter: Sendable {
     }
 }
 
-/// The members of one object, keyed as its `Decodable` side reads them.
+/// Writes the members of one JSON object, using the same `CodingKey` type as the object's decoder.
 public struct JSONObjectWriter<Key: CodingKey> {
     @usableFromInline var json: JSONWriter
     @usableFromInline var isFirst = true
@@ -132,7 +132,7 @@ public struct JSONObjectWriter<Key: CodingKey> {
     }
 }
 
-/// The lower-case digit of a value below 16.
+/// Returns the lowercase hexadecimal digit for a value below 16.
 func hexadecimalDigit(_ nibble: UInt8) -> UInt8 {
     nibble < 10 ? UInt8(ascii: "0") + nibble : UInt8(ascii: "a") + nibble - 10
 }

@@ -1,6 +1,6 @@
 import Synchronization
 
-/// A count that any thread may add to, without a lock.
+/// A lock-free counter that any thread can increment.
 public final class Counter: Sendable {
     private let value = Atomic<UInt64>(0)
 

@@ -1,13 +1,15 @@
-/// How many durations of each size there were: a histogram whose buckets are eighths of an octave (HdrHistogram's layout, with
-/// three significant bits), from a microsecond to about 13 days. A quantile is off by 6.3 % of itself at most. Sketches add up:
-/// that of a cluster is the sum of those of its nodes.
+/// A histogram of durations from one microsecond to about 13 days, with eight buckets per power of two (HdrHistogram's
+/// layout with three significant bits).
+///
+/// The relative error of a quantile is at most 6.3%. Sketches are mergeable: a cluster's sketch is the sum of its
+/// nodes' sketches.
 public struct DurationSketch: Hashable, Sendable {
-    /// As many buckets as have ever been needed, without zeros at the end.
+    /// The count of each bucket, without trailing zeros.
     public private(set) var counts: [UInt32] = []
 
     public init() {}
 
-    /// Nil: more buckets than there are, or an empty one at the end.
+    /// Returns nil if `counts` has more than `bucketCount` elements or ends with a zero.
     public init?(counts: [UInt32]) {
         guard counts.count <= Self.bucketCount, counts.last != 0 else { return nil }
         self.counts = counts
@@ -33,7 +35,7 @@ public struct DurationSketch: Hashable, Sendable {
         }
     }
 
-    /// The duration that so large a part of all is not above; nil if there are none.
+    /// Returns the duration that `fraction` (0...1) of the samples do not exceed, or nil if the sketch is empty.
     public func quantile(_ fraction: Double) -> Duration? {
         let total = total
         guard total > 0 else { return nil }
@@ -46,7 +48,7 @@ public struct DurationSketch: Hashable, Sendable {
         return nil
     }
 
-    /// To 6.3 %, as a quantile; nil if there are none.
+    /// The mean duration, accurate to 6.3%. Nil if the sketch is empty.
     public var mean: Duration? {
         let total = total
         guard total > 0 else { return nil }
@@ -54,7 +56,8 @@ public struct DurationSketch: Hashable, Sendable {
         return .microseconds(Int64(sum / Double(total)))
     }
 
-    /// Values below 8 have buckets of their own; above, the three bits after the leading one tell the bucket of the octave.
+    /// Returns the bucket index of a duration. Values below 8 have one bucket each. For larger values, the three bits
+    /// after the leading 1 select the bucket within the power of two.
     private static func bucket(of microseconds: Int64) -> Int {
         guard microseconds >= 8 else { return Int(max(0, microseconds)) }
         let exponent = 63 - microseconds.leadingZeroBitCount

@@ -1,19 +1,19 @@
-/// How many durations came up to each of some bounds, and their sum: a classic histogram of Prometheus.
+/// A classic Prometheus histogram of durations: a count per bucket, and the sum of all samples.
 ///
-/// A `DurationSketch` is finer, and forgets; this one only grows.
+/// The counts only increase. A `DurationSketch` has finer buckets, and is used for recent samples only.
 public struct Histogram: Hashable, Sendable {
-    /// In seconds, ascending.
+    /// The upper bounds of the buckets in seconds, in ascending order.
     public let bounds: [Double]
-    /// Of each bound those that are above the one before; the last place has what is above all of them.
+    /// The number of samples in each bucket (not cumulative). The last element counts the samples above all bounds.
     public private(set) var counts: [UInt64]
-    /// In seconds.
+    /// The sum of all samples, in seconds.
     public private(set) var sum: Double
 
     public init(bounds: [Double]) {
         self.init(bounds: bounds, counts: Array(repeating: 0, count: bounds.count + 1), sum: 0)
     }
 
-    /// - Parameter counts: one more than bounds.
+    /// - Parameter counts: The count of each bucket. Must have one more element than `bounds`.
     public init(bounds: [Double], counts: [UInt64], sum: Double) {
         precondition(
             counts.count == bounds.count + 1, "A histogram needs one count per bound, plus one for larger values.")
@@ -29,7 +29,7 @@ public struct Histogram: Hashable, Sendable {
     }
 
     public static func bucketIndex(of seconds: Double, in bounds: [Double]) -> Int {
-        // They are few, and most durations are short.
+        // A linear search is fast enough, because there are few bounds and most durations are short.
         bounds.firstIndex { seconds <= $0 } ?? bounds.count
     }
 }

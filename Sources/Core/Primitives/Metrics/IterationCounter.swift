@@ -1,9 +1,10 @@
-/// Told of all that is gone through one by one, where that may be a million: the simulator has it take time, and finds steps
-/// that go through too much.
+/// Counts the iterations of loops that may visit up to a million elements. The simulator charges virtual time for each
+/// iteration, and detects steps that do too much work at once.
 public enum IterationCounter {
     public typealias Listener = @convention(c) (Int) -> Void
 
-    /// `nonisolated(unsafe)`: set before the first simulated node runs, and never in another program.
+    /// The simulator's callback. `nonisolated(unsafe)` is safe because only the simulator sets it, before the first
+    /// simulated node runs.
     nonisolated(unsafe) public static var listener: Listener?
 
     @inlinable

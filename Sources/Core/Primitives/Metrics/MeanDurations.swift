@@ -1,13 +1,12 @@
-/// How long tasks of each type take, as far as is known: an exponential mean, each measurement moving it by an eighth of
-/// the difference.
+/// The estimated run time of each task type: an exponential moving average in which each sample has a weight of 1/8.
 ///
-/// Bounded: beyond `Limits.measuredTypes` the table begins anew, since names of types come from clients.
+/// Clients choose the type names, so the table is cleared when it would exceed `Limits.measuredTypes`.
 public struct MeanDurations: Sendable {
     private var means: [String: Duration] = [:]  // Bound: `Limits.measuredTypes`.
 
     public init() {}
 
-    /// Of a type that was never measured: `Limits.assumedDuration`.
+    /// Returns the estimated run time of a type, or `Limits.assumedDuration` if the type has no samples.
     public func mean(of type: String) -> Duration { means[type] ?? Limits.assumedDuration }
 
     public func isMeasured(_ type: String) -> Bool { means[type] != nil }
@@ -21,10 +20,11 @@ public struct MeanDurations: Sendable {
 
 extension Limits {
     public static let measuredTypes = 1000
-    /// Before a task of a type was measured.
+    /// The run time assumed for a task type that has no samples yet.
     public static let assumedDuration = Duration.milliseconds(50)
-    /// Nothing counts as shorter, so that a batch stays bounded by time.
+    /// The lower limit of a run time sample. Without this limit, a batch that is sized by run time could be arbitrarily
+    /// large.
     public static let shortestDuration = Duration.microseconds(50)
-    /// A stolen batch is worth about so much work of all the thief's slots.
+    /// The approximate time for which one stolen batch should occupy all of the thief's slots.
     public static let batchTime = Duration.milliseconds(25)
 }

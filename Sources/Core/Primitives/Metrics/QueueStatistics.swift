@@ -1,14 +1,15 @@
-/// What has happened to a queue's tasks in the last minute, at their owner.
+/// A queue's activity in the last minute, as measured by the owner of the tasks.
 public struct QueueStatistics: Hashable, Sendable {
-    /// Accepted.
+    /// The number of tasks accepted.
     public var arrivals: UInt64 = 0
-    /// That have got their outcome by an attempt.
+    /// The number of tasks that an attempt finished.
     public var completions: UInt64 = 0
-    /// From when a task was due to when its first attempt was granted or started; not of tasks that waited for others.
+    /// The times from a task becoming due until its first attempt was granted or started. Excludes tasks that waited
+    /// for other tasks.
     public var waits = DurationSketch()
-    /// From the beginning of an attempt to its outcome.
+    /// The times from the start of an attempt to its outcome.
     public var runs = DurationSketch()
-    /// How long was measured.
+    /// The length of the measurement period.
     public var span = Duration.zero
 
     public init() {}
@@ -18,7 +19,7 @@ public struct QueueStatistics: Hashable, Sendable {
         span = snapshot.span
     }
 
-    /// Together with those of another node, which may tell anything.
+    /// Merges in another node's statistics. The sums wrap on overflow, because peer data is untrusted.
     public mutating func add(_ other: QueueStatistics) {
         arrivals &+= other.arrivals
         completions &+= other.completions

@@ -1,13 +1,13 @@
-/// What was measured in the last minute, in parts: the oldest one goes as a new one begins.
+/// The measurements of the last minute, in time buckets. The oldest bucket is dropped when a new bucket starts.
 public struct SlidingWindow<Bucket: Sendable>: Sendable {
     private static var bucketCount: Int64 { 6 }
     private static var bucketDuration: Duration { .nanoseconds(Limits.statsWindow.nanoseconds / bucketCount) }
 
-    /// When it was begun to measure.
+    /// The time at which measuring started.
     private let start: Instant
     private let empty: Bucket
     private var buckets: [Bucket]
-    /// The number of the last one, counted from the beginning.
+    /// The number of the newest bucket, counted from `start`.
     private var currentNumber: Int64 = 0
 
     public init(start: Instant, empty: Bucket) {
@@ -16,7 +16,7 @@ public struct SlidingWindow<Bucket: Sendable>: Sendable {
         buckets = [empty]
     }
 
-    /// To be called before anything is noted of that moment.
+    /// Moves the window forward to `now`. Call this before recording a measurement for that time.
     public mutating func advance(to now: Instant) {
         let number = bucketNumber(at: now)
         guard number > currentNumber else { return }
@@ -30,13 +30,13 @@ public struct SlidingWindow<Bucket: Sendable>: Sendable {
         record(change)
     }
 
-    /// Changes the part to which it was advanced.
+    /// Updates the newest bucket, as of the last call to `advance(to:)`.
     public mutating func record(_ change: (inout Bucket) -> Void) { change(&buckets[buckets.count - 1]) }
 
-    /// Whether nothing is left of what was noted.
+    /// Returns whether all recorded measurements have left the window.
     public func isExpired(at now: Instant) -> Bool { bucketNumber(at: now) - currentNumber >= Self.bucketCount }
 
-    /// - Returns: the oldest part first, and how long was measured.
+    /// Returns the buckets in the window, oldest first, and the time that they cover.
     public func snapshot(at now: Instant) -> (parts: [Bucket], span: Duration) {
         var current = self
         current.advance(to: now)
@@ -48,6 +48,6 @@ public struct SlidingWindow<Bucket: Sendable>: Sendable {
 }
 
 extension Limits {
-    /// What is told of queues and types of tasks is about this time.
+    /// The period that queue and task type statistics cover.
     public static let statsWindow = Duration.seconds(60)
 }

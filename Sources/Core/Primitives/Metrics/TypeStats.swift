@@ -1,16 +1,16 @@
-/// What the owner of tasks tells of one type of them: what runs, and what has ended in the last minute.
+/// An owner's statistics for one task type: the running attempts, and the attempts that finished in the last minute.
 public struct TypeStats: Hashable, Sendable {
     public var name: String
-    /// Attempts that run now, wherever.
+    /// The number of attempts that are running now, on any node or worker.
     public var running: UInt64 = 0
-    /// Attempts that have ended.
+    /// The number of attempts that succeeded.
     public var completed: UInt64 = 0
     public var failed: UInt64 = 0
-    /// From when a task was due to its first start.
+    /// The times from a task becoming due until its first start.
     public var waits = DurationSketch()
-    /// Of the attempts that have ended.
+    /// The run times of the finished attempts.
     public var runs = DurationSketch()
-    /// How long was measured.
+    /// The length of the measurement period.
     public var span = Duration.zero
 
     public init(name: String) { self.name = name }
@@ -21,7 +21,7 @@ public struct TypeStats: Hashable, Sendable {
         return sum
     }
 
-    /// Together with those of another owner, which may tell anything.
+    /// Merges in another owner's statistics. The sums wrap on overflow, because peer data is untrusted.
     public mutating func add(_ other: TypeStats) {
         running &+= other.running
         completed &+= other.completed
@@ -33,6 +33,6 @@ public struct TypeStats: Hashable, Sendable {
 }
 
 extension Limits {
-    /// Types of tasks that one node tells figures of.
+    /// The maximum number of task types for which one node reports statistics.
     public static let meteredTypes = 200
 }

@@ -1,16 +1,17 @@
-/// A ledger that got a new primary since its old one was gone. Its times are by the clock of the new one.
+/// A record of a ledger getting a new primary because the old primary was gone. All times are from the new primary's
+/// clock.
 public struct Failover: Hashable, Sendable {
-    /// How it came to that, and what has become of the tasks.
+    /// The timeline of a failover, and the recovery progress of the ledger's tasks.
     public struct Progress: Hashable, Sendable {
-        /// When the new primary last heard of the old one; nil: it never did.
+        /// The time of the new primary's last contact with the old primary. Nil if they never had contact.
         public var lastContact: Timestamp?
-        /// When it knew that the old one is gone; nil: the view told it.
+        /// The time at which the new primary detected the failure. Nil if the new primary learned of it from the view.
         public var detectedAt: Timestamp?
-        /// Tasks that the old primary's node was running: they begin again.
+        /// The number of tasks that were running on the old primary's node and must start again.
         public var interrupted: UInt64
-        /// When the first task began; nil: none has.
+        /// The time at which the ledger's first task started after the failover. Nil if no task has started yet.
         public var firstStart: Timestamp?
-        /// Open tasks that the new primary still has of the ledger.
+        /// The number of unfinished tasks that remain in the ledger.
         public var remaining: UInt64
 
         public init(
@@ -31,9 +32,9 @@ public struct Failover: Hashable, Sendable {
     public var from: NodeName
     public var to: NodeName
     public var at: Timestamp
-    /// Tasks without an outcome that the new primary found in its copy.
+    /// The number of unfinished tasks that the new primary found in its replica.
     public var recovered: UInt64
-    /// Nil: the new primary is of a version that does not tell.
+    /// The failover's progress. Nil if the new primary runs a release that does not report it.
     public var progress: Progress?
 
     public init(

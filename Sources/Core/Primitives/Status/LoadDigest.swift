@@ -1,14 +1,14 @@
-/// What a node tells the others about its load: 16 bytes on every gossip message, and on every steal.
+/// A 16-byte summary of a node's load, sent with every gossip message and every steal.
 public struct LoadDigest: Hashable, Sendable {
-    /// Tasks that could start now, of which this node is the owner.
+    /// The number of tasks that this node owns and that could start now.
     public var ready: UInt32
-    /// Tasks of this node's ledgers that have no outcome yet, in whatever state.
+    /// The number of tasks in this node's ledgers that have no outcome yet.
     public var unfinished: UInt32
-    /// Priority of the task that would start next; 0 if none.
+    /// The priority of the task that would start next, or 0 if no task is ready.
     public var headPriority: UInt8
-    /// The node takes no new work and hands over what it has.
+    /// Whether the node has stopped accepting work and is handing over its tasks.
     public var isDraining: Bool
-    /// Execution slots that are free.
+    /// The number of free execution slots.
     public var freeSlots: UInt16
     /// How long the oldest ready task has been waiting, in tenths of a second.
     public var oldestAge: UInt32

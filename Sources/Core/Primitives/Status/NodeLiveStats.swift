@@ -1,11 +1,11 @@
-/// What a node says of itself some times a second while somebody watches the cluster. Counters only grow while its process
-/// lives, so that nothing is missed with one that is lost.
+/// The statistics that a node reports several times a second while a client is monitoring the cluster. The counters are
+/// cumulative since process start, so a lost report loses no data.
 public struct NodeLiveStats: Hashable, Sendable {
     public struct Queue: Hashable, Sendable {
         public var name: String
         public var ready: UInt64
         public var running: UInt64
-        /// How long its oldest ready task has been waiting; nil: none is ready.
+        /// How long the queue's oldest ready task has been waiting. Nil if no task is ready.
         public var oldestAge: Duration?
 
         public init(name: String, ready: UInt64, running: UInt64, oldestAge: Duration?) {
@@ -26,7 +26,7 @@ public struct NodeLiveStats: Hashable, Sendable {
         }
     }
 
-    /// Tasks of one owner.
+    /// A number of tasks that belong to one owner.
     public struct OwnerCount: Hashable, Sendable {
         public var owner: NodeName
         public var count: UInt64
@@ -40,19 +40,19 @@ public struct NodeLiveStats: Hashable, Sendable {
     public var node: NodeID
     public var slots: UInt32
     public var load = LoadDigest()
-    /// Tasks in its slots.
+    /// The number of tasks running in this node's slots, by owner.
     public var running: [OwnerCount] = []
-    /// Tasks of others that it has run.
+    /// The number of other nodes' tasks that this node has run, by owner.
     public var stolen: [OwnerCount] = []
     public var accepted: UInt64 = 0
     public var completed: UInt64 = 0
     public var failed: UInt64 = 0
-    /// Tasks that have failed for good, and are kept.
+    /// The number of retained dead letters.
     public var deadLetters: UInt64 = 0
-    /// Of the tasks that it owns: those queues first whose oldest task waits the longest.
+    /// The queues of the tasks that this node owns, starting with the queue whose oldest task has waited longest.
     public var queues: [Queue] = []
     public var ledgers: [Ledger] = []
-    /// Those that it has made lately.
+    /// The recent failovers in which this node became the primary.
     public var failovers: [Failover] = []
 
     public init(node: NodeID, slots: UInt32) {
@@ -61,9 +61,9 @@ public struct NodeLiveStats: Hashable, Sendable {
     }
 }
 
-/// What a node did in one second.
+/// A node's activity during one second.
 public struct NodeStatsSample: Hashable, Sendable {
-    /// Seconds since 1970.
+    /// The time of the sample, in seconds since 1970.
     public var second: Int64
     public var accepted: UInt32
     public var completed: UInt32
@@ -88,10 +88,10 @@ public struct NodeStatsSample: Hashable, Sendable {
 }
 
 extension Limits {
-    /// Queues of a pulse.
+    /// The maximum number of queues in one `NodeLiveStats` report.
     public static let liveStatsQueues = 20
-    /// Takeovers of a pulse.
+    /// The maximum number of failovers in one `NodeLiveStats` report.
     public static let liveStatsFailovers = 16
-    /// Seconds of its past that a node remembers.
+    /// The number of one-second samples that a node retains.
     public static let statsSamples = 600
 }

@@ -1,9 +1,9 @@
-/// What a node tells a peer about itself, for reports of the whole cluster.
+/// The status that a node reports to a peer that is assembling a cluster-wide report.
 public struct NodeStatus: Hashable, Sendable {
     public struct Ledger: Hashable, Sendable {
         public var id: LedgerID
         public var unfinished: UInt64
-        /// All tasks that it ever had; nil: a node of an earlier version.
+        /// The counts of all tasks that the ledger has ever held. Nil if the node runs an earlier release.
         public var counts: TaskCounts?
 
         public init(id: LedgerID, unfinished: UInt64, counts: TaskCounts? = nil) {
@@ -15,11 +15,11 @@ public struct NodeStatus: Hashable, Sendable {
 
     public struct Queue: Hashable, Sendable {
         public var name: String
-        /// By the raw value of the status.
+        /// The number of tasks in each status, indexed by the status's raw value.
         public var counts: [UInt64]
-        /// How long its oldest ready task has been waiting; nil: none is ready.
+        /// How long the queue's oldest ready task has been waiting. Nil if no task is ready.
         public var oldestAge: Duration?
-        /// Nil: nothing was measured.
+        /// The queue's activity in the last minute. Nil if nothing was measured.
         public var statistics: QueueStatistics?
 
         public init(
@@ -50,16 +50,16 @@ public struct NodeStatus: Hashable, Sendable {
         }
     }
 
-    /// Its journal, and the disk that it is on.
+    /// The state of the node's journal and of the disk that holds the journal.
     public struct Disk: Hashable, Sendable {
         public var journalBytes: UInt64
         public var isFull: Bool
-        /// As the setting says it: `always`.
+        /// The value of the `--sync` setting, such as `always`.
         public var sync: String
-        /// Nil before the first sync of the process.
+        /// The time since the last sync. Nil before the process's first sync.
         public var sinceSync: Duration?
         public var worstSync: Duration
-        /// Files that tasks have left in the work folder; nil: a node of an earlier version.
+        /// The size of the files that tasks have left in the work directory. Nil if the node runs an earlier release.
         public var workBytes: UInt64?
 
         public init(
@@ -77,9 +77,9 @@ public struct NodeStatus: Hashable, Sendable {
 
     public struct Breaker: Hashable, Sendable {
         public var taskType: String
-        /// Nil: it is half-open.
+        /// The remaining cooldown. Nil if the circuit breaker is half-open.
         public var cooldown: Duration?
-        /// Of tasks that wait for it.
+        /// The queues that have tasks blocked by this circuit breaker.
         public var queues: [String]
 
         public init(taskType: String, cooldown: Duration?, queues: [String] = []) {
@@ -89,12 +89,12 @@ public struct NodeStatus: Hashable, Sendable {
         }
     }
 
-    /// How long the turns of its loop take: so long it answers nobody.
+    /// The durations of the node's event loop turns. The node cannot respond to anything else during a turn.
     public struct Turns: Hashable, Sendable {
-        /// 99.9 % take no longer.
+        /// The 99.9th percentile of the turn duration.
         public var p999: Duration
         public var longest: Duration
-        /// Of these, what the loop's thread has worked: the rest it waited for a processor.
+        /// The 99.9th percentile of the CPU time per turn, which excludes time that the thread waited for a processor.
         public var p999Work: Duration
         public var longestWork: Duration
 
@@ -106,12 +106,12 @@ public struct NodeStatus: Hashable, Sendable {
         }
     }
 
-    /// What it may do, as far as it knows.
+    /// Whether the node can currently start and accept tasks, as far as the node knows.
     public struct Readiness: Hashable, Sendable {
-        /// A majority of the voters has just let it start tasks.
+        /// Whether the node holds a valid permit to start tasks.
         public var mayStart: Bool
         public var reachesMajority: Bool
-        /// Why it takes no submissions; nil: it does.
+        /// The reason why the node rejects submissions. Nil if the node accepts them.
         public var notReadyReason: String?
 
         public init(mayStart: Bool, reachesMajority: Bool, notReadyReason: String?) {
@@ -121,13 +121,13 @@ public struct NodeStatus: Hashable, Sendable {
         }
     }
 
-    /// What has ended and is kept in its ledgers, but for dead letters; and what is held and bounded.
+    /// The outcomes retained in the node's ledgers (excluding dead letters), and the size of the queued data.
     public struct Retention: Hashable, Sendable {
         public var outcomes: UInt64
         public var outcomeBytes: UInt64
-        /// Given up for the bounds before their time, since the process began.
+        /// The number of outcomes evicted early because of retention limits, since process start.
         public var evicted: UInt64
-        /// Of open tasks, and outcomes that the registry lacks.
+        /// The size of unfinished tasks, plus outcomes not yet written to the registry.
         public var queuedBytes: UInt64
 
         public init(outcomes: UInt64 = 0, outcomeBytes: UInt64 = 0, evicted: UInt64 = 0, queuedBytes: UInt64 = 0) {
@@ -138,12 +138,12 @@ public struct NodeStatus: Hashable, Sendable {
         }
     }
 
-    /// The idempotency keys that its ledgers remember.
+    /// The idempotency keys stored in the node's ledgers.
     public struct Keys: Hashable, Sendable {
         public var count: UInt64
-        /// Of the ledger whose keys take most.
+        /// The size of the keys in the ledger that uses the most space for keys.
         public var bytes: UInt64
-        /// What they may take in each.
+        /// The maximum size of the keys in one ledger, in bytes.
         public var limit: UInt64
 
         public init(count: UInt64, bytes: UInt64, limit: UInt64) {
@@ -152,18 +152,18 @@ public struct NodeStatus: Hashable, Sendable {
             self.limit = limit
         }
 
-        /// In percent, if there is little room left; else nil.
+        /// The percentage of the limit that is in use. Nil if the usage is below the warning threshold.
         public var warningPercent: UInt64? {
             let percent = bytes / max(limit / 100, 1)
             return percent >= Limits.keyWarningPercent ? percent : nil
         }
     }
 
-    /// The large results that it keeps as files.
+    /// The large results that the node stores as files.
     public struct Files: Hashable, Sendable {
         public var count: UInt64
         public var bytes: UInt64
-        /// What they may take on its disk now.
+        /// The number of bytes that result files may currently use on the node's disk.
         public var limit: UInt64
 
         public init(count: UInt64, bytes: UInt64, limit: UInt64) {
@@ -173,13 +173,13 @@ public struct NodeStatus: Hashable, Sendable {
         }
     }
 
-    /// Its dead letters.
+    /// The dead letters that the node retains.
     public struct DeadLetters: Hashable, Sendable {
         public var count: UInt64
         public var bytes: UInt64
-        /// When the oldest one failed.
+        /// The time at which the oldest dead letter failed.
         public var oldest: Timestamp?
-        /// Given up for the bounds, since the process began.
+        /// The number of dead letters evicted because of retention limits, since process start.
         public var dropped: UInt64
 
         public init(count: UInt64 = 0, bytes: UInt64 = 0, oldest: Timestamp? = nil, dropped: UInt64 = 0) {
@@ -202,7 +202,7 @@ public struct NodeStatus: Hashable, Sendable {
     public var duplicatesDiscarded: UInt64
     public var stolen: UInt64
     public var unwrittenResults: UInt64
-    /// Nil: no registry.
+    /// Whether the node is connected to Redis. Nil if no registry is configured.
     public var isRegistryConnected: Bool?
     public var ledgers: [Ledger]
     public var queues: [Queue]
@@ -211,29 +211,29 @@ public struct NodeStatus: Hashable, Sendable {
     public var readiness: Readiness
     public var deadLetters: DeadLetters
     public var retention: Retention
-    /// Nil: a node of an earlier version.
+    /// The event loop's turn durations. Nil if the node runs an earlier release.
     public var turns: Turns?
-    /// Circuit breakers of this owner that are not closed.
+    /// The node's open and half-open circuit breakers.
     public var breakers: [Breaker] = []
-    /// Of the types of its tasks that were in use lately.
+    /// Statistics for the recently active task types that this node owns.
     public var types: [TypeStats] = []
-    /// What it knows to be wrong with itself: a sentence each, with what ends it.
+    /// The node's health warnings. Each is one sentence that includes the remedy.
     public var warnings: [String] = []
-    /// Nil: a node of an earlier version.
+    /// The idempotency key usage. Nil if the node runs an earlier release.
     public var keys: Keys?
-    /// The same.
+    /// The result file usage. Nil if the node runs an earlier release.
     public var files: Files?
-    /// Why its registry is not connected, in the registry's words if it has any.
+    /// The reason why the registry is not connected, using the error message from Redis if there is one.
     public var registryProblem: String?
-    /// Who asks for tasks at it, or did in the last minutes.
+    /// The workers that poll this node for tasks, or did so in the last few minutes.
     public var workers: [WorkerSnapshot] = []
-    /// What workers have of its tasks, wherever they ask.
+    /// The leases that workers hold on this node's tasks, whichever node those workers poll.
     public var workerLeases: [WorkerLeaseSummary] = []
-    /// Types of tasks that it has heard of in the last seconds: others may not have.
+    /// Task types that this node first saw in the last few seconds, and that other nodes may not know yet.
     public var newTypes: [String] = []
-    /// Which settings it can read beyond those of the first versions, as a number that grows.
+    /// The highest feature level that the node supports. 0 if the node reports none.
     public var featureLevel: UInt64 = 0
-    /// Why its tasks wait; nil: a node of an earlier version.
+    /// The node's waiting tasks, counted by reason. Nil if the node runs an earlier release.
     public var waiting: [WaitingTasks]?
 
     public init(
@@ -268,6 +268,6 @@ public struct NodeStatus: Hashable, Sendable {
 }
 
 extension Limits {
-    /// Percent of the room for idempotency keys from which on people are warned.
+    /// The percentage of the idempotency key capacity at which operators get a warning.
     static let keyWarningPercent: UInt64 = 80
 }

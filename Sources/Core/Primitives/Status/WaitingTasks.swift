@@ -1,24 +1,25 @@
-/// Why a task waits. Each task that waits has one reason, so they add up. The numbers are part of the protocol.
+/// The reason why a task is waiting. Each waiting task has exactly one reason, so the counts per reason add up to the
+/// total. The raw values are part of the protocol.
 public enum WaitReason: UInt8, Sendable, CaseIterable, Comparable {
-    /// Only a slot is missing.
+    /// The task is ready, and waits only for a free slot.
     case free
     case delayed
-    /// It rests after a failed attempt.
+    /// The task is in its backoff delay after a failed attempt.
     case retrying
     case paused
-    /// Of its queue or its type.
+    /// The task is throttled by a rate or concurrency limit of its queue or type.
     case limit
     case breaker
-    /// Other tasks have to end first.
+    /// The task is blocked until other tasks finish.
     case others
-    /// No node and no worker would run it.
+    /// No node or worker serves the task's type and queue.
     case unserved
-    /// It changes owners.
+    /// The task is moving to another owner.
     case moving
 
-    /// For programs.
+    /// The reason's identifier in the API.
     public var name: String { Self.names[Int(rawValue)].name }
-    /// For people.
+    /// The human-readable description of the reason.
     public var displayName: String { Self.names[Int(rawValue)].words }
 
     public init?(name: some StringProtocol) {
@@ -26,7 +27,8 @@ public enum WaitReason: UInt8, Sendable, CaseIterable, Comparable {
         self = reason
     }
 
-    /// Owners do not know who serves a type. What they give these reasons may be `unserved` instead.
+    /// Whether a task with this reason may really be `unserved`. An owner cannot distinguish the two, because it does
+    /// not know which types are served.
     public var mayBeUnserved: Bool { self == .free || self == .limit }
 
     public static func < (a: Self, b: Self) -> Bool { a.rawValue < b.rawValue }
@@ -38,7 +40,7 @@ public enum WaitReason: UInt8, Sendable, CaseIterable, Comparable {
     ]
 }
 
-/// Tasks of one type in one queue: somebody serves all of them, or none.
+/// A pair of a queue and a task type. An executor serves either all tasks of a kind or none.
 public struct TaskKind: Hashable, Comparable, Sendable {
     public var queue: String
     public var type: String
@@ -51,10 +53,10 @@ public struct TaskKind: Hashable, Comparable, Sendable {
     public static func < (a: Self, b: Self) -> Bool { (a.queue, a.type) < (b.queue, b.type) }
 }
 
-/// Tasks of one queue that wait for one reason.
+/// The number of tasks in one queue that are waiting for the same reason.
 public struct WaitingTasks: Hashable, Sendable {
     public var queue: String
-    /// Nil: the reason does not depend on it.
+    /// The task type. Nil if the reason does not depend on the type.
     public var type: String?
     public var reason: WaitReason
     public var count: UInt64
@@ -69,7 +71,8 @@ public struct WaitingTasks: Hashable, Sendable {
     public var kind: TaskKind? { type.map { TaskKind(queue: queue, type: $0) } }
 }
 
-/// How many tasks are in each status, by its raw value. The counts may come from peers, so sums wrap.
+/// The number of tasks in each status, indexed by the status's raw value. Sums wrap on overflow, because the counts may
+/// come from peers.
 public struct TaskCounts: Hashable, Sendable {
     public static let statuses = 8
 
@@ -88,6 +91,6 @@ public struct TaskCounts: Hashable, Sendable {
 }
 
 extension Limits {
-    /// `WaitingTasks` of one node.
+    /// The maximum number of `WaitingTasks` rows that one node reports.
     public static let waitingRows = 50_000
 }

@@ -1,16 +1,16 @@
-/// What a worker says of itself, for people. Nothing is decided by it.
+/// Metadata that a worker reports about itself. Shown to operators, and never used for scheduling.
 public struct WorkerInfo: Hashable, Sendable {
-    /// The machine that it is on.
+    /// The worker's host name.
     public var host: String?
-    /// Its number there.
+    /// The worker's process ID.
     public var process: UInt32?
-    /// Tasks that it runs at a time.
+    /// The number of tasks that the worker runs concurrently.
     public var slots: UInt32?
-    /// Of these slots, how many have a handler that goes on though its attempt is over.
+    /// The number of slots whose handler is still running although its attempt has ended.
     public var stuck: UInt32?
-    /// The program and its version: `shop 41`.
+    /// The application's name and version, such as `shop 41`.
     public var app: String?
-    /// What it speaks to nodes with: `python 1.2`.
+    /// The client library's name and version, such as `python 1.2`.
     public var library: String?
 
     public init(
@@ -25,7 +25,7 @@ public struct WorkerInfo: Hashable, Sendable {
         self.library = library
     }
 
-    /// Whether two cards are certainly of two processes.
+    /// Returns whether the two values certainly describe different processes.
     public func isDifferentProcess(from other: WorkerInfo) -> Bool {
         guard let process, let theirs = other.process else { return false }
         return process != theirs || host != other.host
@@ -33,6 +33,6 @@ public struct WorkerInfo: Hashable, Sendable {
 }
 
 extension Limits {
-    /// A text that a worker says of itself.
+    /// The maximum length of each text field of a `WorkerInfo`.
     public static let workerInfoBytes = 100
 }

@@ -1,19 +1,19 @@
-/// A worker, as the node knows it at which it asks for tasks.
+/// The state of a worker, as seen by the node that the worker polls for tasks.
 public struct WorkerSnapshot: Hashable, Sendable {
     public var name: NodeName
     public var info: WorkerInfo
     public var taskTypes: [String]
-    /// None: all.
+    /// The queues that the worker serves. Empty means all queues.
     public var queues: [String]
-    /// How many tasks it would have at a time.
+    /// The maximum number of tasks that the worker wants to hold at once.
     public var limit: UInt32
-    /// It takes nothing new, and finishes what it has.
+    /// Whether the worker is finishing its current tasks and accepts no new ones.
     public var isStopping: Bool
-    /// For how long its request has been waiting; nil: none does.
+    /// How long the worker's current lease request has been waiting. Nil if no request is waiting.
     public var pollingFor: Duration?
-    /// Since when nobody has heard of it.
+    /// The time since the worker last made contact.
     public var sinceLastContact: Duration
-    /// Several processes ask under its name.
+    /// Whether several processes are polling under this worker's name.
     public var isNameShared: Bool
 
     public init(
@@ -32,11 +32,11 @@ public struct WorkerSnapshot: Hashable, Sendable {
         self.isNameShared = isNameShared
     }
 
-    /// About how many bytes it takes in a message.
+    /// The approximate encoded size, in bytes.
     public var cost: Int { (taskTypes + queues).reduce(512) { $0 + $1.utf8.count + 1 } }
 }
 
-/// What a worker has of the tasks of one owner.
+/// The tasks of one owner that a worker has leased.
 public struct WorkerLeaseSummary: Hashable, Sendable {
     public struct Run: Hashable, Sendable {
         public var task: TaskID
@@ -51,9 +51,9 @@ public struct WorkerLeaseSummary: Hashable, Sendable {
     }
 
     public var worker: NodeName
-    /// All that it has.
+    /// The total number of leased tasks.
     public var count: UInt32
-    /// Those that it has had for longest, `Limits.toldRuns` at most.
+    /// The longest-held tasks, at most `Limits.reportedWorkerRuns`.
     public var runs: [Run]
 
     public init(worker: NodeName, count: UInt32, runs: [Run]) {

@@ -1,24 +1,25 @@
-/// How often a failed task is tried again, and how long it rests before.
+/// How often a failed task is retried, and how long the task waits before each retry.
 public struct RetryPolicy: Hashable, Sendable {
     public enum Backoff: UInt8, Sendable, CaseIterable {
-        /// base x 2^(retry - 1)
+        /// The delay is `base * 2^(retry - 1)`.
         case exponential
-        /// base x retry
+        /// The delay is `base * retry`.
         case linear
-        /// base
+        /// The delay is always `base`.
         case fixed
-        /// at once
+        /// The task is retried immediately.
         case none
     }
 
-    /// Retries after the first attempt: 0...`Limits.retries`.
+    /// The number of retries after the first attempt, from 0 to `Limits.retries`.
     public var maxRetries: UInt16
     public var backoff: Backoff
-    /// Milliseconds before the first retry.
+    /// The delay before the first retry, in milliseconds.
     public var base: UInt32
-    /// Milliseconds at most.
+    /// The longest delay, in milliseconds.
     public var maximum: UInt32
-    /// Each delay is multiplied by a random factor in 1 - jitter ... 1 + jitter. In thousandths: 0...1000.
+    /// The jitter in thousandths (0...1000). Each delay is multiplied by a random factor between 1 - jitter and 1 +
+    /// jitter.
     public var jitter: UInt16
 
     public init(
@@ -32,7 +33,7 @@ public struct RetryPolicy: Hashable, Sendable {
         self.jitter = jitter
     }
 
-    /// The rest before retry number `retry` (1 is the first).
+    /// Returns the delay before retry number `retry`, where 1 is the first retry.
     public func delay(beforeRetry retry: UInt32, using generator: inout SeededGenerator) -> Duration {
         let uncapped: UInt64 =
             switch backoff {

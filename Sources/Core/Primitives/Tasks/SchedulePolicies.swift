@@ -1,14 +1,14 @@
-/// What becomes of firings that nobody carried out when they were due, since the cluster or the home of the schedule was
-/// away for longer than `Limits.scheduleGrace`.
+/// How a schedule handles firings that were missed because the cluster or the schedule's home node was unavailable for
+/// longer than `Limits.scheduleGrace`.
 public enum CatchUpPolicy: UInt8, Hashable, Sendable, CaseIterable {
-    /// They are left out.
+    /// Skips all missed firings.
     case none = 1
-    /// The last one of them is made up for.
+    /// Runs only the most recent missed firing.
     case one
-    /// All are made up for, the oldest first: see `Limits.caughtUpFirings`.
+    /// Runs the missed firings, oldest first, up to `Limits.caughtUpFirings`.
     case all
 
-    /// The names that clients see.
+    /// The policy's name in the API.
     public var name: String {
         switch self {
         case .none: "none"
@@ -18,16 +18,16 @@ public enum CatchUpPolicy: UInt8, Hashable, Sendable, CaseIterable {
     }
 }
 
-/// What a firing does while the task of an earlier one is still open.
+/// How a schedule handles a firing while the task of an earlier firing is unfinished.
 public enum OverlapPolicy: UInt8, Hashable, Sendable, CaseIterable {
-    /// It is left out.
+    /// Skips the new firing.
     case skip = 1
-    /// Its task waits for the one before.
+    /// Makes the new task wait for the previous task.
     case queue
-    /// The task of the one before is cancelled.
+    /// Cancels the previous task.
     case replace
 
-    /// The names that clients see.
+    /// The policy's name in the API.
     public var name: String {
         switch self {
         case .skip: "skip"
@@ -53,14 +53,14 @@ public enum OverlapPolicy: UInt8, Hashable, Sendable, CaseIterable {
     }
 }
 
-/// What became of one time at which a schedule was to fire.
+/// The outcome of one scheduled firing time.
 public struct FiringRecord: Hashable, Sendable {
     public enum Outcome: Hashable, Sendable {
-        /// This is its task.
+        /// The schedule fired and created this task.
         case fired(TaskID)
-        /// The task of an earlier firing, this one, was still open.
+        /// The firing was skipped, because this task of an earlier firing was unfinished.
         case skipped(TaskID)
-        /// Nobody could decide about it in time, and it is not made up for.
+        /// No node could handle the firing in time, and the catch-up policy does not run it late.
         case missed
     }
 
@@ -76,22 +76,22 @@ public struct FiringRecord: Hashable, Sendable {
 }
 
 extension Limits {
-    /// Schedules of a cluster.
+    /// The maximum number of schedules in a cluster.
     public static let schedules = 1000
-    /// About how many bytes all of them take: they are a part of every view.
+    /// The approximate maximum size of all schedules together. Every view contains them.
     public static let schedulesBytes = 256 << 10
-    /// What the task of a schedule takes as bytes, its payload included.
+    /// The maximum encoded size of a schedule's task, including its payload.
     public static let scheduledTaskBytes = 16 << 10
-    /// Payload of a schedule's task.
+    /// The maximum payload size of a schedule's task.
     public static let scheduledPayloadBytes = 8 << 10
-    /// Of a cron expression.
+    /// The maximum length of a cron expression.
     public static let cronBytes = 256
-    /// Milliseconds between two firings, at least.
+    /// The shortest interval between two firings, in milliseconds.
     public static let scheduleInterval: Int64 = 1000
-    /// Milliseconds between two firings of an interval, at most: a year.
+    /// The longest interval of an interval schedule, in milliseconds (one year).
     public static let longestInterval = Int64(horizonMilliseconds)
-    /// Milliseconds: a day.
+    /// The maximum jitter of a schedule, in milliseconds (one day).
     public static let scheduleJitter: UInt32 = 86_400_000
-    /// The last firings of a schedule that its home tells of.
+    /// The number of recent firings that a schedule's home node reports.
     public static let recentFirings = 10
 }

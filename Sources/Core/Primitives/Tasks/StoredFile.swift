@@ -1,10 +1,11 @@
-/// A file that any node can hand out. The cluster keeps it as the result of a task, whose id is that of the file.
+/// A file that any node can serve. The cluster stores the file as the result of a task, and the task's ID is the file's
+/// ID.
 public struct StoredFile: Hashable, Sendable {
-    /// At most `Limits.fileBytes`.
+    /// The file's content, at most `Limits.fileBytes`.
     public var bytes: [UInt8]
     /// A media type, such as `image/png`.
     public var contentType: String
-    /// For people, and for what is saved from it.
+    /// The file name for display and for downloads.
     public var name: String?
 
     public init(_ bytes: [UInt8], contentType: String = "application/octet-stream", name: String? = nil) {

@@ -1,17 +1,19 @@
-/// Which topics a subscription is for: words between dots, where `*` stands for one word and `#` for any number of words,
-/// none as well. So `orders.*.paid` is for `orders.eu.paid`, and `orders.#` for `orders` and all below it.
+/// A pattern that selects the topics of a subscription. A pattern consists of dot-separated words, where `*` matches
+/// one word and `#` matches zero or more words. For example, `orders.*.paid` matches `orders.eu.paid`, and `orders.#`
+/// matches `orders` and all topics below it.
 ///
-/// The words and their meaning are those of AMQP 0-9-1, section 3.1.3.3 (topic exchanges).
+/// The syntax follows AMQP 0-9-1, section 3.1.3.3 (topic exchanges).
 public struct TopicPattern: Hashable, Sendable {
     public let text: String
 
-    /// Nil: not dots between words of letters, digits, `_` and `-`, `*` or `#`, or longer than `Limits.topicBytes`.
+    /// Returns nil if `text` is longer than `Limits.topicBytes` or has an invalid word. A valid word is `*`, `#`, or
+    /// consists of letters, digits, `_` and `-`.
     public init?(_ text: String) {
         guard Self.validatedWords(text, allowing: ["*", "#"]) != nil else { return nil }
         self.text = text
     }
 
-    /// Whether messages may be published to it: a pattern without `*` and `#`.
+    /// Returns whether `text` is a topic that messages can be published to, that is, a pattern without wildcards.
     public static func isTopic(_ text: String) -> Bool { validatedWords(text, allowing: []) != nil }
 
     private static func validatedWords(_ text: String, allowing wildcards: Set<Substring>) -> [Substring]? {
@@ -34,7 +36,8 @@ public struct TopicPattern: Hashable, Sendable {
 
     public func matches(_ topic: String) -> Bool {
         let words = topic.split(separator: ".", omittingEmptySubsequences: false)
-        // `matched[n]`: the pattern up to here matches the first n words. Steps: words of the pattern x words of the topic.
+        // `matched[n]` is true if the pattern so far matches the first n words. The cost is O(pattern words * topic
+        // words).
         var matched = [true] + Array(repeating: false, count: words.count)
         for part in text.split(separator: ".", omittingEmptySubsequences: false) {
             var next = Array(repeating: false, count: words.count + 1)
@@ -52,6 +55,6 @@ public struct TopicPattern: Hashable, Sendable {
 }
 
 extension Limits {
-    /// A topic, and a pattern of topics.
+    /// The maximum length of a topic or a topic pattern.
     public static let topicBytes = 255
 }

@@ -1,7 +1,7 @@
-/// A text that a client chose as a name: equal only to one of the same bytes.
+/// A client-chosen name that is compared byte by byte.
 ///
-/// Two `String`s are equal if they look alike, however that is written: "\u{E9}" and "e\u{301}" are, and to a client they are
-/// different keys.
+/// `String` equality uses Unicode canonical equivalence, so "\u{E9}" equals "e\u{301}". Clients treat those two strings
+/// as different keys.
 public struct ExactText: Hashable, Comparable, Sendable {
     public let text: String
 
@@ -10,11 +10,11 @@ public struct ExactText: Hashable, Comparable, Sendable {
     public static func == (a: ExactText, b: ExactText) -> Bool { haveSameBytes(a.text, b.text) }
     public static func < (a: ExactText, b: ExactText) -> Bool { a.text.utf8.lexicographicallyPrecedes(b.text.utf8) }
 
-    /// What does not even look alike is found out fast.
+    /// Returns whether two strings have identical UTF-8 bytes. The cheaper comparisons run first.
     public static func haveSameBytes(_ a: String, _ b: String) -> Bool {
         a.utf8.count == b.utf8.count && a == b && a.utf8.elementsEqual(b.utf8)
     }
 
-    /// Texts of the same bytes look alike, so the hash of what they look like does.
+    /// Hashes the string. Identical bytes imply equal strings, so the `String` hash is consistent with `==`.
     public func hash(into hasher: inout Hasher) { text.hash(into: &hasher) }
 }

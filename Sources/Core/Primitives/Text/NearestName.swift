@@ -1,9 +1,10 @@
-/// The one of `names` that `text` was probably meant to be, whatever its case: at most a third of the name's letters (but at
-/// least two of a longer one) wrong, missing, added or swapped with their neighbour. Nil if none is near; of equals the
-/// first in the alphabet.
+/// Returns the name that `text` is most likely a misspelling of, ignoring case, or nil if no name is close.
+///
+/// A name is close if its edit distance from `text` is less than its length, and at most a third of its length or 2,
+/// whichever is greater. Ties go to the alphabetically first name.
 public func nearestName(to text: String, among names: some Sequence<String>) -> String? {
     let input = Array(text.lowercased().utf8)
-    // A distance takes time by the product of the lengths, and texts come from anywhere.
+    // The edit distance takes time proportional to the product of the lengths, and `text` is untrusted.
     guard input.count <= 2 * Limits.nameBytes else { return nil }
     let best = names.map { (distance: editDistance(input, Array($0.lowercased().utf8)), name: $0) }.min {
         ($0.distance, $0.name) < ($1.distance, $1.name)
@@ -13,7 +14,8 @@ public func nearestName(to text: String, among names: some Sequence<String>) -> 
     return best.distance <= max(2, length / 3) && best.distance < length ? best.name : nil
 }
 
-/// Optimal string alignment: Levenshtein's distance with the swap of two neighbours as one edit.
+/// Returns the optimal string alignment distance: the Levenshtein distance, with a swap of adjacent characters counting
+/// as one edit.
 private func editDistance(_ a: [UInt8], _ b: [UInt8]) -> Int {
     var beforeLast = [Int](repeating: 0, count: b.count + 1)
     var last = Array(0...b.count)

@@ -1,9 +1,9 @@
 extension String {
-    /// The lines of a file as people save it: with any line ends, and perhaps a byte order mark in front. Empty lines count.
+    /// The lines of a text file, including empty lines. Accepts any line ending, and ignores a leading byte order mark.
     public var fileLines: [Substring] {
         let byteOrderMark: Unicode.Scalar = "\u{FEFF}"
         let text = unicodeScalars.first == byteOrderMark ? Substring(unicodeScalars.dropFirst()) : self[...]
-        // The line end of Windows is one character, and equal to none of the two that it is made of.
+        // CRLF is a single `Character` that equals neither CR nor LF, so the split must use `isNewline`.
         return text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline)
     }
 }

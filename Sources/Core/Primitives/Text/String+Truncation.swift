@@ -1,5 +1,6 @@
 extension String {
-    /// Its beginning, of at most `limit` bytes. Whole characters, and " ..." if there is more.
+    /// Returns the start of the string in at most `limit` bytes. A truncated string is cut between Unicode scalars and
+    /// ends with " ...".
     public func truncatedPrefix(maxBytes limit: Int) -> String {
         guard utf8.count > limit else { return self }
         var end = utf8.index(startIndex, offsetBy: limit - 4)
@@ -7,7 +8,8 @@ extension String {
         return self[..<end] + " ..."
     }
 
-    /// Its end, of at most `limit` bytes: of a trace of calls that says most.
+    /// Returns the end of the string in at most `limit` bytes. Suits stack traces, whose last lines are the most
+    /// useful.
     public func truncatedSuffix(maxBytes limit: Int) -> String {
         guard utf8.count > limit else { return self }
         var start = utf8.index(endIndex, offsetBy: 4 - limit)

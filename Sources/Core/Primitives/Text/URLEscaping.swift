@@ -1,5 +1,5 @@
 extension StringProtocol {
-    /// The text as one part of a URL: all is escaped but the unreserved characters of RFC 3986.
+    /// The string percent-encoded as one URL component. Only the unreserved characters of RFC 3986 remain unescaped.
     public var urlEscaped: String {
         utf8.map { byte in
             let letter = Character(Unicode.Scalar(byte))

@@ -1,16 +1,17 @@
-/// An absolute `http` or `https` URL (RFC 3986), as far as a client needs it to know whom it is going to ask.
+/// An absolute `http` or `https` URL (RFC 3986), parsed as far as an HTTP client needs to identify the target server.
 ///
-/// Stricter than the RFC where leniency is how one host is taken for another: only visible ASCII, no user information, no
-/// backslash; a host in digits is left to who connects. A fragment is not sent to anybody, so there must be none.
+/// The parser is stricter than the RFC wherever leniency could cause one host to be mistaken for another. It allows
+/// only printable ASCII, and rejects user information and backslashes. Fragments are rejected too, because they are
+/// never sent. The code that connects is responsible for interpreting numeric hosts.
 public struct WebAddress: Hashable, Sendable, CustomStringConvertible {
     public let isSecure: Bool
-    /// In lower case; of an IPv6 address without the brackets.
+    /// The host in lowercase. An IPv6 address has no brackets.
     public let host: String
     public let port: UInt16
-    /// Path and query: begins with `/`.
+    /// The path and query, starting with `/`.
     public let target: String
 
-    /// What is wrong with a text, as the end of a sentence that names it.
+    /// The reason why a URL is invalid, phrased to complete a sentence whose subject is the URL.
     public struct Invalid: Error, Hashable, Sendable, CustomStringConvertible {
         public let description: String
     }
@@ -107,7 +108,8 @@ public struct WebAddress: Hashable, Sendable, CustomStringConvertible {
         self.target = target
     }
 
-    /// Where a `Location` leads that this address answered with (RFC 9110, section 10.2.2). Its fragment is dropped.
+    /// Resolves the `Location` header of a response from this address (RFC 9110, section 10.2.2), dropping any
+    /// fragment.
     public func resolvingRedirect(_ location: String) throws(Invalid) -> WebAddress {
         let reference = location.prefix { $0 != "#" }
         let scheme = reference.prefix { $0 != ":" && $0 != "/" && $0 != "?" }
@@ -124,16 +126,17 @@ public struct WebAddress: Hashable, Sendable, CustomStringConvertible {
         } else {
             next = String(path[...(path.lastIndex(of: "/") ?? path.startIndex)] + reference)
         }
-        // Through the same checks.
+        // Parses the result again so that it passes the same validation.
         return try WebAddress(WebAddress(self, target: next).description)
     }
 
-    /// Whether both are the same site: secrets that one was told may be told to the other.
+    /// Returns whether both URLs have the same scheme, host and port. Credentials for one URL may then be sent to the
+    /// other.
     public func isSameOrigin(as other: WebAddress) -> Bool {
         isSecure == other.isSecure && host == other.host && port == other.port
     }
 
-    /// Host and port as a header says them.
+    /// The host and port as they appear in a `Host` header.
     public var authority: String {
         let name = host.contains(":") ? "[\(host)]" : host
         return port == (isSecure ? 443 : 80) ? name : "\(name):\(port)"
@@ -143,6 +146,6 @@ public struct WebAddress: Hashable, Sendable, CustomStringConvertible {
 }
 
 extension Limits {
-    /// A URL that is asked.
+    /// The maximum length of a URL.
     public static let urlBytes = 2048
 }

@@ -1,9 +1,9 @@
 /// A point on the monotonic clock of one process, in nanoseconds since an arbitrary origin.
 ///
-/// Instants of different processes are not comparable: messages carry *ages* (`Duration`s), which the receiver rebases
-/// on its own clock. Machines never read a clock: they are told what time it is.
+/// Instants of different processes are not comparable, so messages carry *ages* (`Duration` values), which the receiver
+/// rebases on its own clock. State machines never read a clock; their callers pass in the current instant.
 public struct Instant: Hashable, Comparable, Sendable {
-    /// Signed, so that an age can be rebased to before the origin.
+    /// Nanoseconds since the origin. Signed, because a rebased age can precede the origin.
     public var nanoseconds: Int64
 
     public init(nanoseconds: Int64) { self.nanoseconds = nanoseconds }
@@ -13,7 +13,7 @@ public struct Instant: Hashable, Comparable, Sendable {
 
     public static func < (a: Instant, b: Instant) -> Bool { a.nanoseconds < b.nanoseconds }
 
-    /// Saturates at both ends instead of trapping: durations may come from a peer.
+    /// Adds a duration. Saturates instead of trapping on overflow, because the duration may come from a peer.
     public static func + (instant: Instant, duration: Duration) -> Instant {
         let (sum, overflow) = instant.nanoseconds.addingReportingOverflow(duration.nanoseconds)
         return Instant(nanoseconds: overflow ? (duration > .zero ? .max : .min) : sum)
@@ -24,7 +24,7 @@ public struct Instant: Hashable, Comparable, Sendable {
         return Instant(nanoseconds: overflow ? (duration > .zero ? .min : .max) : difference)
     }
 
-    /// Time from `earlier` to `later`; negative if they are the other way round.
+    /// Returns the time from `earlier` to `later`, which is negative if `later` precedes `earlier`.
     public static func - (later: Instant, earlier: Instant) -> Duration {
         let (difference, overflow) = later.nanoseconds.subtractingReportingOverflow(earlier.nanoseconds)
         return .nanoseconds(overflow ? (later > earlier ? Int64.max : Int64.min) : difference)
@@ -34,7 +34,7 @@ public struct Instant: Hashable, Comparable, Sendable {
 }
 
 extension Duration {
-    /// Whole nanoseconds, saturated to what 64 bits hold (292 years).
+    /// The duration in whole nanoseconds, saturated to 64 bits (292 years).
     public var nanoseconds: Int64 {
         let (seconds, attoseconds) = components
         let (whole, overflow) = seconds.multipliedReportingOverflow(by: 1_000_000_000)
@@ -43,23 +43,23 @@ extension Duration {
         return carry ? (seconds > 0 ? .max : .min) : sum
     }
 
-    /// Whole milliseconds, truncated.
+    /// The duration in whole milliseconds, truncated.
     public var milliseconds: Int64 { nanoseconds / 1_000_000 }
 
-    /// As a floating-point number of seconds, for reports.
+    /// The duration as a floating-point number of seconds, for reports.
     public var secondsValue: Double { Double(nanoseconds) / 1e9 }
 }
 
-/// Wall-clock time in milliseconds since 1970, for people: it is shown, and orders nothing.
+/// Wall-clock time in milliseconds since 1970. Used for display, never to order protocol events.
 public struct Timestamp: Hashable, Comparable, Sendable {
     public var milliseconds: Int64
 
     public init(milliseconds: Int64) { self.milliseconds = milliseconds }
 
-    /// The last of the year 9999. Times from outside are between 1970 and this one.
+    /// The last millisecond of the year 9999. External input must lie between 1970 and this time.
     public static let last = Timestamp(milliseconds: 253_402_300_799_999)
 
-    /// Nil: no time that a clock shows.
+    /// Returns nil if `milliseconds` is outside the years 1970 to 9999.
     public init?(validating milliseconds: Int64) {
         guard (0...Self.last.milliseconds).contains(milliseconds) else { return nil }
         self.milliseconds = milliseconds
@@ -67,7 +67,7 @@ public struct Timestamp: Hashable, Comparable, Sendable {
 
     public static func < (a: Timestamp, b: Timestamp) -> Bool { a.milliseconds < b.milliseconds }
 
-    /// Saturates at both ends, as `Instant` does.
+    /// Adds a duration, saturating on overflow.
     public static func + (time: Timestamp, duration: Duration) -> Timestamp {
         let (sum, overflow) = time.milliseconds.addingReportingOverflow(duration.milliseconds)
         return Timestamp(milliseconds: overflow ? (duration > .zero ? .max : .min) : sum)
@@ -78,7 +78,7 @@ public struct Timestamp: Hashable, Comparable, Sendable {
         return Timestamp(milliseconds: overflow ? (duration > .zero ? .min : .max) : difference)
     }
 
-    /// Time from `earlier` to `later`; negative if they are the other way round.
+    /// Returns the time from `earlier` to `later`, which is negative if `later` precedes `earlier`.
     public static func - (later: Timestamp, earlier: Timestamp) -> Duration {
         let (difference, overflow) = later.milliseconds.subtractingReportingOverflow(earlier.milliseconds)
         return .milliseconds(overflow ? (later > earlier ? Int64.max : Int64.min) : difference)

@@ -1,7 +1,7 @@
 extension Task where Success == Never, Failure == Never {
-    /// Waits for so long, or until the Swift task is cancelled.
+    /// Sleeps for `duration`, or until the current task is cancelled.
     ///
-    /// - Returns: false: it is cancelled.
+    /// - Returns: False if the task was cancelled.
     @discardableResult
     public static func pause(for duration: Duration) async -> Bool {
         do {

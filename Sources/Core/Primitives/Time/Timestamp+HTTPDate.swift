@@ -1,25 +1,26 @@
-/// Dates as HTTP writes them (RFC 9110, section 5.6.7), in UTC and without fractions of a second.
+/// Formats and parses HTTP dates (RFC 9110, section 5.6.7), which are in UTC and have whole seconds.
 extension Timestamp {
     private static let weekdays = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"]
     private static let months = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"]
 
-    /// `Sun, 06 Nov 1994 08:49:37 GMT`, the one form that may be sent.
+    /// The time in the only format that HTTP senders may use, such as `Sun, 06 Nov 1994 08:49:37 GMT`.
     public var httpDate: String {
         let text = rfc3339
         let parts = text.prefix { $0 != "." }.split { $0 == "-" || $0 == "T" }
         guard parts.count == 4, let month = Int(parts[1]) else { return text }
-        // 1970 began on a Thursday.
+        // 1970-01-01 was a Thursday.
         let days = milliseconds / 86_400_000 - (milliseconds % 86_400_000 < 0 ? 1 : 0)
         let weekday = Self.weekdays[Int(((days + 4) % 7 + 7) % 7)]
         return "\(weekday), \(parts[2]) \(Self.months[month - 1]) \(parts[0]) \(parts[3]) GMT"
     }
 
-    /// Also the two forms that only old programs send: `Sunday, 06-Nov-94 08:49:37 GMT` and `Sun Nov  6 08:49:37 1994`.
+    /// Parses an HTTP date, including the two obsolete formats `Sunday, 06-Nov-94 08:49:37 GMT` and `Sun Nov  6
+    /// 08:49:37 1994`.
     ///
-    /// - Parameter now: a year of two digits is the one that lies at most 50 years ahead.
+    /// - Parameter now: The current time. A two-digit year resolves to the latest year that is at most 50 years ahead.
     public init?(httpDate text: String, now: Timestamp) {
         let parts = text.split { $0 == " " || $0 == "-" || $0 == "," }.map(String.init)
-        // Each begins with a day of the week, which says nothing new.
+        // Every format starts with the weekday, which is redundant.
         let isAsctime = parts.count == 5
         guard isAsctime || parts.count == 6 && ["GMT", "UTC"].contains(parts[5].uppercased()),
             Self.weekdays.contains(where: { parts[0].lowercased().hasPrefix($0.lowercased()) })

@@ -1,9 +1,10 @@
 extension Timestamp {
-    /// `2026-01-31T23:59:59.123Z` (RFC 3339, in UTC, with milliseconds).
+    /// The time in RFC 3339 format, in UTC with milliseconds, such as `2026-01-31T23:59:59.123Z`.
     public var rfc3339: String {
         let (days, millisecondOfDay) = milliseconds.flooredQuotientAndRemainder(86_400_000)
         let (year, month, day) = civilDate(fromDays: days)
-        // Byte by byte, since each task is told with several. Any year has room.
+        // Writes the bytes directly for speed, because every task document has several timestamps. The capacity
+        // suffices for any year.
         return String(unsafeUninitializedCapacity: 40) { text in
             var count = 0
             func appendNumber(_ value: Int64, _ width: Int, _ separator: Unicode.Scalar) {
@@ -29,8 +30,8 @@ extension Timestamp {
         }
     }
 
-    /// A date-time of RFC 3339, section 5.6, and nothing else: an offset is required, days exist in their month. A leap
-    /// second (`:60`) is read as the second after it; digits past milliseconds are cut.
+    /// Parses a strict RFC 3339 date-time (section 5.6). The offset is required, and the day must exist in its month. A
+    /// leap second (`:60`) is read as the following second, and digits beyond milliseconds are dropped.
     public init?(rfc3339 text: String) {
         var scanner = Scanner(text: Array(text.utf8))
         guard let year = scanner.readDigits(4), scanner.skip(anyOf: "-"), let month = scanner.readDigits(2),
@@ -52,14 +53,14 @@ extension Timestamp {
     }
 }
 
-/// Reads the parts of a date-time.
+/// Reads the components of an RFC 3339 date-time.
 private struct Scanner {
     let text: [UInt8]
     var position = 0
 
     var isAtEnd: Bool { position == text.count }
 
-    /// Exactly `width` digits.
+    /// Reads a number of exactly `width` digits.
     mutating func readDigits(_ width: Int) -> Int64? {
         guard position + width <= text.count else { return nil }
         var value: Int64 = 0
@@ -71,14 +72,14 @@ private struct Scanner {
         return value
     }
 
-    /// One of `bytes`.
+    /// Consumes the next byte if `bytes` contains it, and returns whether a byte was consumed.
     mutating func skip(anyOf bytes: String) -> Bool {
         guard position < text.count, bytes.utf8.contains(text[position]) else { return false }
         position += 1
         return true
     }
 
-    /// One digit or more, as milliseconds.
+    /// Reads one or more fractional digits, and returns their value in milliseconds.
     mutating func readFraction() -> Int64? {
         var value: Int64 = 0
         var digits = 0
@@ -92,7 +93,7 @@ private struct Scanner {
         return value
     }
 
-    /// `Z` or `+hh:mm`, in minutes east of UTC.
+    /// Reads `Z`, `+hh:mm` or `-hh:mm`, and returns the offset in minutes east of UTC.
     mutating func readUTCOffset() -> Int64? {
         if skip(anyOf: "Zz") { return 0 }
         let isWest = position < text.count && text[position] == UInt8(ascii: "-")
@@ -105,8 +106,8 @@ private struct Scanner {
     }
 }
 
-// Days to and from the proleptic Gregorian calendar, counted in eras of 400 years that begin on March 1st, so that the
-// leap day is the last of its year.
+// These functions convert between days since 1970 and the proleptic Gregorian calendar. They count in 400-year eras
+// that begin on March 1, so that the leap day is the last day of its year.
 
 private func civilDate(fromDays days: Int64) -> (year: Int64, month: Int64, day: Int64) {
     let (era, dayOfEra) = (days + 719_468).flooredQuotientAndRemainder(146_097)
@@ -133,7 +134,7 @@ private func daysInMonth(_ month: Int64, of year: Int64) -> Int64 {
 }
 
 extension Int64 {
-    /// The quotient rounded down, so that the remainder is never negative.
+    /// Divides with the quotient rounded down, so that the remainder is never negative.
     fileprivate func flooredQuotientAndRemainder(_ divisor: Int64) -> (Int64, Int64) {
         let (quotient, remainder) = quotientAndRemainder(dividingBy: divisor)
         return remainder < 0 ? (quotient - 1, remainder + divisor) : (quotient, remainder)

@@ -1,7 +1,8 @@
 public import ApusPrimitives
 
-/// Numbers an attempt to decide a view. Unique: rounds rise within a process, and no two processes share name and
-/// generation. A restarted proposer needs no memory of its rounds: its generation is greater.
+/// A Paxos ballot number, which identifies one attempt to decide a view. Ballots are unique, because rounds increase
+/// within a process and no two processes have the same name and generation. A restarted proposer has a higher
+/// generation, so it need not persist its rounds.
 public struct Ballot: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var round: UInt64
     public var generation: Generation
@@ -19,7 +20,7 @@ public struct Ballot: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var description: String { "\(round).\(generation).\(name)" }
 }
 
-/// What a voter has accepted, and in which ballot.
+/// The view that a voter has accepted, and the ballot that proposed the view.
 public struct AcceptedView: Hashable, Sendable {
     public var ballot: Ballot
     public var view: View
@@ -30,13 +31,14 @@ public struct AcceptedView: Hashable, Sendable {
     }
 }
 
-/// What a node knows about views across restarts: the file `view` of its data directory.
+/// A node's persistent Paxos state, stored in the `view` file of its data directory.
 public struct VoterRecord: Hashable, Sendable {
-    /// Of the process that wrote it.
+    /// The generation of the process that wrote the record.
     public var generation: Generation
-    /// The newest one installed.
+    /// The newest installed view.
     public var view: View?
-    /// Ballots below it are refused. It and `accepted` are about the view after `view`.
+    /// The highest ballot promised; the voter rejects lower ballots. This ballot and `accepted` refer to the successor
+    /// of `view`.
     public var promised: Ballot?
     public var accepted: AcceptedView?
 
@@ -49,8 +51,8 @@ public struct VoterRecord: Hashable, Sendable {
         self.accepted = accepted
     }
 
-    /// The generation of the process that starts now: later than any before, also when the wall clock was set back. It has
-    /// to be written and synced before the process says anything.
+    /// Returns the generation for a starting process, which exceeds all earlier generations even if the wall clock was
+    /// set back. The process must write and sync the generation before it sends any message.
     public func nextGeneration(millisecondsSince1970: UInt64) -> Generation {
         Generation(max(generation.rawValue &+ 1, millisecondsSince1970))
     }

@@ -1,66 +1,68 @@
 public import ApusPrimitives
 
-// A view that no majority of the voters has decided.
+// A forced view is a view that no majority of the voters has decided.
 //
-// It follows view n in one of two cases:
-// - by proof: the voters that are left, fewer than a majority of three or more, agree on it, and every other voter's
-//   process is proven to be gone;
-// - by an operator, who says that the missing voters will not come back.
+// A forced view can follow view n in two cases:
+// - By proof: there are three or more voters, the surviving minority agrees on the view, and every other voter's
+//   process has provably exited.
+// - By an operator, who declares that the missing voters will not return.
 //
-// Whatever the missing voters may have decided before they ended, or decide should they come back where they do not
-// hear of it, must not be mixed up with it. So its number lies a *jump* above n, and so does the term of every ledger;
-// the numbers of new ledgers leave a gap as well. The jump is at least `Limits.forcedJump`, more than there are views
-// between two failures, and up to twice that by a random draw, so that views forced by two parts of a cluster that know
-// nothing of each other differ too. When all meet again, the higher number is installed everywhere; what the others'
-// ledgers hold is sealed by the higher terms, offered, and adopted.
+// The missing voters may have decided views before they stopped, or may decide more if they return without learning of
+// the forced view. To avoid conflicts with those views, a forced view raises the view number and every ledger's term by
+// a *jump*, and leaves a gap in the ledger IDs. The jump is at least `Limits.forcedJump`, which exceeds the number of
+// views between two failures. The jump also has a random part, and stays below twice that limit, so that two partitions
+// force different numbers. When the nodes reconnect, all of them install the higher view. Its higher terms seal the
+// other side's ledgers, whose entries are then offered to the new primaries and adopted.
 //
-// That holds for those that have no majority. If one has gone on meanwhile, nobody outside of its view forces another one on it:
-// it *outbids* the forced view by one of its own, with a number above that (`ViewKeeper+Override`).
+// The forced view prevails only over nodes without a majority. If a majority has kept running, nodes outside its view
+// cannot force a view on it. The majority *outbids* the forced view with a view that has an even higher number (see
+// `ViewDriver`).
 //
-// What remains is that two parts may work at the same time. Proof excludes that while the missing are dead; it does not
-// when they start again in a place from which they do not reach the survivors, before they have heard of the forced
-// view: a majority of the voters of view n, they would go on from n. What prevents it mostly: a voter that starts waits
-// for *all* voters of its last view, up to `Limits.coldStartPatience`, unless it meets one that is running. For two
-// voters there is no such case: see `ViewAgreement`.
+// One risk remains: two partitions may run at the same time. Exit proofs exclude this while the missing voters stay
+// down. But those voters could restart where they cannot reach the survivors, form a majority of view n, and continue
+// from that view. To make this unlikely, a starting voter waits up to `Limits.coldStartTimeout` for *all* voters of its
+// last view, unless it finds a running voter. Two-voter clusters do not have this risk; see `ViewAgreement`.
 
 extension Limits {
-    /// How far a forced view's number, and its terms, lie above those before, at least; less than twice that.
+    /// The minimum jump of a forced view's number and terms. The actual jump is less than twice this value.
     public static let forcedJump: UInt64 = 2 * minimumForcedLead
-    /// Numbers of ledgers that a forced view leaves to the views that it does not know, at least.
+    /// The minimum number of ledger IDs that a forced view skips, because views that it does not know may have used
+    /// them.
     public static let forcedLedgerJump: UInt32 = 1024
-    /// How long a voter that starts waits for all voters of its last view, once it has met a majority of them.
+    /// How long a starting voter waits for all voters of its last view after it has reached a majority of them.
     public static let coldStartTimeout = Duration.seconds(30)
 }
 
 extension View {
-    /// Whether this view claims to follow `previous` without a majority.
+    /// Returns whether this view's number marks it as a forced successor of `previous`.
     func isForced(after previous: View) -> Bool {
         let jump = number.subtractingReportingOverflow(previous.number)
         return !jump.overflow && (Limits.forcedJump..<2 * Limits.forcedJump).contains(jump.partialValue)
     }
 }
 
-/// How a view is forced.
+/// The amounts by which a forced view raises the view number, the terms and the ledger IDs.
 struct ForcedJump {
-    /// Added to the view's number and to the terms.
+    /// The amount added to the view number and to every term.
     let jump: UInt64
-    /// Added to the number of the next ledger.
+    /// The amount added to the next ledger ID.
     let ledgerJump: UInt32
-    /// By an operator: who is not there will not come back.
+    /// Whether an operator declared that the missing nodes will not return.
     let isFinal: Bool
 
-    /// By a majority: to a number above that of a view which was forced without it.
+    /// Creates the jump with which a majority outbids view `number`, which was forced without that majority.
     init(above number: UInt64, after view: View) {
-        // Above all views that the other side makes until it hears of this one, and so near that it follows.
+        // Exceeds any view that the other side decides in the meantime, but stays close enough that the other side
+        // follows this view.
         let missing = number.subtractingReportingOverflow(view.number).partialValue &+ Limits.minimumForcedLead / 2
         jump = min(max(missing, Limits.forcedJump), 2 * Limits.forcedJump - 1)
-        // That of the other side is unknown.
+        // The other side's ledger jump is unknown, so this jump exceeds the largest possible one.
         ledgerJump = Limits.forcedLedgerJump * 1025
         isFinal = false
     }
 
     init(salt: UInt64, isFinal: Bool) {
-        // Not more, so that a majority can outbid it.
+        // Limits the random part so that a majority can still outbid the forced view.
         jump = Limits.forcedJump + salt % Limits.minimumForcedLead
         ledgerJump = Limits.forcedLedgerJump * UInt32(1 + salt % 1024)
         self.isFinal = isFinal
@@ -68,8 +70,8 @@ struct ForcedJump {
 }
 
 extension ViewPlanner {
-    /// Whether the view can only go on by force, and may: three voters or more, not a majority of them alive, and every
-    /// other one proven to be gone.
+    /// Returns whether the survivors must and may force a view: there are three or more voters, fewer than a majority
+    /// are alive, and there is a local exit proof for every other voter.
     public static func mayForce(after view: View, _ observed: Observations) -> Bool {
         guard view.voters.count > 2, !hasMajority(view, observed) else { return false }
         return view.voters.allSatisfy { voter in
@@ -80,28 +82,28 @@ extension ViewPlanner {
         }
     }
 
-    /// The view that the survivors of `mayForce` may agree on. Ledgers without a living copy stay listed: their disks
-    /// may come back.
+    /// Plans the view that the survivors can agree on if `mayForce` is true. Ledgers without a living replica stay
+    /// listed, because their disks may return.
     ///
-    /// - Parameter salt: drawn at random, by each process anew.
+    /// - Parameter salt: A random value, chosen separately by each process.
     public static func forcedView(after view: View, _ observed: Observations, salt: UInt64) -> View? {
         plan(after: view, observed, ForcedJump(salt: salt, isFinal: false))
     }
 
-    /// The view by which a majority goes on though others have forced one of that number without it.
+    /// Plans the view with which a majority continues after other nodes forced view `number` without it.
     public static func outbiddingView(_ number: UInt64, after view: View, _ observed: Observations) -> View? {
         plan(after: view, observed, ForcedJump(above: number, after: view))
     }
 
-    /// The view that an operator forces: of the members that are alive. Ledgers of which none of them holds a listed
-    /// copy are given up (`losses`).
+    /// Plans the view that an operator forces, which contains only the living members. Ledgers without a listed replica
+    /// on those members are recorded in `losses`.
     ///
-    /// - Returns: nil if nobody is alive.
+    /// - Returns: Nil if no member is alive.
     public static func recoveryView(after view: View, _ observed: Observations, salt: UInt64) -> View? {
         plan(after: view, markingMissingMembersGone(view, observed), ForcedJump(salt: salt, isFinal: true))
     }
 
-    /// Whose positions are worth asking for before a view is forced.
+    /// Returns the replicas whose log positions should be queried before a view is forced.
     public static func replicasToQueryBeforeForcing(
         _ view: View, _ observed: Observations
     ) -> [(ledger: LedgerID, replica: StoreHolder)] {
@@ -118,7 +120,7 @@ extension ViewPlanner {
         return observed
     }
 
-    /// Alive, and with its disk.
+    /// Returns whether the voter is alive and still has its listed disk.
     static func isVoterAlive(_ voter: StoreHolder, _ observed: Observations) -> Bool {
         observed.nodes.contains {
             $0.id.name == voter.name && $0.profile.disk == voter.store && $0.condition == .alive

@@ -1,34 +1,34 @@
 public import ApusPrimitives
 
-/// What an operator should know before a view is forced: who is missing, and what would be given up.
+/// A preview of a forced recovery for the operator: which voters are missing, and which ledgers would be lost.
 public struct RecoveryReport: Hashable, Sendable {
     public struct Ledger: Hashable, Sendable {
         public var id: LedgerID
-        /// Whose node it was made for.
+        /// The node for which the ledger was created.
         public var founder: NodeName
         public var primary: NodeName
-        /// Everybody whose copy counts.
+        /// All replicas that the view lists.
         public var replicas: [NodeName]
-        /// Of those, who is there with that copy.
+        /// The listed replicas that are alive and still have their data.
         public var living: [NodeName]
     }
 
-    /// A voter of the view that is not there.
+    /// A voter of the view that is unavailable.
     public struct MissingVoter: Hashable, Sendable {
         public var name: NodeName
-        /// The node is there, but with another disk: the one that voted is lost or not mounted.
+        /// Whether the node is running with another disk, because the disk that voted is lost or not mounted.
         public var hasOtherDisk: Bool
     }
 
     public var viewNumber: UInt64
     public var voters: Int
     public var missingVoters: [MissingVoter]
-    /// Forcing a view gives these up: no listed copy is alive. Their tasks are gone, unless a disk comes back before.
+    /// The ledgers without a living listed replica. Forcing a view loses their tasks, unless a disk returns first.
     public var lostLedgers: [Ledger]
-    /// These go on.
+    /// The ledgers that have a living replica and survive the recovery.
     public var keptLedgers: [Ledger]
 
-    /// What the planner would force after `view`.
+    /// Describes the recovery that the planner would force after `view`.
     public init(_ view: View, _ observed: Observations) {
         viewNumber = view.number
         voters = view.voters.count
@@ -48,10 +48,11 @@ public struct RecoveryReport: Hashable, Sendable {
         keptLedgers = ledgers.filter { !$0.living.isEmpty }
     }
 
-    /// Voters that are there.
+    /// The number of available voters.
     public var livingVoters: Int { voters - missingVoters.count }
-    /// How many have to be there for a view to be decided as usual.
+    /// The number of voters needed to decide a view normally.
     public var majority: Int { voters / 2 + 1 }
-    /// With a majority the cluster decides by itself, and forcing a view is refused.
+    /// Whether the cluster lacks a majority. A cluster with a majority recovers by itself, and rejects a forced
+    /// recovery.
     public var isNeeded: Bool { livingVoters < majority }
 }

@@ -1,54 +1,55 @@
 public import ApusPrimitives
 
-/// What the registry is good for when two voters have lost each other: the one that first claims the number of the next view
-/// may decide it alone (`ViewAgreement+Alone`).
+/// Uses the registry to break the tie when two voters lose contact. The voter that first claims the next view number
+/// may decide that view alone (`ViewAgreement+WithoutMajority.swift`).
 ///
-/// A registry is a cache. It may be emptied, or lose what it has: then the other one could claim the number again, and
-/// the view would have two contents. So a claim counts only while a **mark** is there:
+/// The registry is a cache, and may be flushed or lose data. The other voter could then claim the same number, and the
+/// number would identify two different views. A claim is therefore valid only while a **marker** exists:
 ///
-/// 1. Before a view with two voters is proposed, the proposer writes a mark of its own, a random key, into the
-///    registry, once. A mark whose writing has failed is never used. The mark is a part of the proposed view.
-/// 2. Who claims the number n + 1 looks afterwards whether the mark of view n is still there. If it is, nothing has
-///    been lost since before view n was decided, the claims of n + 1 included. Looking writes another name where the
-///    mark is missing, so that nothing makes it appear again.
-/// 3. Claims outlive marks (`Limits.claimTTL`).
+/// 1. Before proposing a view with two voters, the proposer writes its own marker, a random key, to the registry once.
+///    A marker whose write failed is never used. The proposed view contains the marker.
+/// 2. After claiming number n + 1, a voter checks that the marker of view n still exists. If so, the registry has lost
+///    nothing since before view n was decided, including any claim of n + 1. If the marker is missing, the check writes
+///    another value under its key, so that the marker cannot reappear.
+/// 3. Claims expire later than markers (`Limits.claimTTL`).
 ///
-/// A mark serves any number of views. One that is missing, or a registry that cannot be reached, makes this node wish
-/// for a view with another mark, or without one, while there are two to decide it; a registry that comes back is not
-/// trusted before it has stayed for a while, longer each time that it did not. A registry that starts again and says so
-/// is another one (`connected(isFresh:)`): it may have come back without the newest of what it held, but with the mark.
+/// One marker can serve any number of views. If the marker is missing or the registry is unreachable, this node
+/// requests a view with a new marker or none, while both voters can still decide it. A reconnected registry is trusted
+/// only after a cooldown, which grows with each disconnection. A registry that reports a restart counts as a different
+/// registry (`connected(isFresh:)`), because it may have restored the marker but lost newer claims.
 ///
-/// What remains: a store that restarts with older content while *no* process of a voter that holds a view of before is
-/// connected, or that is replaced without its run id changing (a proxy), or that drops claims, which are younger,
-/// before marks to make room. Redis must not evict keys of Apus.
+/// Three risks remain. The registry may restart with older data while *no* voter process that holds an earlier view is
+/// connected. The registry may be replaced without a change of its run ID, as behind a proxy. Or the registry may evict
+/// claims before the older markers, so Redis must be configured not to evict Apus's keys.
 public struct TieBreaker: Sendable {
     public enum Event: Hashable, Sendable {
-        /// Calls have a chance. `isFresh`: the store is another one than before, or was emptied.
+        /// The registry is reachable. `isFresh` is true if the registry was replaced or flushed.
         case connected(isFresh: Bool)
         case disconnected
-        /// - Parameter isVoter: whether this node votes about the next one.
+        /// This node installed a view. `isVoter` is true if this node votes on the next view.
         case installed(View, isVoter: Bool)
-        /// What `ViewAgreement` asks for.
+        /// `ViewAgreement` requests a claim of this view number.
         case claim(number: UInt64, marker: UInt64)
-        /// Whose name the key has, now that the question was put; nil: it could not be.
+        /// A query finished. The name is the value that the key now has, or nil if the query failed.
         case queryCompleted(Query, NodeName?)
         case tick
     }
 
     public enum Effect: Hashable, Sendable {
-        /// Write the name under the key for so long, unless there is one, and say which is there: `.answered`.
+        /// Requests that the name be stored under the key with the TTL, unless the key exists. The caller reports the
+        /// key's resulting value with `.queryCompleted`.
         case query(Query)
-        /// For `ViewAgreement.Event.claimGranted`.
+        /// The claim succeeded. The caller forwards this as `ViewAgreement.Event.claimGranted`.
         case granted(number: UInt64)
-        /// The other one may go on without this node, or has.
+        /// The other voter holds the claim, and may already have continued without this node.
         case taken(number: UInt64, by: NodeName)
-        /// `mark` or `isLost` is another one: ask the planner.
+        /// `availableMarker(at:)` or `isMarkerLost` may have changed, so the caller must run the planner again.
         case changed
     }
 
     public struct Query: Hashable, Sendable {
         let id: UInt64
-        /// A number of a view, or a mark: those have the highest bit.
+        /// A view number or a marker. Markers have the highest bit set.
         public let key: UInt64
         public let name: NodeName
         public let ttl: Duration
@@ -72,19 +73,19 @@ public struct TieBreaker: Sendable {
     private let myself: NodeName
     private var random: SeededGenerator
     private var lastQuery: UInt64 = 0
-    private var pendingQueries: [UInt64: Purpose] = [:]  // Bound: questions that Redis has not answered.
+    private var pendingQueries: [UInt64: Purpose] = [:]  // Bound: outstanding Redis queries.
 
     private var isConnected = false
     private var wasConnected = false
     private var view: View?
     private var isVoter = false
-    /// Written, and in no view yet.
+    /// A marker that has been written to the registry, but that no view uses yet.
     private var spareMarker: UInt64?
     private var writeAt = Instant.zero
     private var checkAt = Instant.distantFuture
-    /// The view's mark, if it was seen to be missing, or may have been.
+    /// The installed view's marker, if that marker was found missing or may have been lost.
     private var lostMarker: UInt64?
-    /// Before that, no view is wished for that has a mark again.
+    /// The end of the cooldown, during which this node offers no marker for a new view.
     private var cooldownUntil = Instant.zero
     private var cooldown = Limits.tieCooldown
     private var isCoolingDown = false
@@ -94,13 +95,13 @@ public struct TieBreaker: Sendable {
         random = SeededGenerator(seed: seed)
     }
 
-    /// A mark for the next view.
+    /// Returns a marker for the next view, or nil if no marker is usable now.
     public func availableMarker(at now: Instant) -> UInt64? { isConnected && now >= cooldownUntil ? spareMarker : nil }
 
-    /// Whether claims by the mark of the installed view do not count any more.
+    /// Whether the installed view's marker can no longer validate claims.
     public var isMarkerLost: Bool { view?.tieMarker.map { !isConnected || lostMarker == $0 } ?? false }
 
-    /// When to send `.tick`; nil: nothing is due.
+    /// The time at which the next `.tick` is due. Nil if nothing is scheduled.
     public var nextDeadline: Instant? {
         guard isConnected, isVoter, mayNeedMarker else { return nil }
         var due = checkAt
@@ -133,7 +134,7 @@ public struct TieBreaker: Sendable {
         performDueActions(at: now, into: &effects)
     }
 
-    /// There may be two voters soon.
+    /// Whether the view has at most three voters, so that the next view may have two.
     private var mayNeedMarker: Bool { view.map { $0.voters.count <= 3 } ?? false }
     private var isWriting: Bool { pendingQueries.values.contains { if case .write = $0 { true } else { false } } }
 
@@ -141,7 +142,7 @@ public struct TieBreaker: Sendable {
         let before = self.view
         self.view = view
         self.isVoter = isVoter
-        // Somebody else had a reason.
+        // Another node removed the marker, so it must have lost the registry. Wait before offering a new marker.
         if before?.tieMarker != nil, view.tieMarker == nil, view.voters.count == 2, isConnected {
             beginCooldown(at: now)
         }
@@ -197,7 +198,7 @@ public struct TieBreaker: Sendable {
     private mutating func handleQueryResult(
         _ query: Query, _ name: NodeName?, at now: Instant, into effects: inout [Effect]
     ) {
-        // Nil: it was put to a store that is not the one of now, or to a connection that is gone.
+        // Ignores the result of a query that was sent to a replaced registry or over a closed connection.
         guard let purpose = pendingQueries.removeValue(forKey: query.id) else { return }
         switch purpose {
         case .write(let marker):
@@ -229,15 +230,15 @@ public struct TieBreaker: Sendable {
 }
 
 extension Limits {
-    /// How long a mark is remembered by the registry. Afterwards it is lost, and another one takes its place.
+    /// The TTL of a marker in the registry. An expired marker counts as lost, and is replaced.
     public static let tieMarkerTTL = Duration.seconds(30 * 86_400)
-    /// How long a claim is: longer than any mark that was there when it was made.
+    /// The TTL of a claim, which must outlive any marker that existed when the claim was made.
     public static let claimTTL = tieMarkerTTL * 2
-    /// How often it is looked whether the mark is still there.
+    /// The interval between checks that the marker still exists.
     public static let tieMarkerCheckInterval = Duration.seconds(10)
-    /// After a mark could not be written.
+    /// The delay before a failed marker write is retried.
     public static let tieMarkerRetryDelay = Duration.seconds(1)
-    /// How long a registry that was away has to stay before it counts again; doubles with every time.
+    /// How long a reconnected registry must stay connected before it is trusted again. Doubles with each reconnection.
     public static let tieCooldown = Duration.seconds(5)
     public static let maximumTieCooldown = Duration.seconds(600)
 }

@@ -1,7 +1,8 @@
 import ApusPrimitives
 
 extension ViewAgreement {
-    /// Phase 1. A repeated request is answered again: the first answer may be lost.
+    /// Handles a prepare request (Paxos phase 1). A repeated request gets another response, because the first response
+    /// may have been lost.
     mutating func handlePrepare(
         _ ballot: Ballot, _ sender: ViewMessage.Sender, at now: Instant, into effects: inout [Effect]
     ) {
@@ -15,7 +16,7 @@ extension ViewAgreement {
         deferOwnProposal(to: ballot, at: now)
     }
 
-    /// Phase 2.
+    /// Handles a proposal (Paxos phase 2), and accepts the view if it is valid and no higher ballot was promised.
     mutating func handleProposal(
         _ view: View, in ballot: Ballot, _ sender: ViewMessage.Sender, at now: Instant, into effects: inout [Effect]
     ) {
@@ -51,7 +52,7 @@ extension ViewAgreement {
         isRecordDirty = true
     }
 
-    /// To a proposer, possibly this node itself; once the record that the answer tells of is on disk.
+    /// Replies to a proposer, which may be this node, once the record that the reply reflects is on disk.
     private mutating func replyWhenDurable(
         _ proposer: ViewMessage.Sender, _ body: ViewMessage.Body, into effects: inout [Effect]
     ) {

@@ -15,7 +15,7 @@ extension ViewAgreement {
             at: .zero)
     }
 
-    /// A view that was decided, as a peer says.
+    /// Handles a view that a peer reports as decided.
     mutating func handleDecidedView(_ view: View, from name: NodeName, at now: Instant, into effects: inout [Effect]) {
         do throws(ViewError) {
             try view.validate()
@@ -24,8 +24,8 @@ extension ViewAgreement {
             return
         }
         guard let known = record.view else {
-            // Listed with this disk, if not as this process: it was taken in, and ended before it heard of it. It may vote,
-            // and without it there may be no majority.
+            // If the view lists this disk under an earlier generation, the node was admitted but exited before it
+            // learned of the view. The node may be a voter that the majority needs.
             let isListed = view.members.contains { $0.voter == myself.voter }
             guard settings.joinsFirstView || isListed else { return }
             adoptDecidedView(view, at: now)
@@ -42,13 +42,15 @@ extension ViewAgreement {
         }
     }
 
-    /// The view is decided: Paxos goes on with the next one at once, `.install` follows when it is on disk.
+    /// Records a decided view. Paxos moves on to the next view immediately, and `.install` follows once the record is
+    /// on disk.
     mutating func adoptDecidedView(_ view: View, at now: Instant) {
         record.view = view
         record.promised = nil
         record.accepted = nil
         isRecordDirty = true
-        // Votes about a view that is decided are of no use, and the record that they tell of may never be written.
+        // Drops pending votes for the decided view. They are useless, and the record that they reflect may never be
+        // written.
         deferredActions.removeAll { if case .install = $0.what { false } else { true } }
         attempt = nil
         desired = nil
@@ -91,7 +93,8 @@ extension ViewAgreement {
         effects.append(.send(reply, to: message.sender.id.name, address: message.sender.address))
     }
 
-    /// Fetches a newer view. Asking for the same number again soon is pointless; who asked in vain hears of it again.
+    /// Requests view `number` from a peer if it is newer than the known view. Requests for one number are rate-limited.
+    /// A lost request is repeated when a peer mentions the number again.
     mutating func fetchViewIfNewer(
         _ number: UInt64, from name: NodeName, _ address: Address, at now: Instant, into effects: inout [Effect]
     ) {
@@ -108,7 +111,7 @@ extension ViewAgreement {
         confirmAt = nil
         guard !isConfirmed, let view = record.view else { return }
         confirmAt = now + settings.confirmationInterval
-        // A restart cut a ballot short: its view may have been chosen.
+        // A restart interrupted a ballot whose view may have been chosen, so this voter must finish the decision.
         if record.accepted != nil, proposeAt == nil, attempt == nil {
             proposeAt = now + decisionTimeout + rankDelay * rank
         }
@@ -145,7 +148,8 @@ extension ViewAgreement {
         if isEnough, installed?.number == view.number { confirmByMajority(at: now, into: &effects) }
     }
 
-    /// A majority knows no later view. If nobody among them was running, the cluster was down.
+    /// Confirms this process after a majority has reported no later view. If none of those voters was running, the
+    /// whole cluster was down, and a cold start begins.
     private mutating func confirmByMajority(at now: Instant, into effects: inout [Effect]) {
         guard !isConfirmed else { return }
         setConfirmed(into: &effects)
@@ -154,8 +158,8 @@ extension ViewAgreement {
         endColdStartIfAllVotersPresent(at: now, into: &effects)
     }
 
-    /// A voter that answered is there, and so is one that is alive for gossip: also one that has lost its disk, since no
-    /// waiting brings that back.
+    /// Ends the cold start if every voter has responded or is alive according to gossip. A voter that lost its disk
+    /// counts as present, because waiting cannot restore the disk.
     mutating func endColdStartIfAllVotersPresent(at now: Instant, into effects: inout [Effect]) {
         guard coldStartUntil != nil, let view = record.view else { return }
         let areAllPresent = view.voters.allSatisfy { voter in
@@ -184,8 +188,8 @@ extension ViewAgreement {
 }
 
 extension ViewMessage {
-    /// Whether the sender would learn something from view `known`. A ballot for view n + 1 tells that the sender knows
-    /// n.
+    /// Returns whether this message is a request from a node that does not have view `known` yet. A ballot for view n +
+    /// 1 shows that the sender has view n.
     fileprivate func isRequestAbout(olderThan known: UInt64) -> Bool {
         switch body {
         case .prepare, .propose: number <= known

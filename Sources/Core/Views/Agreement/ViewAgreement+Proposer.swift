@@ -1,7 +1,7 @@
 import ApusPrimitives
 
 extension ViewAgreement {
-    /// A ballot of this node's.
+    /// The state of a ballot that this node is running.
     struct Attempt: Sendable {
         enum Phase: Sendable {
             case preparing(best: AcceptedView?)
@@ -9,16 +9,16 @@ extension ViewAgreement {
         }
 
         var ballot: Ballot
-        /// It is to end in a view that is forced by proof.
+        /// Whether the ballot is to decide a forced view.
         let isForced: Bool
         var phase: Phase
-        /// Whose votes count in this phase so far: each once.
+        /// The distinct voters that have voted in the current phase.
         var votes: [StoreHolder] = []
         var deadline: Instant
     }
 
-    /// Takes the newest wish: what a ballot proposes is fixed only when its first phase is over, so changes are
-    /// batched.
+    /// Replaces the view that this node wants to propose, and schedules a ballot. A ballot fixes its proposal only
+    /// after phase 1, so changes that arrive until then are batched.
     mutating func setDesiredView(_ view: View?, at now: Instant) {
         guard let current = record.view, let view,
             view.number == current.number &+ 1 || view.isForced(after: current)
@@ -37,10 +37,11 @@ extension ViewAgreement {
         if proposeAt == nil { proposeAt = turn }
     }
 
-    /// Others have forced a view without this majority, which goes on above that.
+    /// Whether other nodes forced a view without this majority, which must now decide a higher view.
     private var isOutbidding: Bool { record.view.map { $0.number < numberToOutbid } ?? false }
 
-    /// What a ballot waits for has changed: the one under way is given up, another begins at once.
+    /// Abandons the current ballot and schedules a new one without backoff. Called when the required quorum has
+    /// changed.
     mutating func restartBallot(at now: Instant) {
         guard isVoter, mayPropose else { return }
         attempt = nil
@@ -48,14 +49,15 @@ extension ViewAgreement {
         proposeAt = now + rankDelay * rank
     }
 
-    /// How many living voters come before this one.
+    /// The number of living voters whose names sort before this node's name.
     var rank: Int {
         guard let voters = record.view?.voters else { return 0 }
         return voters.count { $0.name < myself.id.name && peers[$0.name]?.isAlive ?? true }
     }
 
-    /// Another voter's ballot is under way: overtake it only if it stalls. One that ends without a decision, and may
-    /// have been decided unknown to all, is taken up again even if this node wishes for nothing.
+    /// Delays this node's next ballot so that another voter's ballot can finish. If that ballot stalls after this node
+    /// accepted its view, the view may have been chosen, so this node proposes it even without a desired view of its
+    /// own.
     mutating func deferOwnProposal(to ballot: Ballot, at now: Instant) {
         guard ballot.name != myself.id.name, attempt == nil, isVoter else { return }
         guard desired != nil || record.accepted != nil else { return }
@@ -86,8 +88,9 @@ extension ViewAgreement {
             !attempt.votes.contains(voter), let current = record.view
         else { return }
         if let accepted, best.map({ $0.ballot < accepted.ballot }) ?? true {
-            // A minority cannot tell whether what it has accepted as the next view was chosen, or something else. What
-            // it forces has another number in any case; a view that it may have forced already has to stay the one.
+            // A minority cannot know whether the normal view that it accepted was chosen. A forced view has a different
+            // number, so the ballot can ignore that view. An accepted forced view may have been chosen, and must be
+            // kept.
             if !attempt.isForced || accepted.view.isForced(after: current) { best = accepted }
         }
         attempt.votes.append(voter)
@@ -95,12 +98,13 @@ extension ViewAgreement {
         self.attempt = attempt
         guard isQuorum(attempt.votes, of: attempt) else { return }
 
-        // The missing are back: what is decided with them is not forced.
+        // The missing voters have returned, so a majority can decide a normal view instead.
         if attempt.isForced, !isOutbidding, isMajority(attempt.votes) { return abandonBallot(at: now) }
-        // What may have been chosen in a lower ballot has to be proposed again.
+        // Paxos requires proposing any view that a lower ballot may have chosen.
         if settings.mutation == .aloneIgnoresAccepted, !isMajority(attempt.votes) { best = nil }
         guard let view = best?.view ?? desired, attempt.isForced == view.isForced(after: current) || best != nil else {
-            // The wish has passed. Only the own vote, not on disk yet, may tell of an accepted view: then try again.
+            // The desired view was withdrawn. If this node's own vote, not yet durable, holds an accepted view, a later
+            // ballot retries it.
             abandonBallot(at: now)
             return
         }
@@ -153,7 +157,7 @@ extension ViewAgreement {
         }
     }
 
-    /// To everybody whom it concerns: the members before and after. Others hear of its number by gossip.
+    /// Sends a decided view to all members of the old and the new view. Other nodes learn its number by gossip.
     func announceDecidedView(_ view: View, into effects: inout [Effect]) {
         let old = record.view?.members.map(\.id.name) ?? []
         let names = Set(old).union(view.members.map(\.id.name)).subtracting([myself.id.name])

@@ -1,32 +1,35 @@
 import ApusPrimitives
 
-/// Deciding without a majority of the voters.
+/// Decides views without a majority of the voters.
 ///
-/// **Two voters.** A majority is both. One that has lost the other may decide alone, by one of two means. Which one
-/// holds for a view is a part of its content, so that the two are never used against each other:
-/// - **A claim**, if the view has a mark (`View.tieMark`). The registry is a third acceptor, which belongs to the one that
-///   claimed the number of the next view first (`TieBreaker`, which also says why the mark is needed). So every set of
-///   voters that can decide contains the claimant: it decides with its own vote, the other one cannot without it. The
-///   claim is no licence to propose anything: phase 1 still runs, on the claimant's own vote.
-/// - **Proof**, if it has none, and the node was told to `survive`: the other's process is proven to be gone, by the word of
-///   the machine on which both ran (`ObservedNode.isEndSeen`: between machines a firewall may refuse in its name). The
-///   survivor then is in every set that can decide: a process that is gone decides nothing, and the one that follows it
-///   on the same disk does not decide alone before a view lists it, for which the survivor has to vote. (It is not
-///   enough that it is confirmed. It may have been so in an earlier view, by a majority whose vote for this one it
-///   shared unknowingly.) With neither, both wait: the two halves of a cut cluster stop.
+/// **Two voters.** A majority needs both voters. A voter that has lost the other may decide alone by one of two
+/// mechanisms. The view itself determines which mechanism applies, so the two are never used against each other:
+/// - **A claim**, if the view has a marker (`View.tieMarker`). The registry acts as a third acceptor, controlled by the
+///   voter that first claimed the next view number (`TieBreaker` explains the marker). Every quorum then contains the
+///   claimant, which can decide with its own vote, while the other voter cannot decide without it. A claim does not
+///   allow an arbitrary proposal: phase 1 still runs, on the claimant's own vote.
+/// - **An exit proof**, if the view has no marker and `Settings.allowsLocalProof` is set. The proof must come from the
+///   machine on which both voters ran (`ObservedNode.hasLocalExitProof`), because a firewall between machines can fake
+///   an exit. Every quorum then contains the survivor. The exited process decides nothing, and its successor on the
+///   same disk cannot decide alone until a view lists it, which needs the survivor's vote. (Confirmation of the
+///   successor is not enough. It may have been confirmed in an earlier view, by a majority that included its own
+///   unknowing vote for this view.)
 ///
-/// Why not proof as well where there is a mark: the other one may have claimed the number, decided, and died. A node that
-/// has lost the registry asks for a view without a mark while both are there.
+/// If neither mechanism applies, both voters wait, so both halves of a partitioned cluster stop.
 ///
-/// **Three voters or more.** Survivors that are no majority may force a view (`ForcedViews.swift`) if every other
-/// voter's process is proven to be gone: all who are left have to vote for it.
+/// An exit proof is not enough if the view has a marker, because the other voter may have claimed the number, decided a
+/// view and then exited. A node that loses the registry therefore requests a view without a marker while both voters
+/// are available.
 ///
-/// All of this only by a confirmed process that the view lists: one that has started again does not know what was
-/// decided while it was away, and waits for its peer, or for an operator.
+/// **Three or more voters.** A surviving minority may force a view (`ForcedViews.swift`) if every other voter's process
+/// has provably exited. All survivors must vote for the view.
 ///
-/// **An operator's force** needs no votes at all: `.force`.
+/// These mechanisms are available only to a confirmed process that the view lists. A restarted process does not know
+/// what was decided while it was down, so it waits for its peer or for an operator.
+///
+/// **A view that an operator forces** (`.force`) needs no votes.
 extension ViewAgreement {
-    // MARK: Who is gone
+    // MARK: Voter liveness
 
     mutating func updatePeers(_ all: [Peer], at now: Instant, into effects: inout [Effect]) {
         let couldBefore = mayDecideAlone
@@ -48,7 +51,7 @@ extension ViewAgreement {
 
     private func isCurrentVoter(_ voter: StoreHolder) -> Bool { record.view?.voters.contains(voter) ?? false }
 
-    /// The last process of that voter that anybody can know of is proven to be gone.
+    /// Returns whether the newest known process of the voter has provably exited.
     func isProvenGone(_ voter: StoreHolder) -> Bool {
         guard let generation = newestProvenExited[voter], let listed = record.view?.member(voter.name)?.id.generation
         else {
@@ -58,25 +61,26 @@ extension ViewAgreement {
         return isNewest || settings.mutation == .staleProof
     }
 
-    /// With its disk, as far as gossip knows.
+    /// Returns whether the voter is alive with its listed disk according to gossip. A voter that gossip does not know
+    /// counts as alive.
     private func isPresumedAlive(_ voter: StoreHolder) -> Bool {
         guard let peer = peers[voter.name] else { return true }
         return peer.isAlive && peer.voter == voter
     }
 
-    // MARK: Who may decide
+    // MARK: Quorums
 
-    /// The other one of two voters, this being one of them.
+    /// The other voter, if there are exactly two voters and this node is one of them.
     private var otherVoter: StoreHolder? {
         guard let view = record.view, view.voters.count == 2, isVoter else { return nil }
         return view.voters.first { $0 != myself.voter }
     }
 
-    /// Whether this process was there when the view was decided, and knows it.
+    /// Whether this process is confirmed and the current view lists its generation.
     private var isEstablished: Bool { isConfirmed && record.view?.member(myself.id) != nil }
     private var mayClaim: Bool { isEstablished || settings.mutation == .claimUnconfirmed }
 
-    /// Whether this one of two voters may decide without the other.
+    /// Whether this node is one of two voters and may decide a view without the other.
     public var mayDecideAlone: Bool {
         guard let view = record.view, let other = otherVoter, !isPresumedAlive(other) else { return false }
         if view.tieMarker != nil { return claimed == view.number &+ 1 && mayClaim }
@@ -84,7 +88,7 @@ extension ViewAgreement {
         return isProvenGone(other) || settings.mutation == .aloneWithoutProof
     }
 
-    /// Whether the votes that this ballot has are enough for what it is to end in.
+    /// Returns whether `votes` are enough for the kind of view, normal or forced, that `attempt` is to decide.
     func isQuorum(_ votes: [StoreHolder], of attempt: Attempt) -> Bool {
         guard let view = record.view else { return false }
         if isMajority(votes) { return true }
@@ -98,12 +102,14 @@ extension ViewAgreement {
         }
     }
 
-    /// What was accepted is taken up in any case. A wish of one that has just started waits: see "Restart".
+    /// Whether this node may start a ballot. An accepted view can always be proposed again. A desired view must wait
+    /// until this process is confirmed and its cold start has ended.
     var mayPropose: Bool { record.accepted != nil || desired != nil && isConfirmed && coldStartUntil == nil }
 
-    // MARK: The claim
+    // MARK: Registry claims
 
-    /// Asks the registry while there is something to decide, and nobody to decide it with.
+    /// Schedules claim requests while there is a view to decide and the other voter is unavailable, and cancels them
+    /// otherwise.
     mutating func updateClaimTimer(at now: Instant) {
         guard let view = record.view, view.tieMarker != nil, claimed != view.number &+ 1, mayPropose, mayClaim,
             let other = otherVoter, !isPresumedAlive(other)
@@ -126,7 +132,7 @@ extension ViewAgreement {
         if mayDecideAlone { restartBallot(at: now) }
     }
 
-    // MARK: An operator's word
+    // MARK: Views forced by an operator
 
     mutating func forceView(_ view: View, at now: Instant, into effects: inout [Effect]) {
         guard let current = record.view else { return }

@@ -1,83 +1,84 @@
 public import ApusPrimitives
 
-/// Agreement on the view (rule R1): single-decree Paxos (Lamport, "Paxos Made Simple", 2001), one instance a view
-/// number.
+/// The state machine that agrees on views, so that each view number identifies exactly one view (rule R1). Runs one
+/// instance of single-decree Paxos (Lamport, "Paxos Made Simple", 2001) per view number.
 ///
-/// View n + 1 is chosen among the voters of view n. A node is acceptor (`ViewAgreement+Acceptor`), proposer
-/// (`+Proposer`) and learner (`+Learner`) at once; who is not a voter only learns. What the view should contain is not
-/// decided here: `ViewPlanner` computes it, the wrapper passes it in as `.desired`, and what becomes the view is
-/// whatever Paxos chooses, possibly a proposal that is stale by then.
+/// The voters of view n choose view n + 1. Each voter is an acceptor (`ViewAgreement+Acceptor`), a proposer
+/// (`+Proposer`) and a learner (`+Learner`), while other nodes are only learners. `ViewPlanner` computes the content of
+/// a proposal, which the caller passes in as `.desired`. Paxos may choose a proposal that is stale by then.
 ///
-/// - **Durability.** `record` changes in memory at once, and `.persist` asks to have it on disk. Whatever rests on it
-///   (votes, `.install`) is held back until `.persisted` comes for that ticket or a later one. Tickets ascend; several
-///   writes may be in flight, but an older record must never replace a newer one on disk. A voter counts its own vote
-///   in the same way.
-/// - **Identity.** Votes count by name and disk, whatever the generation. A wiped disk neither proposes, votes nor
-///   counts until a view names it.
-/// - **Who proposes.** With a wish at hand, the living voter of rank r (by name) begins a ballot after r steps, unless
-///   a view is decided before; who votes for somebody else's ballot first gives that one time. Ballots that fail back
-///   off exponentially with jitter. A voter that has accepted a view which nobody decides ends up proposing it, without
-///   a wish of its own.
-/// - **Slow networks and disks.** Steps, phases and patience are as long as votes take here (`VotingPace`).
-/// - **Late nodes.** A request about an older view is answered with the newer one; news of a newer view makes a node
-///   fetch it. Any later view is installed, also one that is obsolete by now.
-/// - **Restart.** `isConfirmed` is false until a majority of the voters of the node's last view have told *this
-///   process* that they know no later one, or a view was installed that lists this generation. Until then the node must
-///   run nothing. It votes at once all the same. If none of those who answered was running, the cluster was down
-///   (`isCold`): then its own wishes wait until all voters of the view are there, or `Settings.coldStart` has passed,
-///   so that the longest ledgers win and nobody is given up who is only slow to start.
-/// - **Two voters, a tie, and force**: `ViewAgreement+Alone`.
-/// - **Deviation from Paxos.** A proposer that gets no majority in time does not repeat its messages: it begins a
-///   greater ballot. A voter checks that a proposed view may follow its own (`View.validate(after:)`) before it
-///   accepts.
+/// - **Durability.** `record` changes in memory immediately, and `.persist` requests that it be written. Votes and
+///   `.install` effects that depend on the record are deferred until `.persisted` reports that ticket or a later one.
+///   This includes a voter's vote in its own ballot. Tickets increase, and several writes may be in flight, but an
+///   older record must never replace a newer one on disk.
+/// - **Identity.** Votes count by name and disk, regardless of generation. A node with a wiped disk neither proposes
+///   nor votes until a view lists the new disk.
+/// - **Proposer order.** If it has a desired view, the living voter of rank r (by name) starts a ballot after r times
+///   `rankDelay`, unless a view is decided first. A voter that votes in another node's ballot gives that ballot time to
+///   finish. Failed ballots back off exponentially with jitter. A voter that has accepted a view which remains
+///   undecided eventually proposes that view, even without a desired view.
+/// - **Slow networks and disks.** All delays and timeouts scale with the measured voting latency (`VotingPace`).
+/// - **Lagging nodes.** A request about an older view gets the newer view in response, and a node that learns of a
+///   newer view fetches it. A node installs any later view, even one that is already obsolete.
+/// - **Restart.** `isConfirmed` is false until a majority of the voters of the node's last view have reported to *this
+///   process* that they know no later view, or an installed view lists this generation. Until then, the node must run
+///   no tasks, but it votes immediately. If none of the responding voters was running, the whole cluster was down. In
+///   such a *cold start*, the node's own proposals wait until all voters of the view are present or
+///   `Settings.coldStartTimeout` has passed. The wait lets the longest replicas become primaries, and prevents the
+///   removal of nodes that are only slow to start.
+/// - **Tiebreaks and forced views.** See `ViewAgreement+WithoutMajority.swift`.
+/// - **Deviations from Paxos.** A proposer that gets no majority in time starts a higher ballot instead of resending
+///   its messages. A voter accepts only a legal successor of its own view (`View.validate(after:)`).
 public struct ViewAgreement: Sendable {
     public enum Event: Sendable {
-        /// Found a cluster of this node alone. Ignored by a member of one.
+        /// Bootstraps a cluster that contains only this node. Ignored if the node already has a view.
         case found(ClusterID, ClusterSettings)
         case received(ViewMessage)
-        /// The record of that ticket, or a later one, is on disk.
+        /// The record with this ticket, or a later record, is on disk.
         case persisted(ticket: UInt64)
-        /// A node of the same cluster mentioned the number of its view.
+        /// A node of the same cluster reported the number of its view.
         case viewNumberSeen(viewNumber: UInt64, from: NodeName, address: Address)
-        /// Everybody that gossip knows.
+        /// The current list of all nodes that gossip knows.
         case peers([Peer])
-        /// The planner's newest result for the view after the one that was installed last, or one that is forced after
-        /// it; nil: it is fine as it is. To be sent again after every `.install`: a wish for another number is dropped.
+        /// The planner's latest normal or forced successor of the installed view, or nil if no change is needed. The
+        /// caller must send this event again after every `.install`, because a desired view with an outdated number is
+        /// dropped.
         case desired(View?)
-        /// The registry has given the number of the next view to this node, and the mark of the installed view is still
-        /// there: the answer to `.claim`.
+        /// The response to `.claim`: the registry granted the next view number to this node, and the installed view's
+        /// marker still exists.
         case claimGranted(number: UInt64)
-        /// An operator says that the missing voters will not come back: this view becomes the view, without any vote.
-        /// To be made by `ViewPlanner.recovered`.
+        /// An operator declared that the missing voters will not return, so this view takes effect without a vote. The
+        /// view must come from `ViewPlanner.recoveryView`.
         case force(View)
-        /// `nextDeadline` has passed. Harmless when it has not.
+        /// `nextDeadline` has passed. An early tick is harmless.
         case tick
     }
 
     public enum Effect: Hashable, Sendable {
-        /// Write and sync the record, then say `.persisted(ticket:)`.
+        /// Requests that the record be written and synced. The caller then sends `.persisted(ticket:)`.
         case persist(VoterRecord, ticket: UInt64)
         case send(ViewMessage, to: NodeName, address: Address)
-        /// The view is decided, and on this node's disk. Numbers ascend, and may skip some.
+        /// The view is decided and stored on this node's disk. View numbers increase, but may skip values.
         case install(View)
         /// `isConfirmed` has become true.
         case confirmed
-        /// The wait after a cold start is over: a voter that is not there by now may be given up.
+        /// The cold start wait is over, so voters that are still missing may be removed.
         case coldStartEnded
-        /// Ask the registry for this number (`TieBreaker.claim`); asked again as long as it would help.
+        /// Requests a claim of this view number in the registry (`TieBreaker.Event.claim`). Repeated for as long as a
+        /// claim would help.
         case claim(number: UInt64, marker: UInt64)
-        /// Something is wrong with what a peer said. It was ignored; it is worth a line in the log.
+        /// A peer's message was invalid and was ignored. The caller should log the reason.
         case rejected(Rejection, from: NodeName)
     }
 
-    /// A node as gossip knows it, in its newest generation.
+    /// The newest generation of a node, according to gossip.
     public struct Peer: Hashable, Sendable {
         public var id: NodeID
         public var disk: StoreID
         public var address: Address
-        /// Suspects are.
+        /// Whether gossip considers the node alive. Suspects count as alive.
         public var isAlive: Bool
-        /// See `ObservedNode.isEndSeen`.
+        /// Whether this node's own machine confirmed the peer's exit. See `ObservedNode.hasLocalExitProof`.
         public var hasLocalExitProof: Bool
 
         public init(id: NodeID, disk: StoreID, address: Address, isAlive: Bool, hasLocalExitProof: Bool = false) {
@@ -93,40 +94,42 @@ public struct ViewAgreement: Sendable {
     }
 
     public enum Rejection: Hashable, Sendable {
-        /// It belongs to another cluster.
+        /// The sender belongs to another cluster.
         case foreignCluster(ClusterID)
         case invalidView(ViewError)
-        /// Two contents of one view number: agreement has failed, or somebody forced a view.
+        /// Two different views have the same number. Either consensus failed, or a view was forced.
         case conflictingView(number: UInt64, digest: UInt64)
-        /// Two views were proposed in one ballot.
+        /// Two different views were proposed in one ballot.
         case conflictingProposal(Ballot)
     }
 
     public struct Settings: Hashable, Sendable {
-        /// This and the next four are for a data centre; `VotingPace` stretches them. How much later each rank proposes than the one before it.
+        /// How much later each voter starts a ballot than the voter ranked before it. This default and the next four
+        /// suit a data center, and `VotingPace` scales the delays for slower networks.
         public var rankDelay: Duration
-        /// How long a voter waits for a ballot that it has voted for to come to a decision.
+        /// How long a voter waits for another node's ballot to be decided after voting in that ballot.
         public var decisionTimeout: Duration
         /// How long a proposer waits for a majority in each phase.
         public var phaseTimeout: Duration
-        /// The pause after a failed ballot is drawn from 1/2 to 1 of this, doubled with each failure up to
-        /// `maximumBackoff`.
+        /// The base delay after a failed ballot, doubled with each failure up to `maximumBackoff`. The actual delay is
+        /// a random value between half of that delay and all of it.
         public var backoff: Duration
         public var maximumBackoff: Duration
-        /// How often a restarted node repeats its question for the current view.
+        /// The interval at which a restarted node repeats its request for the current view.
         public var confirmationInterval: Duration
-        /// No more than one question for a given view number in this time.
+        /// The minimum interval between two requests for the same view number.
         public var fetchInterval: Duration
-        /// How often the registry is asked for the number of the next view.
+        /// The interval between attempts to claim the next view number in the registry.
         public var claimInterval: Duration
-        /// How long a process that starts waits for all voters of its view, once a majority has answered and none of
-        /// them was running.
+        /// How long a starting process waits for all voters of its view, once a majority has responded and none of them
+        /// was running.
         public var coldStartTimeout: Duration
-        /// Whether a node without a view installs the first one that it hears of, though it is not listed in it yet.
+        /// Whether a node without a view installs the first view that it receives, even if that view does not list the
+        /// node.
         public var joinsFirstView: Bool
-        /// Whether proof is enough to go on without the others.
+        /// Whether local exit proofs allow this node to continue without a majority.
         public var allowsLocalProof: Bool
-        /// For tests of the tests.
+        /// A deliberate bug to enable, for checking that the tests detect it.
         package var mutation: Mutation?
 
         public init(
@@ -151,83 +154,86 @@ public struct ViewAgreement: Sendable {
         }
     }
 
-    /// Planted mistakes: each has to be found by the simulation.
+    /// Deliberate bugs for mutation testing. The simulation must detect each of them.
     package enum Mutation: String, CaseIterable, Sendable {
-        /// A process that is not confirmed claims, and decides by its claim.
+        /// An unconfirmed process claims a view number and decides the view with that claim.
         case claimUnconfirmed
-        /// One of two voters goes on alone without proof.
+        /// One of two voters continues alone without an exit proof.
         case aloneWithoutProof
-        /// Proof that an earlier process is gone is taken for proof about the one that came after it.
+        /// The exit proof for an earlier process is applied to its successor.
         case staleProof
-        /// The own vote before going on alone is ignored.
+        /// A voter that decides alone ignores the view that it accepted earlier.
         case aloneIgnoresAccepted
-        /// A minority of survivors forces a view without proof about the others.
+        /// A surviving minority forces a view without exit proofs for the other voters.
         case forceWithoutProof
-        /// A process that starts does not wait for a majority.
+        /// A starting process does not wait for confirmation from a majority.
         case coldStartWithoutMajority = "solitaryColdStart"
     }
 
-    /// What waits for a record to be on disk.
+    /// An action that is deferred until the voter record is on disk.
     enum DeferredAction {
         case send(ViewMessage, to: NodeName, address: Address)
-        /// This node's vote in its own ballot.
+        /// Counts this node's vote in its own ballot.
         case count(ViewMessage)
         case install(View)
     }
 
     public let myself: Member
     let settings: Settings
-    /// As far as it is decided, not necessarily on disk yet.
+    /// The current voter record, which may not be on disk yet.
     public internal(set) var record: VoterRecord
-    /// The newest view that was installed: decided, and on disk.
+    /// The newest view that is both decided and on disk.
     public internal(set) var installed: View?
-    /// Whether this process may run anything: see "Restart" above.
+    /// Whether this process has confirmed that its view is current, and so may run tasks. See "Restart" in the type's
+    /// documentation.
     public internal(set) var isConfirmed = false
-    /// Until when wishes wait after a cold start.
+    /// The time until which this node's proposals wait after a cold start. Nil if no cold start is in progress.
     public internal(set) var coldStartUntil: Instant?
 
-    /// The number of a view that was forced without this process and its majority; 0: none. What the majority decides may jump
-    /// as long as its own is lower.
+    /// The number of a view that was forced without this process's majority, or 0 if there is none. The majority may
+    /// decide views that jump while its own view number is lower.
     public var numberToOutbid: UInt64 = 0
 
     var random: SeededGenerator
-    var peers: [NodeName: Peer] = [:]  // Bound: members that gossip knows.
+    var peers: [NodeName: Peer] = [:]  // Bound: one entry per member that gossip knows.
     var desired: View?
 
     var lastTicket: UInt64 = 0
     var durableTicket: UInt64 = 0
     var isRecordDirty = false
-    /// Ascending by ticket.
+    /// The actions that wait for a record to be on disk, sorted by ticket.
     var deferredActions: [(ticket: UInt64, what: DeferredAction)] = []
 
     var attempt: Attempt?
     var pace = VotingPace()
     var proposeAt: Instant?
     var failures = 0
-    /// The greatest round heard of in this instance.
+    /// The highest ballot round seen in the current Paxos instance.
     var highestRound: UInt64 = 0
 
-    /// Voters of `record.view` that have told this process that they know no later view.
+    /// The voters of `record.view` that have reported to this process that they know no later view.
     var confirmations: [StoreHolder] = []
-    /// One of them was running.
+    /// Whether any confirming voter was running, which rules out a cold start.
     var hasSeenRunningVoter = false
     var confirmAt: Instant?
     var lastFetch: (number: UInt64, at: Instant)?
 
-    /// The newest process of each voter that this one has met, and that is proven to be gone.
-    var newestSeen: [StoreHolder: Generation] = [:]  // Bound: voters, and who came since the last view.
-    var newestProvenExited: [StoreHolder: Generation] = [:]  // Bound: voters, and who came since the last view.
-    /// The number that the registry has given to this process.
+    /// The newest generation seen of each voter. `newestProvenExited` holds the newest generation with a local exit
+    /// proof.
+    var newestSeen: [StoreHolder: Generation] = [:]  // Bound: one entry per voter.
+    var newestProvenExited: [StoreHolder: Generation] = [:]  // Bound: one entry per voter.
+    /// The view number that the registry has granted to this process.
     var claimed: UInt64?
-    /// When to ask the registry, as long as that would help.
+    /// The time of the next claim request. Nil if a claim would not help.
     var claimAt: Instant?
 
     /// - Parameters:
-    ///   - myself: this process. Its generation is in `record`, and on disk, already.
-    ///   - record: what the data directory holds; an empty one in a new directory, and only there. It is written once
-    ///     more before anything rests on it, so it may also be the record of the machine that this one replaces in the
+    ///   - myself: This process. Its generation must already be in `record` and on disk.
+    ///   - record: The record from the data directory. May be empty only for a new directory. The record is written
+    ///     again before anything depends on it, so it may also come from a state machine that this one replaces in the
     ///     same process.
-    ///   - installed: what that machine had installed: the record may be ahead of it. Nil: what the record says.
+    ///   - installed: The view that the replaced state machine had installed, which may be older than the record's
+    ///     view. If nil, the record's view is used.
     public init(
         myself: Member, record: VoterRecord, installed: View? = nil, settings: Settings = Settings(), seed: UInt64
     ) {
@@ -243,7 +249,7 @@ public struct ViewAgreement: Sendable {
         if view.number > self.installed?.number ?? 0 { deferUntilDurable(.install(view)) }
     }
 
-    /// When to send `.tick`, at the latest; nil: nothing is due.
+    /// The latest time at which the caller must send `.tick`. Nil if nothing is scheduled.
     public var nextDeadline: Instant? {
         [proposeAt, attempt?.deadline, confirmAt, claimAt, coldStartUntil].compactMap { $0 }.min()
     }
@@ -272,7 +278,7 @@ public struct ViewAgreement: Sendable {
         }
     }
 
-    /// Does what is due.
+    /// Runs the actions whose deadlines have passed.
     private mutating func performDueActions(at now: Instant, into effects: inout [Effect]) {
         if let confirmAt, now >= confirmAt { requestConfirmation(at: now, into: &effects) }
         if let coldStartUntil, now >= coldStartUntil { endColdStart(at: now, into: &effects) }
@@ -296,7 +302,8 @@ public struct ViewAgreement: Sendable {
         }
     }
 
-    /// Paxos proper: only about the view after the own one, only between its voters.
+    /// Handles a Paxos message. Only messages between voters that are about the successor of this node's view take part
+    /// in the vote.
     private mutating func handlePaxosMessage(on message: ViewMessage, at now: Instant, into effects: inout [Effect]) {
         guard let view = record.view, message.number == view.number &+ 1 else {
             handleMessageForOtherView(message, at: now, into: &effects)
@@ -332,31 +339,31 @@ public struct ViewAgreement: Sendable {
     ) {
         let known = record.view?.number ?? 0
         if message.number > known {
-            // Who speaks of a view's successor knows that view.
+            // A node that votes on view n + 1 must have view n.
             let sender = message.sender
             fetchViewIfNewer(message.number &- 1, from: sender.id.name, sender.address, at: now, into: &effects)
             return
         }
         switch message.body {
         case .prepare, .propose: replyToViewRequest(message, into: &effects)
-        // Late answers are the rule: the majority had decided without them.
+        // Late votes are normal, because a majority decides without waiting for the remaining voters.
         case .promise, .accepted, .reject, .decided, .wantView, .current: break
         }
     }
 }
 
-// MARK: - What the roles share
+// MARK: - Helpers shared by all roles
 
 extension ViewAgreement {
-    /// The times of `settings`, as this network and these disks need them.
+    /// The configured delay, scaled to the measured voting latency. The next two timeouts are scaled in the same way.
     var rankDelay: Duration { settings.rankDelay * pace.factor }
     var decisionTimeout: Duration { settings.decisionTimeout * pace.factor }
     var phaseTimeout: Duration { settings.phaseTimeout * pace.factor }
 
-    /// Whether this process votes about the next view: by name and disk.
+    /// Whether this node, identified by name and disk, votes on the next view.
     public var isVoter: Bool { record.view?.voters.contains(myself.voter) ?? false }
 
-    /// Whether these voters of `record.view` can decide whatever the others do.
+    /// Returns whether `votes` are a majority of the voters of `record.view`.
     func isMajority(_ votes: [StoreHolder]) -> Bool {
         guard let view = record.view else { return false }
         return votes.count >= view.majority
@@ -371,10 +378,11 @@ extension ViewAgreement {
         peers[name]?.address ?? record.view?.member(name)?.profile.peer
     }
 
-    /// What waits for a slow disk is bounded: answers beyond it are lost, as messages may be.
+    /// The maximum number of actions that can wait for a slow disk. Further replies are dropped, which Paxos tolerates
+    /// like any lost message.
     static let maximumDeferredActions = 128
 
-    /// Everything that is done from now on rests on the record as it is now.
+    /// Defers an action until the record, in its current state, is on disk.
     mutating func deferUntilDurable(_ what: DeferredAction) {
         if case .send = what, deferredActions.count >= Self.maximumDeferredActions { return }
         deferredActions.append((isRecordDirty ? lastTicket + 1 : lastTicket, what))

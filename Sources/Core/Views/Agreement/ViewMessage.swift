@@ -1,13 +1,13 @@
 public import ApusPrimitives
 
-/// What nodes tell each other to agree on a view: one-way, each may be lost, late, repeated or reordered.
+/// A one-way message of the view agreement protocol. Messages may be lost, delayed, duplicated or reordered.
 public struct ViewMessage: Hashable, Sendable {
-    /// Who speaks. Votes count by name *and* disk, whatever the generation: a restarted voter with its disk votes at
-    /// once, one whose disk was wiped does not.
+    /// The sender of a message. Votes count by name *and* disk, regardless of generation, so a restarted voter can vote
+    /// immediately unless its disk was wiped.
     public struct Sender: Hashable, Sendable {
         public var id: NodeID
         public var disk: StoreID
-        /// Where answers go: a joining or restarted node is not where the view says.
+        /// The address for replies. A joining or restarted node may not be at the address that the view lists.
         public var address: Address
 
         public init(id: NodeID, disk: StoreID, address: Address) {
@@ -20,28 +20,28 @@ public struct ViewMessage: Hashable, Sendable {
     }
 
     public enum Body: Hashable, Sendable {
-        /// Paxos, phase 1: promise to refuse lower ballots, and tell what you have accepted.
+        /// Paxos phase 1: requests a promise to reject lower ballots, and the view that the voter has accepted, if any.
         case prepare(Ballot)
         case promise(Ballot, accepted: AcceptedView?)
-        /// Paxos, phase 2: accept this view.
+        /// Paxos phase 2: requests that the voter accept this view.
         case propose(Ballot, View)
         case accepted(Ballot)
-        /// The first ballot came too late: the second was promised.
+        /// The voter rejects the ballot, because it has promised the higher ballot `promised`.
         case reject(Ballot, promised: Ballot)
-        /// The view `number` is this one.
+        /// Announces the decided view for `number`.
         case decided(View)
-        /// "I know view `number`: send me a later one, or say that you know of none."
+        /// The sender has view `number`, and requests a later view or a confirmation that none exists.
         case wantView
-        /// Answers the `wantView` of that generation: "I know none later than yours, mine is `number`." `isRunning`:
-        /// and I am not one that waits after a cold start.
+        /// Responds to the `wantView` of generation `requester`: the sender has view `number`, and knows no view later
+        /// than the requester's. `isRunning` is false while the sender is unconfirmed or waiting after a cold start.
         case current(requester: Generation, isRunning: Bool)
     }
 
-    /// Nil: the sender is a member of nothing yet.
+    /// The sender's cluster. Nil if the sender has not joined a cluster yet.
     public var cluster: ClusterID?
     public var sender: Sender
-    /// The view that the message is about: the one to decide, or the one that is known (0: none). A forced view has a
-    /// higher number than the one that it is decided in place of.
+    /// The number of the view being decided, or of the view that the sender has (0 if none). A forced view's own number
+    /// is higher than the number that it is decided in place of.
     public var number: UInt64
     public var body: Body
 
@@ -54,7 +54,7 @@ public struct ViewMessage: Hashable, Sendable {
 }
 
 extension ViewMessage.Body {
-    /// For the log: without the views.
+    /// A short description for logs, without the content of any view.
     public var brief: String {
         switch self {
         case .prepare(let ballot): "prepare \(ballot)"

@@ -1,9 +1,10 @@
 import ApusPrimitives
 
-/// How long a majority of the voters takes to answer here, by its network and its disks.
+/// Measures how long a majority of the voters takes to vote, including network and disk latency.
 ///
-/// The times of `ViewAgreement.Settings` are for a data centre. Where votes take longer, each ballot would end before they
-/// come, for ever. So all of those times are stretched by one factor. An answer that comes too late to count tells it, too.
+/// The timeouts in `ViewAgreement.Settings` suit a data center. On a slower network, every ballot would time out before
+/// its votes arrived, so all timeouts are multiplied by one factor. Votes that arrive too late to count still update
+/// the factor.
 struct VotingPace: Sendable {
     private struct Request {
         let ballot: Ballot
@@ -12,24 +13,27 @@ struct VotingPace: Sendable {
         var responders: [StoreHolder] = []
     }
 
-    /// A phase waits for so many times what the last one took.
+    /// The timeout of a phase, as a multiple of the duration of the last measured phase.
     private static let safetyFactor = 3
-    /// 10 s: somebody who has stood still for longer tells nothing of the network.
+    /// The highest factor, which gives a 10 s phase timeout. A longer delay indicates a paused node rather than a slow
+    /// network.
     private static let maximumFactor = 40
     private static let maximumRequests = 8
 
-    /// What all times are multiplied by.
+    /// The factor by which all timeouts are multiplied.
     private(set) var factor = 1
-    private var requests: [Request] = []  // Bound: `remembered`.
+    private var requests: [Request] = []  // Bound: `maximumRequests`.
 
     mutating func recordRequest(_ ballot: Ballot, isProposal: Bool, at now: Instant) {
         if requests.count == Self.maximumRequests { requests.removeFirst() }
         requests.append(Request(ballot: ballot, isProposal: isProposal, at: now))
     }
 
+    /// Records a vote, and updates `factor` once a majority has responded to the request.
+    ///
     /// - Parameters:
-    ///   - voter: also this node itself, whose disk takes its time.
-    ///   - usual: how long a phase takes in a data centre, at most.
+    ///   - voter: The responding voter. This node's own vote counts too, because it waits for the disk.
+    ///   - baseTimeout: The unscaled phase timeout.
     mutating func recordResponse(
         _ ballot: Ballot, isProposal: Bool, by voter: StoreHolder, majority: Int, baseTimeout: Duration, at now: Instant
     ) {

@@ -1,11 +1,12 @@
 public import ApusPrimitives
 
-/// A member's request for a permit to start tasks (rule R3).
+/// A member's request to a voter for the permit that a node needs to start tasks (rule R3).
 public struct PermitRequest: Hashable, Sendable {
     public var requester: NodeID
-    /// The view that the asker has installed. What a view up to this one took from it, it does not start any more.
+    /// The number of the view that the requester has installed. The requester no longer starts tasks that this view or
+    /// an earlier view took from it.
     public var view: UInt64
-    /// Of the asker's requests: by it the asker knows when it sent this one.
+    /// The request's sequence number, by which the requester looks up the send time.
     public var number: UInt64
 
     public init(requester: NodeID, view: UInt64, number: UInt64) {
@@ -15,25 +16,26 @@ public struct PermitRequest: Hashable, Sendable {
     }
 }
 
-/// What a voter answers.
+/// A voter's decision on a permit request.
 public enum PermitVerdict: Hashable, Sendable {
-    /// This voter has accepted nothing that would take anything from the asker.
+    /// The voter has accepted no view that deposes the requester.
     case granted
-    /// It may have helped to depose the asker, or does not know it.
+    /// The voter may have voted to depose the requester, or does not know the requester.
     case withheld
-    /// The asker's view is not the newest: fetch this one, and ask again.
+    /// The requester's view is outdated. The requester must fetch view `newest` and try again.
     case outdated(newest: UInt64)
 }
 
-/// A voter's answer to the request of that number.
+/// A voter's response to the permit request with the same `number`.
 public struct PermitReply: Hashable, Sendable {
     public var number: UInt64
-    /// The voter's: one whose disk was wiped does not count.
+    /// The voter's disk ID. A voter whose disk was wiped does not count.
     public var disk: StoreID
     public var verdict: PermitVerdict
-    /// The voter lets a newcomer go on with the ledger of another one (`View.successions`): those of Apus 1.1 do not.
+    /// Whether the voter allows a new member to take over an existing ledger as its founder (`View.successions`).
+    /// Voters that run Apus 1.1 do not.
     public var supportsSuccession: Bool
-    /// What time it is there; nil: it does not tell.
+    /// The voter's wall-clock time. Nil if the voter does not report it.
     public var time: Timestamp?
 
     public init(number: UInt64, disk: StoreID, verdict: PermitVerdict, supportsSuccession: Bool = false) {
@@ -45,14 +47,14 @@ public struct PermitReply: Hashable, Sendable {
 }
 
 extension Limits {
-    /// F: for so long after it was asked for, the permit of a majority of the voters holds (rule R3).
+    /// How long a permit stays valid after its request was sent (rule R3). Comments call this duration F.
     public static let permitLifetime = Duration.seconds(2)
-    /// How often a member asks.
+    /// The interval at which a member requests a new permit.
     public static let permitRenewalInterval = permitLifetime / 4
-    /// A gap between two turns of the loop that is longer than this is a pause (rule R4).
+    /// The longest gap between two event loop turns. A longer gap is a pause, which revokes the permit (rule R4).
     public static let permitPauseThreshold = permitLifetime / 2
-    /// 1.02 F: the rates of two clocks differ by less than 2 %, so when this has passed on one, F has passed on any.
+    /// The wait until another node's permit has certainly expired: the permit lifetime plus 2% for clock drift.
     public static let fencingDelay = permitLifetime * 102 / 100
-    /// Requests of which a member remembers when they were sent. Answers to older ones do not count.
+    /// The number of permit requests whose send times a member remembers. Responses to older requests are ignored.
     public static let permitRequests = 64
 }

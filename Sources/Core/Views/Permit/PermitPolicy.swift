@@ -1,29 +1,32 @@
 import ApusPrimitives
 
-/// The voter's side of the fence (rule R3): whether a member gets a permit to start tasks.
+/// Decides whether a voter grants a member the permit to start tasks. This is the voter's side of the fence, which
+/// prevents a replaced primary from starting tasks (rule R3).
 ///
-/// The voter's newest view is m, the asker has installed view n:
+/// If the voter's newest view is m and the requester has installed view n:
 ///
-/// | | verdict |
+/// | Condition | Verdict |
 /// | --- | --- |
-/// | n < m | `outdated`: the asker has to install m first, whatever m says of it |
-/// | n = m, the asker is not a member (that generation) | `withheld` |
-/// | n = m, a view was *accepted* that deposes the asker, or that has other voters | `withheld` |
-/// | otherwise | `granted`; also if n > m: this voter has accepted nothing that comes after n |
+/// | n < m | `outdated`: the requester must install m first, whatever m contains |
+/// | n = m, and the requester's generation is not a member | `withheld` |
+/// | n = m, and the voter has *accepted* a view that deposes the requester or changes the voters | `withheld` |
+/// | otherwise | `granted`, also if n > m, because the voter has then accepted nothing after n |
 ///
-/// A view **deposes** a member of the one before if it does not list that generation, or gives a ledger that the member is
-/// primary of another primary or a higher term. Accepted means Paxos' accept, which is in the voter's record, so it outlives
-/// a restart; never the promise. A ballot that failed fences nobody for ever: it ends with the instance, and a voter that has
-/// accepted what nobody decides proposes it itself.
+/// A view **deposes** a member of the previous view if it does not list that generation, or changes the primary or term
+/// of a ledger that the member owns. "Accepted" refers to the Paxos accept, which is in the voter's record and survives
+/// a restart, not to the promise. A failed ballot does not fence a member forever: its effect ends with the Paxos
+/// instance, and a voter that has accepted an undecided view proposes that view itself.
 ///
-/// **Why the fence holds.** Let A have installed n and nothing later, and let v > n be the first view that deposes it, decided
-/// at time D. Then every request of A's that counts was sent before D:
-/// - If n + 1 deposes A or has other voters, a majority of n's voters had accepted it before D, and withholds since.
-/// - Else v >= n + 2 is not decided before a majority of n + 1's voters, who are n's voters, has installed n + 1: `outdated`.
+/// **Why the fence holds.** Let A have installed view n and nothing later, and let v > n be the first view that deposes
+/// A, decided at time D. Every successful permit request from A was then sent before D:
+/// - If view n + 1 deposes A or changes the voters, a majority of n's voters accepted it before D, and withholds
+///   permits from then on.
+/// - Otherwise v >= n + 2, which cannot be decided until a majority of the voters, unchanged since n, has installed n +
+///   1. Those voters respond with `outdated`.
 ///
-/// Any two majorities share a voter, and A needs one. A voter that is behind (m < n) has accepted nothing after n, and by the
-/// same argument an answer to a request that named an earlier view than n is as good. Without "other voters" this would
-/// be wrong: the old voters may never hear of the view in which new ones depose A.
+/// A needs a majority, and any two majorities share a voter. A lagging voter (m < n) has accepted nothing after n. By
+/// the same argument, a grant for a request that named a view before n is equally valid. The condition on changed
+/// voters is necessary, because the old voters may never learn of the view in which new voters depose A.
 public enum PermitPolicy {
     public static func verdict(on request: PermitRequest, by record: VoterRecord) -> PermitVerdict {
         guard let view = record.view, request.view <= view.number else { return .granted }
@@ -35,12 +38,12 @@ public enum PermitPolicy {
 }
 
 extension View {
-    /// Whether that member of `previous` may not start something any more that it could start in `previous`.
+    /// Returns whether this view stops `process` from starting tasks that it could start in `previous`.
     func deposes(_ process: NodeID, after previous: View) -> Bool {
         guard let member = previous.member(process), self.member(process) != nil else { return true }
         return previous.ledgers.contains { ledger in
             guard ledger.primary == member.replica else { return false }
-            // One that was deleted is drained or lost: nobody starts anything of it.
+            // A deleted ledger was drained or lost, so no node starts its tasks.
             guard let next = self.ledger(ledger.id) else { return false }
             return next.primary != ledger.primary || next.term != ledger.term
         }

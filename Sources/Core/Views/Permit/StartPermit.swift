@@ -1,41 +1,44 @@
 public import ApusPrimitives
 
-/// The member's side of the fence (rules R3 and R4): whether this node may start tasks.
+/// Tracks whether this node holds a permit to start tasks. A permit needs a recent grant from a majority of the voters
+/// (rule R3), and a pause of the process revokes it (rule R4).
 ///
-/// It asks all voters of its view every `Limits.fencePeriod`, each time with a new number. An answer counts from when its
-/// request was *sent*: the voter may have given it right away, and deposed this node a moment later.
+/// The node sends a newly numbered request to all voters of its view every `Limits.permitRenewalInterval`. A grant
+/// counts from when its request was *sent*, because the voter may have granted it immediately and deposed this node
+/// just afterwards.
 ///
-/// | state | is left when |
+/// | State | Ends when |
 /// | --- | --- |
-/// | not a member: no view was installed, or it does not list this process | a view that lists it is installed |
-/// | waiting | a majority of the voters has granted requests that were sent less than F ago: valid |
-/// | valid until `expiresAt` | the time comes; a pause; a view with other voters or without this process |
+/// | not a member: no installed view lists this process | a view that lists this process is installed |
+/// | waiting | a majority has granted requests that were sent within `Limits.permitLifetime` |
+/// | valid until `expiresAt` | the permit expires, the process pauses, or a view changes the voters or removes this process |
 ///
-/// - `install`: answers of voters who still vote (with the same disk) stay: see `PermitDuty` for why they may.
-/// - `paused`: all that was sent before is void, answers on their way included, until a majority has granted a later
-///   request.
-/// - The node's own answer as a voter counts like any other: who is the only voter needs nobody else, and of two voters
-///   both are needed.
+/// - `install` keeps the grants of voters that remain voters with the same disk. `PermitPolicy` explains why this is
+///   safe.
+/// - `handlePause` invalidates all earlier requests, including those whose responses are in flight, so a majority must
+///   grant a later request.
+/// - The node's own grant counts like any other. A sole voter needs no peer, and a two-voter cluster needs both voters.
 ///
-/// Instants are of a clock that does not stand still while the machine sleeps (CLOCK_BOOTTIME). Should it stand still
-/// nonetheless, `paused` is what keeps the rule.
+/// Instants come from a clock that keeps running while the machine sleeps (CLOCK_BOOTTIME). If that clock stops anyway,
+/// the rule relies on `handlePause`.
 public struct StartPermit: Sendable {
     private struct Grant: Sendable {
         var voter: StoreHolder
-        /// When the newest request that it granted was sent.
+        /// The send time of the newest request that the voter granted.
         var sentAt: Instant
     }
 
     private var isMember = false
     private var voters: [StoreHolder] = []
     private var grants: [Grant] = []
-    /// Ascending by number; of the last F.
+    /// The requests sent within the last `Limits.permitLifetime`, sorted by number.
     private var requests: [(number: UInt64, at: Instant)] = []
     private var lastNumber: UInt64 = 0
 
     public init() {}
 
-    /// A view was installed, and everything that it takes from this node is gone.
+    /// Updates the voters and this node's membership from a new view. The caller must already have given up everything
+    /// that the view takes from this node.
     public mutating func install(_ view: View, as me: NodeID) {
         isMember = view.member(me) != nil
         voters = view.voters
@@ -43,7 +46,7 @@ public struct StartPermit: Sendable {
         if !isMember { revoke() }
     }
 
-    /// The number for a request that is sent now.
+    /// Records that a permit request is sent now, and returns the request's number.
     public mutating func registerRequest(at now: Instant) -> UInt64 {
         requests.removeAll { now - $0.at >= Limits.permitLifetime }
         if requests.count >= Limits.permitRequests { requests.removeFirst() }
@@ -52,7 +55,8 @@ public struct StartPermit: Sendable {
         return lastNumber
     }
 
-    /// A voter has granted the request of that number. Ignored if it does not vote, or the request is too old or void.
+    /// Records that a voter granted request `number`. Ignores the grant if the sender is not a voter, or the request
+    /// has expired or was revoked.
     public mutating func recordGrant(_ number: UInt64, by voter: StoreHolder) {
         guard isMember, voters.contains(voter), let request = requests.first(where: { $0.number == number }) else {
             return
@@ -64,28 +68,29 @@ public struct StartPermit: Sendable {
         }
     }
 
-    /// The loop stood still for longer than `Limits.fencePause`: nobody knows what was decided meanwhile.
+    /// Revokes the permit after the event loop stalled for longer than `Limits.permitPauseThreshold`, because the
+    /// cluster may have deposed this node meanwhile.
     public mutating func handlePause() { revoke() }
 
-    /// The process goes on as another one, which has asked nobody yet.
+    /// Discards all grants and pending requests, such as when the process continues under a new generation.
     public mutating func revoke() {
         grants.removeAll()
         requests.removeAll()
     }
 
-    /// More than half of the voters.
+    /// The number of voters that form a majority.
     private var majority: Int { voters.count / 2 + 1 }
 
-    /// From then on nothing may be started; nil: not now either, since no majority has answered.
+    /// The time from which no task may start. Nil if no majority has granted a request.
     public var expiresAt: Instant? {
         guard isMember, grants.count >= majority else { return nil }
-        // The majority's oldest request, when the newest ones are chosen.
+        // The permit lasts as long as the oldest grant within the newest majority.
         return grants.map(\.sentAt).sorted(by: >)[majority - 1] + Limits.permitLifetime
     }
 
     public func isValid(at now: Instant) -> Bool { expiresAt.map { now < $0 } ?? false }
 
-    /// How many voters have answered requests sent less than F ago, and how many are needed: for people.
+    /// Returns the number of unexpired grants and the number needed, for status reports.
     public func quorumProgress(at now: Instant) -> (responded: Int, needed: Int) {
         (grants.count { now - $0.sentAt < Limits.permitLifetime }, majority)
     }

@@ -1,54 +1,56 @@
 public import ApusPrimitives
 
-/// Until when this node has to leave alone what others may still start (rule R3): for each ledger because of its earlier
-/// primaries, and for each lease because of its holder that is not a member any more.
+/// Tracks the fencing delays, during which this node must not start tasks that another process may still start (rule
+/// R3). A ledger is delayed because of its earlier primaries, and a lease because its holder is no longer a member.
 ///
-/// A process is **deposed** from a ledger by the first view in which it does not serve it any more: the term rose, or the view
-/// does not list that process. Whatever this node installs takes that into account under any primary: it may become
-/// the primary itself later.
+/// A process is **deposed** from a ledger by the first view that raises the ledger's term or does not list the process.
+/// This node tracks the delays of all ledgers, whatever their primary, because it may become the primary later. Below,
+/// F is `Limits.permitLifetime`, and 1.02 F is `Limits.fencingDelay`.
 ///
-/// | event | what rests |
+/// | Event | Delay |
 /// | --- | --- |
-/// | a view deposes a process | its ledger, for 1.02 F from when *this node installed* the view, beside what rested before |
-/// | a view raises a term by more than one, or lists a ledger in a later term than the first that was not listed before | the ledger, for 1.02 F: somebody else served it in between |
-/// | the process starts | every ledger that is not in its first term or that nobody serves, for 1.02 F: nothing is remembered |
+/// | a view deposes a process | its ledger, for 1.02 F from when *this node installed* the view, in addition to earlier delays |
+/// | a view raises a term by more than one, or newly lists a ledger that is past its first term | the ledger, for 1.02 F, because an unknown primary served it in between |
+/// | this process starts | every ledger that is past its first term or has no primary, for 1.02 F, because delays are not persisted |
 /// | a member leaves the view | its leases, for 1.02 F |
-/// | a process is known to start nothing any more (below) | nothing because of that process |
-/// | a ledger in its first term, a lease of a member | nothing |
+/// | a process is known to have stopped starting tasks (see below) | none because of that process |
+/// | a ledger is in its first term, or a member holds the lease | none |
 ///
-/// **Why that is enough.** The view that deposed P was decided at D. Every request of P's that counts was sent before D
-/// (`PermitDuty`), so P starts nothing from D + F on its clock; this node installed that view, or one that came later, at
-/// I >= D, and I + 1.02 F here is not before D + F there. The views that deposed earlier primaries were decided before D. To
-/// count from when the voters last answered P would need times on the wire. To count from I costs at most what passes between
-/// that answer and I, which is how long it took to notice that P is gone.
+/// **Why the delay is long enough.** Suppose that the view that deposed P was decided at time D. Every successful
+/// permit request from P was sent before D (`PermitPolicy`), so P starts nothing after D + F on its own clock. This
+/// node installed that view or a later view at time I >= D, and I + 1.02 F on this node's clock is not before D + F on
+/// P's clock. The views that deposed earlier primaries were decided before D. Counting from the voters' last grant to P
+/// would require sending times in messages. Counting from I adds at most the time between that grant and I, which is
+/// the time taken to detect P's failure.
 ///
-/// **Who starts nothing any more**, so that nothing waits for it:
-/// - a process that has certainly ended: the view says so (`View.exits`), or the caller knows;
-/// - a process that drains, as it said itself: before it says so it pauses, gives back what it had not begun, and it never goes
-///   back on it (the caller knows). So a hand-over by a living primary is quick though nobody knows whether that primary has
-///   installed the view. What it had begun goes on, as after any takeover;
-/// - an earlier generation of a member with the same disk: the data directory is locked, so that process has ended, or is the
-///   same one and has stepped down from all that it owned before it said who it is now.
+/// **A process has stopped starting tasks**, and needs no delay, in these cases:
+/// - The process has provably exited, according to the view (`View.exits`) or the caller.
+/// - The process has announced that it is draining, which the caller reports. Before the announcement, the process
+///   permanently stops starting tasks and returns its unstarted leases. A handover from a living primary is therefore
+///   fast, even if that primary has not installed the view. Its running attempts continue, as after any failover.
+/// - The process is an earlier generation of a member with the same disk. The data directory is locked, so the process
+///   has exited, or it gave up all of its ledgers before it announced its new generation.
 ///
-/// That process's own rest goes, and only that: what an earlier primary is waited for stays. It is not enough to wait
-/// for the last one: an earlier one may still have its permit.
+/// Only the delay for that process is lifted. Delays for earlier primaries remain, because an earlier primary may still
+/// hold a permit.
 public struct FencingDelays: Sendable {
     private struct Wait: Sendable {
-        /// Nil: nobody knows who it is.
+        /// The process that may still start tasks. Nil if the process is unknown.
         var process: NodeID?
         var until: Instant
     }
 
     private var view: View?
-    private var waits: [LedgerID: [Wait]] = [:]  // Bound: ledgers of the view.
-    /// Who has left the view lately.
+    private var waits: [LedgerID: [Wait]] = [:]  // Bound: one entry per ledger of the view.
+    /// The delays for the leases of recently removed members.
     private var departed: [Wait] = []
-    /// Those that left before this node looked, or unseen between two views that it installed.
+    /// The end of the delay for lease holders that left before this process started, or in views that this node
+    /// skipped.
     private var unknownHoldersUntil = Instant.zero
 
     /// - Parameters:
-    ///   - view: that was on this node's disk when its process started: it was decided before.
-    ///   - start: when that was.
+    ///   - view: The view that was on disk when this process started, and was therefore decided earlier.
+    ///   - start: The time at which this process started.
     public init(known view: View?, at start: Instant) {
         if let view { applyInitialDelays(with: view, until: start + Limits.fencingDelay) }
     }
@@ -61,9 +63,10 @@ public struct FencingDelays: Sendable {
         self.view = view
     }
 
-    /// This node installs a view.
+    /// Updates the delays for a view that this node installs.
     ///
-    /// - Parameter isStopped: whether a process certainly starts nothing any more, beside those of which the view says so.
+    /// - Parameter isStopped: Returns whether a process has certainly stopped starting tasks, in addition to those in
+    ///   `View.exits`.
     public mutating func install(_ next: View, at now: Instant, isStopped: (NodeID) -> Bool) {
         let until = now + Limits.fencingDelay
         guard let previous = view else { return applyInitialDelays(with: next, until: until) }
@@ -112,9 +115,9 @@ public struct FencingDelays: Sendable {
         Dictionary(view.members.map { ($0.id.name, $0) }, uniquingKeysWith: { first, _ in first })
     }
 
-    /// News that a process starts nothing any more, after the view that deposed it.
+    /// Lifts the delays for a deposed process that is now known to have stopped starting tasks.
     ///
-    /// - Returns: whether anything was resting because of it.
+    /// - Returns: Whether any delay was lifted.
     public mutating func clearDelays(for process: NodeID, at now: Instant) -> Bool {
         var hasChanged = false
         for index in departed.indices where departed[index].process == process && departed[index].until > now {
@@ -130,29 +133,31 @@ public struct FencingDelays: Sendable {
         return hasChanged
     }
 
-    /// Nothing of the ledger may be started here before; nil: it does not rest. May have passed.
+    /// Returns the time before which this node must not start the ledger's tasks, which may be in the past. Returns nil
+    /// if the ledger has no delay.
     public func fencedUntil(_ ledger: LedgerID) -> Instant? { waits[ledger]?.map(\.until).max() }
 
-    /// What a process held that is not a member any more may not be started before; nil: it is a member.
+    /// Returns the time before which tasks leased to a removed process must not start. Returns nil if `holder` is a
+    /// member.
     public func fencedUntil(leaseOf holder: NodeID) -> Instant? {
         guard view?.member(holder) == nil else { return nil }
         return departed.last { $0.process == holder }?.until ?? unknownHoldersUntil
     }
 
-    /// The same for every process of that name that is not a member any more.
+    /// Returns the time before which tasks leased to any removed generation of `name` must not start.
     public func fencedUntil(leaseOfFormer name: NodeName) -> Instant {
         departed.lazy.filter { $0.process?.name == name }.map(\.until).reduce(unknownHoldersUntil, max)
     }
 }
 
 extension View {
-    /// The process that serves a ledger; nil: nobody, since its primary is not there.
+    /// Returns the process that is the ledger's primary, or nil if the primary is not a member with its listed store.
     func primaryProcess(of ledger: LedgerAssignment) -> NodeID? {
         member(ledger.primary.name).flatMap { $0.replica == ledger.primary ? $0.id : nil }
     }
 }
 
 extension Limits {
-    /// Departed members of whom it is remembered until when they may still start what they held.
+    /// The maximum number of removed members whose lease delays are tracked individually.
     public static let departed = 1024
 }

@@ -1,30 +1,33 @@
 import ApusPrimitives
 
-/// Plans the ledgers of the next view: their creation, replicas, failover and deletion (rule R2).
+/// Plans the ledgers of the next view: their creation, replicas, failover and deletion. Every listed replica must hold
+/// all committed entries (rule R2).
 ///
-/// Safety rests on two rules. A failover lists only replicas that the previous view listed, and a learner is listed
+/// Safety depends on two rules. A failover lists only replicas that the previous view listed, and a learner is listed
 /// only on a request that names the current view and term. Everything else affects only availability.
 ///
-/// Every member gets its own ledger (see `Successions.swift` for the reuse of old ledgers). A ledger that has failed
-/// over to another member accepts only submissions with keys, and is deleted when it has no tasks or key shards left.
-/// Until then, the newest eight such ledgers keep their outcomes, and all of them keep signals, files and failed
+/// Every member gets its own ledger (see `View+Succession.swift` for the reuse of old ledgers). A ledger that has
+/// failed over to another member accepts only submissions with keys, and is deleted when it has no tasks or key shards
+/// left. Until then, the newest eight such ledgers keep their outcomes, and all of them keep signals, files and failed
 /// workflows until those expire.
 struct LedgerPlan {
     private let view: View
     private let situation: PlannedMembers
     private let observed: Observations
-    /// Every ledger gets a higher term then: the missing may have given it one.
+    /// The jump if the view is forced. Every ledger then gets a higher term, because the missing voters may have raised
+    /// its term.
     private let forcing: ForcedJump?
 
     private(set) var ledgers: [LedgerAssignment] = []
     private(set) var nextLedger: LedgerID
     private(set) var losses: [LedgerLoss] = []
-    /// The tasks of the ledgers that are deleted.
+    /// The task counts of the ledgers that this plan deletes.
     private(set) var retired = TaskCounts()
-    /// A view has to be made even if it is no different: a primary waits for a learner that failed.
+    /// Whether a new view is needed even if nothing changes, because a primary is waiting for a learner that cannot be
+    /// promoted.
     private(set) var requiresNewView = false
-    /// Ledgers that each node is primary of in the next view.
-    private var owned: [NodeName: Int] = [:]  // Bound: members of the view.
+    /// The number of ledgers that each node is the primary of in the next view.
+    private var owned: [NodeName: Int] = [:]  // Bound: one entry per member of the view.
 
     init(_ view: View, _ situation: PlannedMembers, _ observed: Observations, _ forcing: ForcedJump? = nil) {
         self.view = view
@@ -55,23 +58,26 @@ struct LedgerPlan {
         deleteDrainedLedgers()
     }
 
-    // MARK: Takeover
+    // MARK: Failover
 
-    /// The replicas that may become primary, ascending by name; nil: the primary stays. Empty: nobody can, for now.
+    /// Returns the replicas that may become the primary, sorted by name. Returns nil if the current primary stays, and
+    /// an empty array if no replica is available.
     func failoverCandidates(of ledger: LedgerAssignment) -> [StoreHolder]? {
         let isServed = hasSamePrimaryProcess(ledger)
         if isServed, forcing == nil, isUnreachable(ledger.primary, of: ledger) {
-            // It says so itself: its copy cannot be read. Alone it keeps the ledger, since nobody has another one.
+            // The primary reported that its own replica is unreadable. Without another usable replica, it keeps the
+            // ledger.
             let others = ledger.backups.filter { situation.isAlive($0) && !isUnreachable($0, of: ledger) }.sorted()
             return others.isEmpty ? nil : others
         }
         if isServed, forcing == nil {
-            // Only a living primary that drains hands over, and only to one that stays.
+            // A running primary hands over only if it is alive and draining, and only to a replica that is not
+            // draining.
             guard situation.isDraining(ledger.primary.name), situation.isAlive(ledger.primary) else { return nil }
         }
         let living = ledger.replicas.filter(situation.isAlive).sorted()
         if forcing != nil {
-            // A primary that has gone on without a break knows best.
+            // A primary that has run without interruption has the most complete replica.
             return isServed && situation.isAlive(ledger.primary) ? [ledger.primary] : living
         }
         if isServed {
@@ -82,7 +88,8 @@ struct LedgerPlan {
         return notDraining.isEmpty ? living : notDraining
     }
 
-    /// Whether the process that is primary now will still be there: a restarted one never resumes its term.
+    /// Returns whether the ledger's current primary process is also in the next view. A restarted process never resumes
+    /// its term.
     private func hasSamePrimaryProcess(_ ledger: LedgerAssignment) -> Bool {
         guard let before = situation.previousMember(ledger.primary.name),
             let after = situation.member(ledger.primary.name)
@@ -98,7 +105,7 @@ struct LedgerPlan {
                 .max { ($0.term, $0.sequence) < ($1.term, $1.sequence) }
             return (position?.term ?? Term(0), position?.sequence ?? 0, -(owned[replica.name] ?? 0))
         }
-        // Of equals the first: they ascend by name.
+        // The candidates are sorted by name, so a tie goes to the first name.
         guard var primary = candidates.first else { return keepUnavailableOrMarkLost(ledger) }
         for candidate in candidates.dropFirst() where rank(candidate) > rank(primary) { primary = candidate }
 
@@ -114,7 +121,8 @@ struct LedgerPlan {
 
     // MARK: Succession
 
-    /// The member without a ledger of its own that goes on with this one now: it has a copy. It may serve it already.
+    /// Returns the member that becomes this ledger's new founder, if any. The member must have a replica of the ledger
+    /// and no ledger of its own, and may already be the primary.
     private func eligibleSuccessor(of ledger: LedgerAssignment) -> StoreHolder? {
         guard observed.successions == .supported, forcing == nil, view.isAvailableForSuccession(ledger),
             hasSamePrimaryProcess(ledger), !isDrained(ledger)
@@ -133,7 +141,8 @@ struct LedgerPlan {
         next.term = ledger.term.next
         next.primary = successor
         next.founder = successor
-        // It had all its copies without the newcomer. The primary of before has the longest.
+        // The ledger was fully replicated without the successor, so one replica is dropped. The old primary is kept,
+        // because it has the longest log.
         let others = ledger.replicas.filter {
             $0 != successor && !situation.isAbsent($0) && !isUnreachable($0, of: ledger)
         }
@@ -142,7 +151,8 @@ struct LedgerPlan {
         ledgers.append(next)
     }
 
-    /// How many newcomers are to wait for a ledger of somebody who has gone.
+    /// Returns how many new members should wait to take over the ledger of a departed founder, instead of getting a new
+    /// ledger.
     private func successionCount(of draft: View) -> Int {
         guard observed.successions != .unsupported, forcing == nil else { return 0 }
         let abandoned = draft.ledgers.count {
@@ -161,8 +171,8 @@ struct LedgerPlan {
         return Term(overflow ? .max : value)
     }
 
-    /// No living replica is listed. The ledger is unavailable, until one of its stores comes back or all are known
-    /// lost: as their nodes say, or an operator.
+    /// Handles a ledger without a living replica. The ledger stays unavailable until a replica returns, and is removed
+    /// once all of its stores are known to be lost or an operator forces recovery.
     private mutating func keepUnavailableOrMarkLost(_ ledger: LedgerAssignment) {
         if forcing?.isFinal == true || ledger.replicas.allSatisfy(situation.isLost) {
             let number = view.number &+ (forcing?.jump ?? 1)
@@ -174,7 +184,7 @@ struct LedgerPlan {
         }
     }
 
-    // MARK: Backups
+    // MARK: Backup replicas
 
     private mutating func withBackupsRevised(_ ledger: LedgerAssignment) -> LedgerAssignment {
         var next = ledger
@@ -189,7 +199,7 @@ struct LedgerPlan {
             if situation.isAlive(learner), !situation.isDraining(learner.name), isFree {
                 next.backups.append(learner)
             } else if situation.isAlive(learner) || situation.isAbsent(learner) {
-                // The primary waits for it all the same, until there is a later view.
+                // The learner cannot be promoted, but the primary waits for it until there is a later view.
                 requiresNewView = true
             }
         }
@@ -208,7 +218,7 @@ struct LedgerPlan {
         }
     }
 
-    /// Backups that drain go once there are enough copies without them.
+    /// Removes draining backup replicas once the ledger has enough replicas without them.
     private func removeDrainingBackups(_ ledger: inout LedgerAssignment) {
         let staying = ledger.replicas.count { !situation.isDraining($0.name) }
         guard staying >= Int(view.settings.copies) else { return }
@@ -218,8 +228,7 @@ struct LedgerPlan {
     // MARK: Creation and deletion
 
     private mutating func createMissingLedgers() {
-        // A member whose ledger was taken over, and which returned with its store, needs another one: that one only
-        // drains.
+        // A member that returns with its store after a failover needs a new ledger, because its old ledger only drains.
         let founders = Set(ledgers.filter { $0.primary == $0.founder }.map(\.founder))
         var draft = view
         draft.members = situation.members
@@ -241,8 +250,9 @@ struct LedgerPlan {
         }
     }
 
-    /// After a forced view a new ledger may take in tasks that a lost one had, and has started. Their new attempts must be the
-    /// later ones, so it begins above all terms that there were: none of them was above the number of its view.
+    /// The first term of a new ledger. After a forced view, a new ledger may adopt tasks that a lost ledger already
+    /// started, and their new attempts need greater fencing tokens. The term is then the view number, which no earlier
+    /// term exceeds.
     private var foundingTerm: Term {
         let number = view.number &+ (forcing?.jump ?? 1)
         return number < Limits.forcedJump ? .first : Term(number)
@@ -252,16 +262,17 @@ struct LedgerPlan {
         situation.members.contains { $0.replica == ledger.founder }
     }
 
-    /// It has had a view in which to offer what it has of the ledger.
+    /// Returns whether the current view lists the founder, which has therefore had a chance to offer its entries of the
+    /// ledger.
     private func isFounderInCurrentView(_ ledger: LedgerAssignment) -> Bool {
         view.members.contains { $0.replica == ledger.founder }
     }
 
-    /// A drained ledger goes when its founder's store has left, or has lost it to another: nobody would fill it again. One
-    /// that key shards belong to stays until they have moved, and so does the last one.
+    /// Deletes drained ledgers that will not get new tasks, because the founder's store has left or the ledger has
+    /// failed over. A ledger that still has key shards is kept, and so is the last ledger.
     ///
-    /// One that a forced view has taken over stays until its founder is back, too, or is known to have lost its store: it may
-    /// have taken tasks of which the forcing side knew nothing, and offers them then.
+    /// A ledger that failed over in a forced view is also kept until its founder returns or is known to have lost its
+    /// store. The founder may have accepted tasks that the forcing side does not know, and offers them when it returns.
     private mutating func deleteDrainedLedgers() {
         let drained = view.ledgers.filter { ledger in
             isDrained(ledger)
@@ -271,7 +282,7 @@ struct LedgerPlan {
                     || situation.isLost(ledger.founder))
         }
         for ledger in drained where ledgers.count > 1 {
-            // One that is taken over or lost in this view is not what its primary spoke of.
+            // The primary's report is outdated if the ledger fails over or is lost in this view.
             guard let index = ledgers.firstIndex(where: { $0.id == ledger.id && $0.term == ledger.term }) else {
                 continue
             }

@@ -1,7 +1,8 @@
 public import ApusPrimitives
 
-/// A primary's request to list a learner. Void in any view but the one it names: the learner held everything committed
-/// when it was asked for, and the primary waits for it only until it installs a later view (rule R2).
+/// A primary's request to list a learner as a backup replica. The request is valid only in the view that it names. The
+/// learner held all committed entries when the request was made, and commits wait for the learner only until the
+/// primary installs a later view (rule R2).
 public struct LearnerPromotion: Hashable, Sendable {
     public var ledger: LedgerID
     public var view: UInt64
@@ -16,7 +17,8 @@ public struct LearnerPromotion: Hashable, Sendable {
     }
 }
 
-/// A primary's complaint about a listed backup: its link has been down for a second, it is full, or it lags too far.
+/// A primary's report that a backup replica is unusable: its link has been down for a second, it is full, or it lags
+/// too far behind.
 public struct UnreachableBackup: Hashable, Sendable {
     public var ledger: LedgerID
     public var view: UInt64
@@ -31,12 +33,12 @@ public struct UnreachableBackup: Hashable, Sendable {
     }
 }
 
-/// A primary's word that a ledger holds nothing any more, and takes nothing in.
+/// A primary's report that a ledger is empty and accepts no more tasks.
 public struct DrainedLedger: Hashable, Sendable {
     public var ledger: LedgerID
     public var view: UInt64
     public var term: Term
-    /// All tasks that it had.
+    /// The counts of all tasks that the ledger ever held.
     public var counts: TaskCounts
 
     public init(ledger: LedgerID, view: UInt64, term: Term, counts: TaskCounts = TaskCounts()) {
@@ -47,8 +49,8 @@ public struct DrainedLedger: Hashable, Sendable {
     }
 }
 
-/// A primary's word that everything it knows of some key shards' keys is bound in the ledgers that these shards are to belong
-/// to, and that it accepts nothing more for them in this view.
+/// A primary's report that it has handed over all keys of some shards to their target ledgers, and accepts no more keys
+/// for those shards in this view.
 public struct ShippedShards: Hashable, Sendable {
     public var ledger: LedgerID
     public var view: UInt64
@@ -63,7 +65,7 @@ public struct ShippedShards: Hashable, Sendable {
     }
 }
 
-/// How far a replica has come: the term of its last entry, and its length.
+/// A replica's log position: the term of its last entry, and its length.
 public struct ReplicaPosition: Hashable, Sendable {
     public var ledger: LedgerID
     public var replica: StoreHolder
@@ -78,30 +80,31 @@ public struct ReplicaPosition: Hashable, Sendable {
     }
 }
 
-/// What gossip says about one node: suspicion, never truth.
+/// The state of one node according to gossip, which may be wrong.
 public struct ObservedNode: Hashable, Sendable {
     public enum Condition: Hashable, Sendable {
         case alive
-        /// It may be gone: nothing is changed on its account.
+        /// The node may have failed. The planner makes no change because of a suspicion.
         case suspect
-        /// Gone without a word.
+        /// The node disappeared without notice.
         case gone
-        /// Gone as announced.
+        /// The node announced that it left.
         case left
     }
 
-    /// The newest generation known.
+    /// The node's newest known generation.
     public var id: NodeID
     public var profile: MemberProfile
     public var condition: Condition
     public var isDraining: Bool
-    /// This generation's process is gone for certain: two saw it, or one where there was no other; or it has said
-    /// itself that it leaves.
+    /// Whether this generation has certainly stopped: two members observed its exit (or one, if no other member
+    /// remained), or the node announced that it left.
     public var isExitProven: Bool
-    /// The observer's own machine has told it that the process is gone; or that has said itself that it leaves. Only this lets a
-    /// minority go on: another machine's refusal may be that of a firewall.
+    /// Whether the observer's own machine confirmed the exit, or the node announced that it left. Only this evidence
+    /// lets a minority continue, because a firewall can fake an exit on another machine.
     public var hasLocalExitProof: Bool
-    /// It answers the observer now. What gossip says of it may be old: an observer that was stopped finds it unread.
+    /// Whether the node currently responds to the observer. Gossip alone may be stale, because an observer that was
+    /// paused reads old datagrams.
     public var isLinked: Bool
 
     public init(
@@ -118,27 +121,27 @@ public struct ObservedNode: Hashable, Sendable {
     }
 }
 
-/// Everything that may call for another view, as one node sees it.
+/// One node's observations of everything that may require a new view.
 ///
-/// `nodes` contains the observer itself, alive and as it is now.
-/// A member of the view that `nodes` does not mention, or mentions with an older generation, counts as a suspect: it
-/// stays. After a cold start it is for the observer to call a member `.gone` that never showed up.
+/// `nodes` includes the observer itself, as alive and with its current profile. A member that is missing from `nodes`,
+/// or appears with an older generation, counts as a suspect and stays in the view. After a cold start, the observer
+/// must mark members that never appeared as `.gone`.
 public struct Observations: Hashable, Sendable {
-    /// The planner sorts them: one of each name.
+    /// The known nodes in any order. The planner uses the newest generation of each name.
     public var nodes: [ObservedNode]
     public var promotions: [LearnerPromotion]
-    /// Learners that were asked for and failed since, though they may seem alive. A view is made even if nothing else
-    /// in it changes, or the primary would wait for them for ever.
+    /// Promotion requests whose learners have since failed, although they may appear alive. These force a new view even
+    /// without other changes, because the primary would otherwise wait for the learner forever.
     public var failedPromotions: [LearnerPromotion]
     public var unreachableBackups: [UnreachableBackup]
     public var drainedLedgers: [DrainedLedger]
-    /// What is to be changed in the settings.
+    /// The requested settings changes.
     public var changes: [SettingsChange]
     public var shippedShards: [ShippedShards]
-    /// Answers to `ViewPlanner.positionsWanted`.
+    /// The log positions of the replicas that `ViewPlanner.replicasToQuery` returned.
     public var positions: [ReplicaPosition]
-    /// What `TieBreaker` says: a mark that a view with two voters may carry, and whether the one that it carries is of
-    /// no use any more.
+    /// A marker from `TieBreaker` that a view with two voters can use. `isTieMarkerLost` is true if the current view's
+    /// marker is no longer valid.
     public var tieMarker: UInt64?
     public var isTieMarkerLost: Bool
     public var successions = SuccessionSupport.unsupported

@@ -1,19 +1,20 @@
 import ApusPrimitives
 
-/// Which ledger each key shard belongs to in the next view, and which shards are to move after it.
+/// Plans the ledger of each key shard in the next view, and the shard moves that follow that view.
 ///
-/// - A shard moves when the primary of its ledger has said, of the view that is followed, that all is handed over
-///   (`ShippedShards`). So a shard never leaves a ledger that still accepts its keys.
-/// - Shards of a ledger that is not listed any more go to the others: it was lost, and what it knew of keys with it.
-/// - A ledger is a **home** if its founder serves it and does not drain. Homes get equal shares; what others have, or
-///   have too many of, is planned to move. Without a home, everything stays.
+/// - A shard moves only after its ledger's primary has reported a complete handover for the current view
+///   (`ShippedShards`). A shard therefore never leaves a ledger that still accepts its keys.
+/// - The shards of a ledger that is no longer listed are reassigned immediately, because their keys were lost with the
+///   ledger.
+/// - A ledger is a **home** if its founder is its primary and is not draining. Homes get equal shares. Moves are
+///   planned for surplus shards, and for the shards of all other ledgers. If there is no home, no shard moves.
 ///
-/// What is planned follows from the view alone, so a plan stays as it is until something happens to it.
+/// The planned moves depend only on the view, so they stay the same until the view changes.
 struct ShardPlan {
     private(set) var shards: [LedgerID]
     private(set) var moves: [ShardMove] = []
 
-    /// - Parameter next: with its members and ledgers, and whatever shards.
+    /// - Parameter next: The next view with its final members and ledgers. Its shards are ignored.
     init(after view: View, _ next: View, _ shipped: [ShippedShards]) {
         shards = view.shards
         guard !next.ledgers.isEmpty else {
@@ -34,8 +35,8 @@ struct ShardPlan {
         let available = next.ledgers.filter(next.isAvailable).map(\.id)
         let targets = !homes.isEmpty ? homes : !available.isEmpty ? available : next.ledgers.map(\.id)
 
-        // In three rounds: what may stay, what has nowhere to stay, what has to move.
-        // There are few takers: to search them is faster than to hash, and this is planned at every look.
+        // Keeps shards in place up to each target's share, and then reassigns or moves the remaining shards. The
+        // planner runs often and there are few targets, so a linear search is faster than hashing.
         let share = (Limits.keyShards + targets.count - 1) / targets.count
         var counts = Array(repeating: 0, count: targets.count)
         var unassigned: [Int] = []

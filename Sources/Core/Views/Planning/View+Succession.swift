@@ -15,7 +15,7 @@ public import ApusPrimitives
 /// If the ledger or its primary disappears before step 3, the next view gives the member another ledger. Voters that
 /// run Apus 1.1 reject a change of founder, so new members get new ledgers while there are such voters.
 extension View {
-    /// Who goes on with which ledger, once it has a copy. Ascending by ledger.
+    /// The new members that will take over existing ledgers once they have a replica, sorted by ledger.
     public var successions: [(ledger: LedgerID, successor: StoreHolder)] {
         let successors = members.filter { !$0.isDraining && !hasOwnLedger($0.replica) }
         guard !successors.isEmpty else { return [] }
@@ -26,28 +26,28 @@ extension View {
         ledgers.contains { $0.founder == replica && $0.primary == replica }
     }
 
-    /// Whether somebody serves it in the place of its founder, and can pass it on.
+    /// Returns whether the ledger has failed over from its founder to a primary that can pass it on to a new member.
     ///
-    /// Not one that was taken over by force: its founder may come back with tasks of which nobody knows.
+    /// A ledger that failed over in a forced view is excluded, because its founder may return with unknown tasks.
     func isAvailableForSuccession(_ ledger: LedgerAssignment) -> Bool {
         guard ledger.primary != ledger.founder, ledger.term.rawValue < Limits.forcedJump,
             let primary = member(ledger.primary.name)
         else { return false }
-        // Of the others nobody knows which version they are.
+        // The primary must be a voter, because only voters report whether their release supports succession.
         return primary.replica == ledger.primary && !primary.isDraining && voters.contains(primary.voter)
     }
 }
 
-/// Whether the voters let a newcomer go on with the ledger of another one.
+/// Whether the voters allow a new member to take over an existing ledger as its founder.
 public enum SuccessionSupport: Hashable, Sendable {
-    /// All do.
+    /// All voters support succession.
     case supported
-    /// Nobody does not, and some have not said it yet: newcomers wait.
+    /// Some voters have not reported yet, and the others support succession. New members wait.
     case unknown
     case unsupported
 }
 
 extension Limits {
-    /// Ledgers whose founders have gone, beyond which newcomers go on with the oldest.
+    /// The number of ledgers with departed founders above which new members take over the oldest of them.
     public static let spareLedgers = 64
 }

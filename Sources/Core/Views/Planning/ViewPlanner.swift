@@ -1,27 +1,27 @@
 public import ApusPrimitives
 
-/// Computes what the next view should be. Pure: the same view and observations give the same answer everywhere,
-/// whatever the order of the observations.
+/// Computes the next view. The planner is a pure function: the same view and observations give the same result on every
+/// node, in whatever order the observations are listed.
 ///
-/// - **Members**: who is gone or has left leaves, who is alive enters, a new generation replaces the old one; nothing
-///   changes on account of a suspect, or of a member that nobody has news of. That one drains is kept with it.
-/// - **Voters** (`VoterPlan`): all living members that do not drain, at most `Limits.voters`, but 3 of 4 and 5 of 6;
-///   present voters are kept first. One of three dies: the two that are left vote. One of two dies: the last one goes
-///   on by the rules for a tie, or waits.
-/// - **Mark of the tie-breaker**: kept as long as there are two voters and it is not lost; else the one at hand, if
-///   any.
-/// - **Exits**: members that leave, and are proven to be gone. Only noted: no view is made for their sake.
-/// - **Ledgers** (`LedgerPlan`): takeover when the primary is gone, drains, was restarted or has another store;
-///   otherwise changes of its backups, a learner only by a valid ask. Lost ledgers are given up, drained ones deleted,
-///   members without one get one.
-/// - **Key shards** (`ShardPlan`): each ledger whose founder serves it gets its share, by hand-over.
-/// - **Settings**: as they are, but for the changes that were asked for in this very view.
+/// - **Members.** Dead and left nodes are removed, living nodes are added, and a new generation replaces the old one.
+///   Suspects and members unknown to gossip stay unchanged. A member's draining flag is preserved.
+/// - **Voters** (`VoterPlan`). All living members that are not draining vote, up to `Limits.voters`, except that four
+///   members have three voters and six have five. Current voters are preferred. If one of three voters dies, the other
+///   two vote. If one of two dies, the survivor follows the tiebreak rules or waits.
+/// - **Tiebreak marker.** The marker is kept while there are two voters and it is not lost. Otherwise, a two-voter view
+///   gets the available marker, if any.
+/// - **Exits.** Removed members with a proven exit are recorded, but never cause a view by themselves.
+/// - **Ledgers** (`LedgerPlan`). A ledger fails over if its primary is gone, is draining, has restarted or has another
+///   store. Otherwise, only its backup replicas change, and a learner is added only on a valid promotion request. Lost
+///   and drained ledgers are removed, and members without a ledger get one.
+/// - **Key shards** (`ShardPlan`). Each ledger whose founder is its primary gets an equal share, through handovers.
+/// - **Settings.** Only changes that were requested in the current view are applied.
 ///
-/// All changes are batched into one view. It is a fixed point: with the same observations, without the asks, the plan
-/// after the planned view is nil; only a drain may take one more step. Where too few voters are left to decide
-/// anything, see `ForcedViews.swift`.
+/// All changes are batched into one view, which is a fixed point: planning again with the same observations, minus the
+/// promotion requests, returns nil. Only a drain may need one more view. If too few voters remain to decide a view, see
+/// `ForcedViews.swift`.
 public enum ViewPlanner {
-    /// Nil: nothing is to be changed.
+    /// Returns the next view, or nil if no change is needed.
     public static func next(after view: View, _ observed: Observations) -> View? {
         plan(after: view, observed, nil)
     }
@@ -62,8 +62,8 @@ public enum ViewPlanner {
         return observed.tieMarker
     }
 
-    /// Whose positions are worth asking for before a takeover: the replicas that could become primary, where there is a
-    /// choice. Their answers go to `Observations.positions`; the takeover need not wait for them.
+    /// Returns the replicas whose log positions should be queried before a failover: the candidates of every ledger
+    /// that has more than one. The results belong in `Observations.positions`, but a failover need not wait for them.
     public static func replicasToQuery(
         _ view: View, _ observed: Observations
     ) -> [(ledger: LedgerID, replica: StoreHolder)] {
@@ -81,9 +81,9 @@ public enum ViewPlanner {
     }
 }
 
-/// The nodes as the next view will find them.
+/// The members of the next view and their liveness, computed from the current view and the observations.
 struct PlannedMembers {
-    /// Of the next view, ascending by name.
+    /// The members of the next view, sorted by name.
     let members: [Member]
     private let nodes: [NodeName: ObservedNode]
     private let memberOf: [NodeName: Member]
@@ -95,7 +95,7 @@ struct PlannedMembers {
             if let other = nodes[node.id.name], other.id.generation >= node.id.generation { continue }
             nodes[node.id.name] = node
         }
-        // News of a generation that the view has replaced is no news.
+        // Ignores observations of a generation that the view has already replaced.
         for member in view.members {
             guard let node = nodes[member.id.name], node.id.generation < member.id.generation else { continue }
             nodes[member.id.name] = nil
@@ -119,7 +119,8 @@ struct PlannedMembers {
             }
         }
         let previous = Dictionary(view.members.map { ($0.id.name, $0) }, uniquingKeysWith: { first, _ in first })
-        // A node that only others have seen may have left since: it would be given a ledger that nobody serves.
+        // Requires a direct link. A node known only through gossip may have left, and would get a ledger without a
+        // primary.
         let joining = nodes.values.filter { $0.condition == .alive && $0.isLinked && previous[$0.id.name] == nil }
             .sorted { $0.id < $1.id }.prefix(max(0, Limits.members - members.count))
         members += joining.map { Member(id: $0.id, profile: $0.profile, isDraining: $0.isDraining) }
@@ -133,23 +134,24 @@ struct PlannedMembers {
 
     func member(_ name: NodeName) -> Member? { memberOf[name] }
 
-    /// In the view that is to be changed.
+    /// Returns the member with this name in the current view.
     func previousMember(_ name: NodeName) -> Member? { previousOf[name] }
 
     func isDraining(_ name: NodeName) -> Bool { memberOf[name]?.isDraining ?? false }
 
-    /// A member that gossip believes to be alive, in the generation that the next view lists.
+    /// Returns whether the next view lists the node, and gossip considers that generation alive.
     func isAlive(_ name: NodeName) -> Bool { memberOf[name] != nil && nodes[name]?.condition == .alive }
 
-    /// Alive, as the observer knows at first hand.
+    /// Returns whether the node is alive and responds directly to the observer.
     func isAliveAndLinked(_ name: NodeName) -> Bool { isAlive(name) && nodes[name]?.isLinked == true }
 
-    /// Alive, and with this very store.
+    /// Returns whether the replica's node is alive and still has the same store.
     func isAlive(_ replica: StoreHolder) -> Bool { isAlive(replica.name) && memberOf[replica.name]?.replica == replica }
 
-    /// The node lives without this store: what it held will not come back.
+    /// Returns whether the replica's node is alive with another store, which means that the replica's data is
+    /// permanently lost.
     func isLost(_ replica: StoreHolder) -> Bool { isAlive(replica.name) && memberOf[replica.name]?.replica != replica }
 
-    /// Not known to be of use any more; a suspect is still kept.
+    /// Returns whether the next view has no member with this replica's store. A suspect remains a member.
     func isAbsent(_ replica: StoreHolder) -> Bool { memberOf[replica.name]?.replica != replica }
 }

@@ -1,16 +1,18 @@
 import ApusPrimitives
 
-/// Chooses voters: all who may vote, at most `Limits.voters`; of four 3, of six 5.
+/// Chooses the voters: all eligible members up to `Limits.voters`, except that four members have three voters and six
+/// have five.
 ///
-/// With four voters a majority is three: no more may die than of three, one answer more is waited for, and halves may
-/// stand against each other. With six likewise. Two are different: with one voter of two its death alone would stop
-/// everything, and the other's would not; with two voters either may die, as long as something outside breaks the tie
-/// (`TieBreaker`, or proof: see `ViewAgreement`). So when one of three voters dies, the two that are left vote, and
-/// when one of those dies as well, the last one goes on by the rules of the tie, not by being the one that was chosen.
+/// Four voters need a majority of three. They tolerate no more failures than three voters, wait for one more response,
+/// and can split evenly. The same applies to six. Two members are different: with a single voter, that voter's failure
+/// would stop the cluster. With two voters, either can fail, provided that `TieBreaker` or an exit proof breaks the tie
+/// (see `ViewAgreement`). So if one of three voters dies, both survivors vote, and if another dies, the last one
+/// continues under the tiebreak rules.
 ///
-/// Present voters come first (of them the living before the suspects), then other living members, each by name; these only
-/// if they answer the observer, since a vote given to one that has just gone for good may never be taken back. Who drains
-/// votes only when everybody drains. A voter whose disk was wiped is kept under its new one.
+/// Current voters are chosen first, the living before the suspects, and then other living members, each group in name
+/// order. A new voter must respond directly to the observer, because a vote given to a node that has just left
+/// permanently may be impossible to revoke. Draining members vote only if all members are draining. A voter whose disk
+/// was wiped stays a voter under its new disk ID.
 enum VoterPlan {
     static func voters(after view: View, _ situation: PlannedMembers) -> [StoreHolder] {
         let present = Set(view.voters.map(\.name))
@@ -25,7 +27,7 @@ enum VoterPlan {
         return chosen.prefix(voterCount(among: chosen.count)).map(\.voter).sorted()
     }
 
-    /// How many of so many candidates vote.
+    /// Returns the number of voters for the given number of candidates.
     static func voterCount(among candidates: Int) -> Int {
         let count = min(Limits.voters, candidates)
         return count > 2 && count.isMultiple(of: 2) ? count - 1 : count

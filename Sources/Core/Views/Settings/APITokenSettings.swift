@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// What a token lets its holder do.
+/// The permissions that an API token grants.
 public struct TokenScopes: OptionSet, Hashable, Sendable {
     public let rawValue: UInt8
 
@@ -9,35 +9,36 @@ public struct TokenScopes: OptionSet, Hashable, Sendable {
     public static let submit = Self(rawValue: 1)
     public static let work = Self(rawValue: 2)
     public static let watch = Self(rawValue: 4)
-    /// Includes `watch`.
+    /// Read access, which implies `watch`.
     public static let read = Self(rawValue: 8)
-    /// Includes all others.
+    /// Full access, which implies all other scopes.
     public static let admin = Self(rawValue: 16)
     public static let all: Self = [.submit, .work, .watch, .read, .admin]
 
-    /// Each of them, as clients call it.
+    /// Each scope with its name in the API.
     public static let named: [(name: String, scope: Self)] = [
         ("submit", .submit), ("work", .work), ("watch", .watch), ("read", .read), ("admin", .admin),
     ]
 
     public var names: [String] { Self.named.filter { contains($0.scope) }.map(\.name) }
 
-    /// With those that they include.
+    /// These scopes together with the scopes that they imply.
     public var implied: Self { contains(.admin) ? .all : contains(.read) ? union(.watch) : self }
 }
 
-/// A token as the cluster keeps it: without its secret.
+/// The stored record of an API token, which excludes the secret.
 public struct APITokenSettings: Hashable, Sendable {
-    /// As that of a queue.
+    /// The token's name, which follows the rules for queue names.
     public let name: String
-    /// SHA-256 of the whole token. Its secret is random, so a slow hash would add nothing.
+    /// The SHA-256 hash of the whole token. The secret is random, so a slow hash would add no security.
     public var digest: [UInt8]
     public var scopes: TokenScopes
-    /// Patterns for the queues of its tasks: a name, or the beginning of one and `*`. None: all queues.
+    /// The queues that the token may access. Each pattern is a name, or a prefix followed by `*`. Empty means all
+    /// queues.
     public var queues: [String] = []
-    /// The same for their types.
+    /// The task types that the token may access, with the same pattern syntax as `queues`.
     public var types: [String] = []
-    /// Requests a second at each node: 1...`Limits.tokenRate`.
+    /// The rate limit in requests per second at each node: 1...`Limits.tokenRate`.
     public var rate: UInt32?
     public var createdAt: Timestamp
     public var expiresAt: Timestamp?
@@ -56,7 +57,8 @@ public struct APITokenSettings: Hashable, Sendable {
 
     public func hasExpired(at now: Timestamp) -> Bool { expiresAt.map { $0 <= now } ?? false }
 
-    /// Byte by byte: names that only look alike are different ones.
+    /// Returns whether `name` matches a pattern, or there are no patterns. Compares bytes, so canonically equivalent
+    /// Unicode names do not match.
     private static func matchesAnyPattern(_ name: String, _ patterns: [String]) -> Bool {
         patterns.isEmpty
             || patterns.contains { pattern in
@@ -69,7 +71,7 @@ public struct APITokenSettings: Hashable, Sendable {
         (1...Limits.nameBytes).contains(text.utf8.count) && !text.utf8.dropLast().contains(UInt8(ascii: "*"))
     }
 
-    /// About what it takes in every view.
+    /// The approximate size that the token adds to every view, in bytes.
     var cost: Int { (queues + types).reduce(64 + name.utf8.count) { $0 + 1 + $1.utf8.count } }
 
     func validate() throws(ViewError) {
@@ -81,19 +83,19 @@ public struct APITokenSettings: Hashable, Sendable {
         try require(!scopes.isEmpty && scopes.isSubset(of: .all), "scopes")
         try require(max(queues.count, types.count) <= Limits.tokenPatterns, "pattern count")
         try require((queues + types).allSatisfy(Self.isPattern), "pattern")
-        // Who may make tokens could make one without patterns.
+        // An admin token cannot be restricted by patterns, because it could create an unrestricted token.
         try require(!hasPatterns || !scopes.contains(.admin), "patterns")
         try require(rate.map { (1...Limits.tokenRate).contains($0) } ?? true, "rate")
     }
 }
 
 extension ClusterSettings {
-    /// Whether a view says anything of tokens, which only versions that know them can read.
+    /// Whether the view contains token settings, which only releases with token support can read.
     public var usesTokens: Bool { requiresTokens || !tokens.isEmpty }
 
     public func token(_ name: String) -> APITokenSettings? { tokens.first { $0.name == name } }
 
-    /// A token that has expired gives its name, or its room, to a new one.
+    /// Adds an API token. Expired tokens are removed if the new token needs their name or their capacity.
     mutating func add(_ token: APITokenSettings) throws(SettingsRejection) {
         tokens.removeAll { $0.name == token.name && $0.hasExpired(at: token.createdAt) }
         guard self.token(token.name) == nil else { throw .tokenExists }
@@ -117,9 +119,9 @@ extension ClusterSettings {
 
 extension Limits {
     public static let tokens = 500
-    /// What all of them take together: they are a part of every view.
+    /// The maximum size of all API tokens together. Every view contains them.
     public static let tokensBytes = 64 << 10
-    /// Patterns of one token for queues, and as many for types.
+    /// The maximum number of queue patterns, and of type patterns, in one token.
     public static let tokenPatterns = 32
     public static let tokenRate: UInt32 = 1_000_000
     public static let tokenDigestBytes = 32

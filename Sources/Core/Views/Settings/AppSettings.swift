@@ -1,14 +1,14 @@
 public import ApusPrimitives
 
-/// What the code of an app says of its types of tasks, its queues and its schedules, as of its last deploy.
+/// The task types, queues and schedules that an app declared in its latest deployment.
 ///
-/// Queues and schedules are set as if somebody had set them by hand. Here stands what the app has said, so that it can be changed or taken
-/// back by the next deploy, and what an operator has set since stays.
+/// Declared queues and schedules are applied like settings from an operator. This record stores the declaration, so
+/// that the next deployment can change or remove those settings while preserving an operator's later changes.
 public struct AppSettings: Hashable, Sendable {
-    /// What a task of a type has if its submission leaves it open.
+    /// The default options for tasks of one type, used where a submission omits them.
     public struct TaskType: Hashable, Sendable {
         public let name: String
-        /// JSON: an object with fields of a submission.
+        /// A JSON object with submission fields.
         public var defaults: [UInt8]
 
         public init(name: String, defaults: [UInt8]) {
@@ -29,7 +29,7 @@ public struct AppSettings: Hashable, Sendable {
 
     public struct Schedule: Hashable, Sendable {
         public let name: String
-        /// Of the schedule as the app has made or changed it last; 0: it never was the app's.
+        /// The schedule's version when the app last created or changed it. 0 if the app never owned the schedule.
         public var version: UInt64
 
         public init(name: String, version: UInt64) {
@@ -39,7 +39,7 @@ public struct AppSettings: Hashable, Sendable {
     }
 
     public let name: String
-    // Each ascending by name.
+    // Each of these arrays is sorted by name.
     public var types: [TaskType]
     public var queues: [Queue]
     public var schedules: [Schedule]
@@ -51,7 +51,7 @@ public struct AppSettings: Hashable, Sendable {
         self.schedules = schedules
     }
 
-    /// About how many bytes it takes.
+    /// The approximate encoded size, in bytes.
     var cost: Int {
         types.reduce(64) { $0 + $1.name.utf8.count + $1.defaults.count + 8 }
             + queues.reduce(0) { $0 + $1.name.utf8.count + 16 * $1.fields.count + 8 }
@@ -71,7 +71,7 @@ public struct AppSettings: Hashable, Sendable {
     }
 }
 
-/// All that an app says, as one change.
+/// An app's complete declaration, which is applied as one settings change.
 public struct AppDeclaration: Hashable, Sendable {
     public var name: String
     public var types: [AppSettings.TaskType]
@@ -92,7 +92,8 @@ public struct AppDeclaration: Hashable, Sendable {
 extension ClusterSettings {
     public func app(_ name: String) -> AppSettings? { apps.first { $0.name == name } }
 
-    /// JSON: what a task of the type has if its submission leaves it open. Of two apps that say something the first by name counts.
+    /// Returns the declared default options of a task type as JSON, or nil if there are none. If several apps declare
+    /// the type, the first app by name wins.
     public func defaults(ofType name: String) -> [UInt8]? {
         for app in apps {
             var (low, high) = (0, app.types.count)
@@ -105,14 +106,16 @@ extension ClusterSettings {
         return nil
     }
 
-    /// - Parameter view: the number of the view that is made.
+    /// Replaces an app's declaration, and applies its queues and schedules.
+    ///
+    /// - Parameter view: The number of the view that is being planned.
     mutating func set(_ declaration: AppDeclaration, in view: UInt64) throws(SettingsRejection) {
         let old = app(declaration.name) ?? AppSettings(name: declaration.name)
         try setQueues(from: old.queues, to: declaration.queues)
         var schedules: [AppSettings.Schedule] = []
         for schedule in declaration.schedules {
             let known = old.schedules.first { $0.name == schedule.name }?.version ?? 0
-            // Somebody else has made it, or changed it since.
+            // An operator or another app created or changed this schedule, so the declaration does not overwrite it.
             if let present = self.schedule(schedule.name), present.version != known {
                 schedules.append(AppSettings.Schedule(name: schedule.name, version: known))
                 continue
@@ -132,7 +135,7 @@ extension ClusterSettings {
         }
     }
 
-    /// With all that it has set, and nobody has changed since.
+    /// Removes an app with its schedules, and resets the queue settings that still have the app's values.
     mutating func removeApp(_ name: String) throws(SettingsRejection) {
         guard let app = app(name) else { return }
         try setQueues(from: app.queues, to: [])
@@ -141,11 +144,12 @@ extension ClusterSettings {
     }
 
     private mutating func removeSchedules(_ removed: [AppSettings.Schedule]) {
-        // Also one that was changed by hand: the code that it calls may be gone.
+        // Also removes a schedule that an operator changed, because the code that it runs may no longer exist.
         for schedule in removed where schedule.version > 0 { schedules.removeAll { $0.name == schedule.name } }
     }
 
-    /// A setting is the app's as long as it has the value that the app has said.
+    /// Applies the difference between two queue declarations. A setting belongs to the app only while it has the value
+    /// that the app declared.
     private mutating func setQueues(
         from old: [AppSettings.Queue], to new: [AppSettings.Queue]
     ) throws(SettingsRejection) {
@@ -181,7 +185,7 @@ extension QueueSettings {
 extension QueueField {
     public var isReset: Bool { self == reset }
 
-    /// The same setting, as it is without anybody's word.
+    /// The same setting with its default value.
     var reset: QueueField {
         switch self {
         case .isPaused: .isPaused(false)
@@ -199,10 +203,10 @@ extension QueueField {
 
 extension Limits {
     public static let apps = 100
-    /// What all of them take together: they are a part of every view.
+    /// The maximum size of all app declarations together. Every view contains them.
     public static let appsBytes = 128 << 10
-    /// Of one type of tasks.
+    /// The maximum size of the default options of one task type.
     public static let typeDefaultsBytes = 1024
-    /// Types, queues or schedules of one app.
+    /// The maximum number of task types, of queues and of schedules that one app can declare.
     public static let declaredParts = 1000
 }

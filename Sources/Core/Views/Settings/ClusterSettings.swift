@@ -1,29 +1,30 @@
 public import ApusPrimitives
 
-/// Settings that hold for the whole cluster. They change only by a view: see `SettingsChange`.
+/// The cluster-wide settings, which change only through a new view. See `SettingsChange`.
 public struct ClusterSettings: Hashable, Sendable {
-    /// How many nodes hold each task, the primary included: 1...5.
+    /// The number of nodes that store each task, including the primary: 1...5.
     public var copies: UInt8
-    /// Of queues that have any, ascending by name: at most `Limits.configuredQueues`.
+    /// The queues that have non-default settings, sorted by name. At most `Limits.configuredQueues`.
     public var queues: [QueueSettings]
-    /// Ascending by name: at most `Limits.subscriptions`.
+    /// The topic subscriptions, sorted by name. At most `Limits.subscriptions`.
     public var subscriptions: [Subscription]
-    /// Ascending by name: at most `Limits.schedules`, and `Limits.schedulesBytes` in all.
+    /// The schedules, sorted by name. At most `Limits.schedules`, with a total size of at most `Limits.schedulesBytes`.
     public var schedules: [ScheduleSettings]
-    /// Of task types that have any, ascending by name: at most `Limits.configuredTypes`.
+    /// The task types that have non-default settings, sorted by name. At most `Limits.configuredTypes`.
     public var types: [TypeSettings]
-    /// Ascending by name: at most `Limits.apps`, and `Limits.appsBytes` in all.
+    /// The app declarations, sorted by name. At most `Limits.apps`, with a total size of at most `Limits.appsBytes`.
     public var apps: [AppSettings]
-    /// Of clients, ascending by name: at most `Limits.tokens`, and `Limits.tokensBytes` in all.
+    /// The API tokens, sorted by name. At most `Limits.tokens`, with a total size of at most `Limits.tokensBytes`.
     public var tokens: [APITokenSettings] = []
-    /// Nodes that listen beyond their machine answer nobody without a token.
+    /// Whether nodes that are reachable from other machines reject requests without an API token.
     public var requiresTokens = false
-    /// The changes that led here, the newest last: at most `Limits.appliedChanges`. A node that asked for one sees by it what
-    /// became of it.
+    /// The most recent settings changes, newest last, at most `Limits.appliedChanges`. A node that requested a change
+    /// finds the result here.
     public var applied: [AppliedChange]
-    /// Only nodes with the cluster key are heard.
+    /// Whether nodes accept only peers that have the cluster key.
     public var requiresClusterKey = false
-    /// Which kinds of entries and messages may be written: all that a node of this vocabulary reads. It never falls.
+    /// The cluster's feature level, which determines the kinds of entries and messages that nodes may write. The level
+    /// never decreases.
     public var featureLevel: UInt64 = 0
 
     public init(
@@ -40,13 +41,13 @@ public struct ClusterSettings: Hashable, Sendable {
         self.applied = applied
     }
 
-    /// Of a queue, whether or not anything is set for it.
+    /// Returns a queue's settings, or the defaults if the queue has none.
     public func queue(_ name: String) -> QueueSettings {
         let index = queueInsertionIndex(of: name)
         return index < queues.count && queues[index].name == name ? queues[index] : QueueSettings(name: name)
     }
 
-    /// Where the queue stands, or would.
+    /// Returns the index at which the queue is in `queues`, or would be inserted.
     private func queueInsertionIndex(of name: String) -> Int {
         var (low, high) = (0, queues.count)
         while low < high {
@@ -70,26 +71,29 @@ public struct ClusterSettings: Hashable, Sendable {
     }
 }
 
-/// What is set for the tasks of one queue.
+/// The settings of one queue.
 public struct QueueSettings: Hashable, Sendable {
     public let name: String
-    /// Nothing of it starts; what runs goes on.
+    /// Whether the queue is paused. No new attempts start, but running attempts continue.
     public var isPaused = false
-    /// Open tasks in the whole cluster beyond which submissions are refused; nil: only the nodes' own bounds hold.
+    /// The cluster-wide number of unfinished tasks at which submissions are rejected. If nil, only the nodes' own
+    /// limits apply.
     public var maxLength: UInt32?
-    /// About how many bytes those may take, likewise.
+    /// The approximate cluster-wide size of unfinished tasks at which submissions are rejected. Nil means no queue
+    /// limit.
     public var maxBytes: UInt64?
-    /// For tasks that do not name their own; nil: as everywhere.
+    /// The retry count for tasks that do not specify one. Nil means the global default.
     public var maxRetries: UInt16?
-    /// Likewise. Its `maxRetries` is 0 and means nothing.
+    /// The backoff policy for tasks that do not specify one. Its `maxRetries` is unused and always 0.
     public var retry: RetryPolicy?
-    /// Milliseconds; likewise.
+    /// The timeout in milliseconds for tasks that do not specify one.
     public var timeout: UInt32?
-    /// Its share of the starts, as long as several queues have ready tasks of the same priority: 1...`Limits.queueWeight`.
+    /// The queue's relative share of task starts while several queues have ready tasks of the same priority:
+    /// 1...`Limits.queueWeight`.
     public var weight: UInt16 = 1
-    /// Starts in the whole cluster, in thousandths of one a second: 1...`Limits.queueRate`.
+    /// The cluster-wide rate limit, in thousandths of a task start per second: 1...`Limits.queueRate`.
     public var rate: UInt32?
-    /// Tasks that run at the same time in the whole cluster: from 1 on.
+    /// The cluster-wide limit on concurrently running tasks, at least 1.
     public var concurrency: UInt32?
 
     public init(name: String) { self.name = name }
@@ -111,15 +115,15 @@ public struct QueueSettings: Hashable, Sendable {
 }
 
 extension Limits {
-    /// Queues that have settings of their own.
+    /// The maximum number of queues with non-default settings.
     public static let configuredQueues = 1000
     public static let queueWeight: UInt16 = 1000
-    /// A million starts a second.
+    /// The highest rate limit in thousandths, which is one million task starts per second.
     public static let queueRate: UInt32 = 1_000_000_000
-    /// Bytes that the open tasks of a queue may be limited to.
+    /// The highest value of a queue's `maxBytes` setting.
     public static let queueBytes: UInt64 = 1 << 50
-    /// Changes of settings that a view tells of.
+    /// The number of recent settings changes that a view records.
     public static let appliedChanges = 256
-    /// Changes of settings that one view makes; others wait for the next.
+    /// The maximum number of settings changes that one view applies. Further changes wait for the next view.
     public static let changesPerView = 64
 }

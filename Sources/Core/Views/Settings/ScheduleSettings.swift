@@ -1,18 +1,19 @@
 public import ApusPrimitives
 
-/// A schedule: when tasks of a kind are submitted, and how.
+/// The definition of a schedule: the task to submit, and when to submit it.
 ///
-/// It is a part of the settings, so it changes by a view, and every node knows it. Each change makes a new **version**, the
-/// number of that view, which begins at `since`: nothing before fires, and what the version before has missed is forgotten
-/// with it. A change that changes nothing makes no version, so one that is asked for twice is made once.
+/// Schedules are cluster settings, so they change through views and every node knows them. Each change creates a new
+/// **version**, numbered after the view, which takes effect at `since`. Earlier times never fire, and the missed
+/// firings of the previous version are discarded. A change without effect creates no version, so repeating a request is
+/// harmless.
 public struct ScheduleSettings: Hashable, Sendable {
     public enum Timing: Hashable, Sendable {
         case cron(String, timeZone: String)
-        /// Milliseconds, counted from `since`.
+        /// A fixed interval in milliseconds, counted from `since`.
         case interval(UInt64)
     }
 
-    /// What the task does not name: its queue says so when it fires.
+    /// The options that the scheduled task omits, and that it takes from its queue's settings at each firing.
     public struct Inherited: OptionSet, Hashable, Sendable {
         public let rawValue: UInt8
         public init(rawValue: UInt8) { self.rawValue = rawValue }
@@ -25,21 +26,21 @@ public struct ScheduleSettings: Hashable, Sendable {
 
     public let name: String
     public var timing: Timing
-    /// Milliseconds by which each firing is delayed at most.
+    /// The maximum random delay of each firing, in milliseconds.
     public var jitter: UInt32
     public var overlap: OverlapPolicy
     public var catchUp: CatchUpPolicy
     public var isPaused: Bool
     public var inherited: Inherited
-    /// The task, as it goes between nodes: at most `Limits.scheduledTaskBytes`.
+    /// The task in wire encoding, at most `Limits.scheduledTaskBytes`.
     public var task: [UInt8]
-    /// The number of the view that made it, or changed it last.
+    /// The number of the view that created or last changed the schedule.
     public var version: UInt64
-    /// Since when it is so, by the clock of the node that was asked for it.
+    /// The time at which this version took effect, by the clock of the node that received the request.
     public var since: Timestamp
     public var createdAt: Timestamp
 
-    /// As it is asked for: the view decides about its version.
+    /// Creates a schedule for a change request. The view that applies the change assigns the version.
     public init(
         name: String, timing: Timing, jitter: UInt32 = 0, overlap: OverlapPolicy = .skip,
         catchUp: CatchUpPolicy = .none, isPaused: Bool = false, inherited: Inherited = [], task: [UInt8],
@@ -58,7 +59,7 @@ public struct ScheduleSettings: Hashable, Sendable {
         createdAt = since
     }
 
-    /// About how many bytes it takes.
+    /// The approximate encoded size, in bytes.
     public var cost: Int {
         let timing =
             switch timing {
@@ -84,7 +85,8 @@ public struct ScheduleSettings: Hashable, Sendable {
         try require(jitter <= Limits.scheduleJitter, "jitter")
         try require(inherited.isSubset(of: .all), "inheritance")
         try require((1...Limits.scheduledTaskBytes).contains(task.count), "task")
-        // What is written is what was decided.
+        // The encoder clamps times to this range, so another value would make the stored view differ from the decided
+        // view.
         for time in [since, createdAt] {
             try require((0...Limits.lastMillisecond).contains(time.milliseconds), "time")
         }
@@ -97,7 +99,7 @@ extension ClusterSettings {
         return position.isKnown ? schedules[position.index] : nil
     }
 
-    /// Where the schedule stands, or would.
+    /// Returns the index at which the schedule is or would be inserted, and whether the schedule exists.
     private func schedulePosition(of name: String) -> (index: Int, isKnown: Bool) {
         var (low, high) = (0, schedules.count)
         while low < high {
@@ -107,7 +109,9 @@ extension ClusterSettings {
         return (low, low < schedules.count && schedules[low].name == name)
     }
 
-    /// - Parameter view: the number of the view that is made.
+    /// Creates or replaces a schedule. An unchanged schedule keeps its version.
+    ///
+    /// - Parameter view: The number of the view that is being planned.
     mutating func set(_ schedule: ScheduleSettings, in view: UInt64) throws(SettingsRejection) {
         let position = schedulePosition(of: schedule.name)
         var schedule = schedule

@@ -1,34 +1,34 @@
 public import ApusPrimitives
 
-/// One thing to be changed in the settings. It names only what is to change, so operations that come at the same time from
-/// several nodes add up, unless they are about the very same thing.
+/// One change to the cluster settings. An operation names only the values that it changes, so concurrent operations
+/// from several nodes combine unless they change the same value.
 public enum SettingsOperation: Hashable, Sendable {
-    /// What is set for a queue.
+    /// Changes settings of the named queue.
     case queue(String, [QueueField])
-    /// A new subscription, or another one under this name.
+    /// Creates a subscription, or replaces the subscription with the same name.
     case subscribe(Subscription)
-    /// By name; one that is not there is no error.
+    /// Deletes the named subscription, if it exists.
     case unsubscribe(String)
-    /// A schedule as it is to be from now on: a new one, or instead of the one of this name.
+    /// Creates a schedule, or replaces the schedule with the same name.
     case schedule(ScheduleSettings)
     case deleteSchedule(String)
-    /// What is set for a type of tasks.
+    /// Changes settings of the named task type.
     case type(String, [TypeField])
-    /// What an app says from now on, instead of what it has said before.
+    /// Replaces an app's previous declaration.
     case app(AppDeclaration)
-    /// By name; one that is not there is no error.
+    /// Deletes the named app, if it exists.
     case deleteApp(String)
     case addToken(APITokenSettings)
-    /// By name; one that is not there is no error.
+    /// Revokes the named API token, if it exists.
     case revokeToken(String)
     case requireTokens(Bool)
-    /// Whether only nodes with the cluster key are heard.
+    /// Sets whether nodes accept only peers that have the cluster key.
     case requireClusterKey(Bool)
-    /// The vocabulary is at least this from now on.
+    /// Raises the cluster's feature level to at least this value.
     case featureLevel(UInt64)
 }
 
-/// A setting of a queue, and its new value; nil: as without the setting.
+/// A queue setting and its new value. Nil restores the default.
 public enum QueueField: Hashable, Sendable {
     case isPaused(Bool)
     case maxLength(UInt32?)
@@ -41,35 +41,36 @@ public enum QueueField: Hashable, Sendable {
     case concurrency(UInt32?)
 }
 
-/// Why an operation was not carried out.
+/// The reason why a settings operation was rejected.
 public enum SettingsRejection: UInt8, Error, Hashable, Sendable, CaseIterable {
-    /// As many queues as may have settings have some.
+    /// The maximum number of queues already have settings.
     case tooManyQueues = 1
-    /// It would break what holds of the settings: a peer's word, or a version that knows other bounds.
+    /// The resulting settings would be invalid. The request came from a faulty peer, or from a release with other
+    /// limits.
     case invalid = 2
-    /// There are as many subscriptions as may be, or they take as many bytes.
+    /// The subscriptions would exceed their count or size limit.
     case tooManySubscriptions = 8
     case tooManySchedules = 10
-    /// Together the schedules would take more bytes than they may.
+    /// The schedules would exceed their total size limit.
     case schedulesTooLarge = 11
     case unknownSchedule = 12
-    /// As many types of tasks as may have settings have some, or these take as many bytes.
+    /// The task type settings would exceed their count or size limit.
     case tooManyTypes = 13
-    /// There are as many apps as may be, or they take as many bytes.
+    /// The app declarations would exceed their count or size limit.
     case tooManyApps = 14
-    /// There are as many tokens as may be, or they take as many bytes.
+    /// The API tokens would exceed their count or size limit.
     case tooManyTokens = 15
-    /// A token of this name holds.
+    /// An unexpired API token with this name exists.
     case tokenExists = 16
 }
 
-/// A node's request to carry out an operation in the next view.
+/// A node's request to apply a settings operation in the next view.
 ///
-/// It is void in any view but the one it names, so it is applied once however often it is repeated: only the view after
-/// that one can contain it. The node that asks repeats it until it has installed a later view, and asks again in the name of
-/// that one if it does not tell of the change.
+/// The request is valid only in the view that it names. Only the following view can therefore apply it, at most once
+/// however often it is repeated. The requesting node repeats the request until it installs a later view. If that view
+/// does not record the change, the node sends a new request that names that view.
 public struct SettingsChange: Hashable, Sendable {
-    /// Drawn at random by the node that asks.
+    /// A random ID, chosen by the requesting node.
     public var id: UInt64
     public var view: UInt64
     public var operation: SettingsOperation
@@ -81,10 +82,10 @@ public struct SettingsChange: Hashable, Sendable {
     }
 }
 
-/// What became of a change.
+/// The result of a settings change.
 public struct AppliedChange: Hashable, Sendable {
     public var id: UInt64
-    /// Nil: it was carried out.
+    /// The reason why the change was rejected. Nil if the change was applied.
     public var rejection: SettingsRejection?
 
     public init(id: UInt64, rejection: SettingsRejection? = nil) {
@@ -94,9 +95,9 @@ public struct AppliedChange: Hashable, Sendable {
 }
 
 extension ClusterSettings {
-    /// What one operation leads to.
+    /// Returns the settings that result from one operation.
     ///
-    /// - Parameter view: the number of the view that is made.
+    /// - Parameter view: The number of the view that is being planned.
     public func applying(
         _ operation: SettingsOperation, in view: UInt64
     ) throws(SettingsRejection) -> ClusterSettings {
@@ -131,7 +132,8 @@ extension ClusterSettings {
         return next
     }
 
-    /// What the changes lead to, in the order of their ids: it does not matter how the proposer came to know them.
+    /// Returns the settings that result from applying `changes` in ID order, so the result does not depend on the order
+    /// in which the proposer received them.
     func applying(_ changes: [SettingsChange], in view: UInt64) -> ClusterSettings {
         var next = self
         var last: UInt64?

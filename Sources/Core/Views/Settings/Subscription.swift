@@ -1,11 +1,12 @@
 public import ApusPrimitives
 
-/// Who is to get the messages of some topics: a task for each of them.
+/// A subscription to topics, which creates one task for each matching message.
 public struct Subscription: Hashable, Sendable {
-    /// As that of a queue.
+    /// The subscription's name, which follows the rules for queue names.
     public let name: String
     public var pattern: TopicPattern
-    /// What is to run: a JSON object as for a submission, without a payload, which is the message's. To views it is bytes.
+    /// The task template: a JSON submission without a payload, since the message provides the payload. Views treat the
+    /// template as opaque bytes.
     public var task: [UInt8]
 
     public init(name: String, pattern: TopicPattern, task: [UInt8]) {
@@ -14,7 +15,7 @@ public struct Subscription: Hashable, Sendable {
         self.task = task
     }
 
-    /// About what it takes in every view.
+    /// The approximate size that the subscription adds to every view, in bytes.
     var cost: Int { 16 + name.utf8.count + pattern.text.utf8.count + task.count }
 
     func validate() throws(ViewError) {
@@ -26,7 +27,7 @@ public struct Subscription: Hashable, Sendable {
 }
 
 extension ClusterSettings {
-    /// Those whose pattern is for this topic, ascending by name.
+    /// Returns the subscriptions whose pattern matches `topic`, sorted by name.
     public func subscribers(of topic: String) -> [Subscription] {
         subscriptions.filter { $0.pattern.matches(topic) }
     }
@@ -43,8 +44,8 @@ extension ClusterSettings {
 
 extension Limits {
     public static let subscriptions = 500
-    /// What all of them take together: they are a part of every view.
+    /// The maximum size of all subscriptions together. Every view contains them.
     public static let subscriptionBytes = 128 << 10
-    /// The task of one.
+    /// The maximum size of a subscription's task template.
     public static let subscribedTaskBytes = 4096
 }

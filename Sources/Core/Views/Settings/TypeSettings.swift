@@ -1,12 +1,12 @@
 public import ApusPrimitives
 
-/// What is set for the tasks of one type.
+/// The settings of one task type.
 public struct TypeSettings: Hashable, Sendable {
-    /// When a circuit breaker opens, and for how long.
+    /// The failure threshold and the cooldown of a circuit breaker.
     public struct Breaker: Hashable, Sendable {
-        /// Attempts in a row: 1...`Limits.breakerFailures`.
+        /// The number of consecutive failed attempts that open the breaker: 1...`Limits.breakerFailures`.
         public var failures: UInt32
-        /// Milliseconds: 1...`Limits.breakerRest`.
+        /// How long the breaker stays open, in milliseconds: 1...`Limits.breakerCooldown`.
         public var cooldown: UInt32
 
         public init(failures: UInt32, cooldown: UInt32) {
@@ -16,15 +16,15 @@ public struct TypeSettings: Hashable, Sendable {
     }
 
     public let name: String
-    /// Nodes post its tasks to this URL.
+    /// The URL to which nodes POST tasks of this type.
     public var endpoint: String?
-    /// Of the tasks that one node owns, so many run at the same time: from 1 on.
+    /// The limit on concurrently running tasks of this type per owner, at least 1.
     public var concurrency: UInt32?
     public var breaker: Breaker?
 
     public init(name: String) { self.name = name }
 
-    /// About what it takes in every view.
+    /// The approximate size that these settings add to every view, in bytes.
     var cost: Int { 24 + name.utf8.count + (endpoint?.utf8.count ?? 0) }
 
     func validate() throws(ViewError) {
@@ -40,7 +40,7 @@ public struct TypeSettings: Hashable, Sendable {
     }
 }
 
-/// A setting of a type of tasks, and its new value; nil: as without the setting.
+/// A task type setting and its new value. Nil restores the default.
 public enum TypeField: Hashable, Sendable {
     case endpoint(String?)
     case concurrency(UInt32?)
@@ -58,7 +58,7 @@ extension TypeSettings {
 }
 
 extension ClusterSettings {
-    /// Of a type, whether or not anything is set for it.
+    /// Returns a task type's settings, or the defaults if the type has none.
     public func type(_ name: String) -> TypeSettings { types.first { $0.name == name } ?? TypeSettings(name: name) }
 
     mutating func set(_ type: TypeSettings) throws(SettingsRejection) {
@@ -81,11 +81,11 @@ extension ClusterSettings {
 }
 
 extension Limits {
-    /// Types of tasks that have settings.
+    /// The maximum number of task types with non-default settings.
     public static let configuredTypes = 500
-    /// What all of these take together: they are a part of every view.
+    /// The maximum size of all task type settings together. Every view contains them.
     public static let typeSettingsBytes = 128 << 10
     public static let breakerFailures: UInt32 = 1_000_000
-    /// A day, in milliseconds.
+    /// The longest circuit breaker cooldown, in milliseconds (one day).
     public static let breakerCooldown: UInt32 = 86_400_000
 }

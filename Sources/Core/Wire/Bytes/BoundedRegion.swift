@@ -1,24 +1,25 @@
-/// A part of some bytes that a bound holds for, as a reader has met it. So tests can fill each bound of each format, whoever declares it.
+/// A size-limited region that a `ByteReader` found in its input. Tests use these regions to fill every limit of every
+/// format, wherever the limit is declared.
 package struct BoundedRegion: Sendable {
     package enum Kind: Sendable {
         case text
-        /// The last element begins there.
+        /// A list whose last element starts at the offset `last`.
         case list(last: Int)
         case number
-        /// Of a numbered field, in which others may be.
+        /// The length of a numbered field, which may contain other regions.
         case length
     }
 
     package var kind: Kind
     package var field: String
     package var limit: UInt64
-    /// The number itself, or how many bytes or elements follow.
+    /// The byte range of the number itself, or of the length or count prefix.
     package var head: Range<Int>
     package var body: Range<Int>
 }
 
 extension ByteReader {
-    /// Nothing in other than debug builds.
+    /// Records a size-limited region for tests. Does nothing in release builds.
     @inline(__always)
     mutating func recordBoundedRegion(
         _ kind: BoundedRegion.Kind, _ field: String, _ limit: some BinaryInteger, from start: Int, _ body: Range<Int>

@@ -1,16 +1,16 @@
 public import ApusPrimitives
 
-/// Why bytes from a peer, or from a disk, are refused.
+/// The reason why bytes from a peer or a disk cannot be decoded.
 public enum WireError: Error, Equatable, Sendable {
-    /// The bytes end inside a value.
+    /// The input ends in the middle of a value.
     case truncated
-    /// A value is none of those that its field may have.
+    /// The named field has an invalid value.
     case invalid(String)
-    /// A count or a length is over its limit.
+    /// A count or length in the named field exceeds its limit.
     case tooLarge(String)
     /// Bytes remain after the last field.
     case trailingBytes(Int)
-    /// A later version has added a field of that number, without which the value may not be used.
+    /// The value has a required field with this number, which a later release added and this release cannot read.
     case unknownField(UInt64)
 }
 
@@ -26,18 +26,18 @@ extension WireError: CustomStringConvertible {
     }
 }
 
-/// Reads what `ByteWriter` wrote. Input is untrusted: every read is checked and throws; nothing traps, and nothing is
-/// allocated that the input does not pay for with bytes of its own.
+/// Decodes the output of a `ByteWriter`. The input is untrusted, so every read is checked. Invalid input throws, and
+/// never causes a trap or an allocation out of proportion to the input size.
 public struct ByteReader: Sendable {
     private let bytes: ArraySlice<UInt8>
     var position: Int
     /// The instant to which ages are rebased.
     public let now: Instant
-    /// The version that wrote the bytes. What is sent has the current one: see `Format`.
+    /// The format version of the input. Network messages always have the current version; see `Format`.
     let format: UInt16
 
     #if DEBUG
-    /// What of the input has a bound, for tests; nil: it is not noted.
+    /// The size-limited regions read so far, for tests. Nil disables recording.
     package var boundedRegions: [BoundedRegion]?
     #endif
 
@@ -81,7 +81,7 @@ public struct ByteReader: Sendable {
         }
     }
 
-    /// LEB128, at most 10 bytes, shortest form only.
+    /// Reads a LEB128 integer of at most 10 bytes. Only the shortest encoding is valid.
     public mutating func readVarint() throws(WireError) -> UInt64 {
         var value: UInt64 = 0
         var shift: UInt64 = 0
@@ -98,12 +98,13 @@ public struct ByteReader: Sendable {
         }
     }
 
-    /// A length or a count of at most `limit`, each unit of which takes at least one byte of the rest.
+    /// Reads a length or count of at most `limit`. Each counted item takes at least one byte, so the value must not
+    /// exceed the remaining input.
     public mutating func readCount(upTo limit: Int, _ field: String) throws(WireError) -> Int {
         let value = try readVarint()
         guard value <= UInt64(limit) else { throw .tooLarge(field) }
         guard value <= UInt64(remaining) else { throw .truncated }
-        return Int(value)  // Holds: it is at most `remaining`.
+        return Int(value)  // Holds: `value` is at most `remaining`.
     }
 
     public mutating func readByteString(upTo limit: Int, _ field: String) throws(WireError) -> [UInt8] {
@@ -114,7 +115,7 @@ public struct ByteReader: Sendable {
         return Array(bytes[position..<position + length])
     }
 
-    /// UTF-8; invalid sequences are refused.
+    /// Reads a length-prefixed string, and rejects invalid UTF-8.
     public mutating func readString(upTo limit: Int, _ field: String) throws(WireError) -> String {
         let start = position
         let length = try readCount(upTo: limit, field)
@@ -148,7 +149,7 @@ public struct ByteReader: Sendable {
         return elements
     }
 
-    /// An age, rebased: the instant on this process's clock that lies as far back as the sender said.
+    /// Reads an age, and converts it to an instant on this process's clock.
     public mutating func readInstant() throws(WireError) -> Instant { now - .nanoseconds(try readInt64()) }
 
     public mutating func readDuration() throws(WireError) -> Duration { .nanoseconds(try readInt64()) }

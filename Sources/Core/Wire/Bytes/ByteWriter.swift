@@ -1,6 +1,7 @@
 public import ApusPrimitives
 
-/// Appends values in network byte order: fixed-width integers, LEB128 for counts and lengths, length-prefixed bytes.
+/// Encodes values into a byte buffer: fixed-width integers in network byte order, counts and lengths as LEB128, and
+/// byte strings with a length prefix.
 public struct ByteWriter: Sendable {
     public private(set) var bytes: [UInt8] = []
     /// The instant relative to which ages are written.
@@ -36,12 +37,12 @@ public struct ByteWriter: Sendable {
         bytes.append(contentsOf: value)
     }
 
-    /// What was written before, as it is.
+    /// Appends bytes that are already encoded.
     mutating func writeRaw(_ value: [UInt8]) { bytes += value }
 
     public mutating func writeString(_ value: String) { writeByteString(value.utf8) }
 
-    /// A text for people: what is beyond `limit` bytes of UTF-8 is cut off, between two characters.
+    /// Writes human-readable text, truncated at a character boundary to at most `limit` bytes of UTF-8.
     mutating func writeTruncatedString(_ value: String, upTo limit: Int) {
         var kept = value
         while kept.utf8.count > limit { kept.removeLast() }
@@ -60,12 +61,13 @@ public struct ByteWriter: Sendable {
         for value in values { write(&self, value) }
     }
 
-    /// As an age: clocks of different processes are not comparable.
+    /// Writes an instant as an age, because the clocks of different processes are not comparable.
     public mutating func writeInstant(_ value: Instant) { writeInt64((now - value).nanoseconds) }
 
     public mutating func writeDuration(_ value: Duration) { writeInt64(value.nanoseconds) }
 
-    /// Writes how many bytes follow the one at `place`, which was kept for that. More than 127 need more room, and are moved.
+    /// Replaces the placeholder byte at `offset` with the number of bytes that follow it. A length above 127 needs more
+    /// bytes, and shifts the content.
     mutating func patchLengthPrefix(at offset: Int) {
         var rest = bytes.count - offset - 1
         guard rest >= 0x80 else { return bytes[offset] = UInt8(rest) }
@@ -77,7 +79,7 @@ public struct ByteWriter: Sendable {
         bytes.replaceSubrange(offset...offset, with: length + [UInt8(rest)])
     }
 
-    /// Overwrites four bytes that were written before, such as a length that is known only now.
+    /// Overwrites four bytes at `offset`, for example with a length that was unknown when they were written.
     public mutating func patch(uint32 value: UInt32, at offset: Int) {
         withUnsafeBytes(of: value.bigEndian) { source in
             for (index, byte) in source.enumerated() { bytes[offset + index] = byte }

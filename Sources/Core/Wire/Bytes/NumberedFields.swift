@@ -1,20 +1,23 @@
 import ApusPrimitives
 
-// Numbered fields: how values grow without a new format.
+// Numbered fields let an encoded value gain fields without a new format version.
 //
-// A value begins with what it always has. Its other fields follow in ascending order of their numbers, each with its
-// length; a zero ends them. What is missing reads as the default that stands beside the reader: it is part of the format,
-// and stays though the default for new tasks may change. A number is never given to another field.
+// A value starts with its fixed fields. The numbered fields follow in ascending order, each with its length, and a zero
+// byte ends them. A missing field decodes as the default that the decoder specifies. That default is part of the
+// format, and stays the same even if the default for new tasks changes. Field numbers are never reused.
 //
-//     varint: number x 2, + 1 if the field is essential · varint: length · bytes
+//     varint: number * 2, + 1 if the field is essential · varint: length · bytes
 //
-// What a reader does with a field that it does not know:
-// - It refuses the value if the field is essential: who does not know it would do something wrong.
-// - It keeps those of a `TaskSpec`, and writes them again: a task may pass through nodes of an earlier version.
-// - It skips any other.
+// A decoder handles an unknown field as follows:
+// - If the field is essential, decoding fails, because ignoring the field would cause incorrect behavior.
+// - A field of a `TaskSpec` is preserved and encoded again, because a task may pass through nodes of an earlier
+//   release.
+// - Any other field is skipped.
 
 extension ByteWriter {
-    /// - Parameter number: 1 or more, greater than that of the field before.
+    /// Writes a numbered, length-prefixed field.
+    ///
+    /// - Parameter number: The field number, which must be at least 1 and greater than the previous field's number.
     mutating func writeField(_ number: UInt64, isEssential: Bool = false, _ write: (inout ByteWriter) -> Void) {
         writeVarint(number << 1 | (isEssential ? 1 : 0))
         let offset = bytes.count
@@ -23,12 +26,12 @@ extension ByteWriter {
         patchLengthPrefix(at: offset)
     }
 
-    /// Leaves the field out if there is no value.
+    /// Writes a numbered field, or omits the field if `value` is nil.
     mutating func writeField<Value>(_ number: UInt64, _ value: Value?, _ write: (inout ByteWriter, Value) -> Void) {
         if let value { writeField(number) { write(&$0, value) } }
     }
 
-    /// Leaves the field out if it has its default, which never changes.
+    /// Writes a numbered field, or omits the field if `value` equals the default. The default must never change.
     mutating func writeField<Value: Equatable>(
         _ number: UInt64, _ value: Value, unless defaultValue: Value, _ write: (inout ByteWriter, Value) -> Void
     ) {
@@ -39,16 +42,16 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// Reads the fields of a value up to their end, or to that of the input if it is the last value there.
+    /// Reads a value's numbered fields up to their terminator, or up to the end of the input if `isLast` is true.
     ///
-    /// - Parameter read: reads the field of that number; false if it does not know it.
-    /// - Returns: the unknown ones as they were written, if they are to be kept.
+    /// - Parameter read: Reads the field with the given number, or returns false if the number is unknown.
+    /// - Returns: The encoded unknown fields if `keeping` is true, or an empty array otherwise.
     @discardableResult
     mutating func readFields(
         isLast: Bool = false, keeping: Bool = false,
         _ read: (inout ByteReader, UInt64) throws(WireError) -> Bool
     ) throws(WireError) -> [UInt8] {
-        // Before there were numbers there was nothing here.
+        // Format 1 has no numbered fields.
         guard format > Format.first else { return [] }
         var kept: [UInt8] = []
         var last: UInt64 = 0
@@ -66,7 +69,7 @@ extension ByteReader {
             let end = position + length
             recordBoundedRegion(.length, "field", Limits.fieldBytes, from: head, position..<end)
             if try read(&self, last) {
-                // A value may have grown at its end, by fields of its own.
+                // A later release may have appended nested fields to the field's value.
                 guard position <= end else { throw .invalid("length of a field") }
                 if position < end { try skipFields(upTo: end) }
                 continue
@@ -81,10 +84,10 @@ extension ByteReader {
         return kept
     }
 
-    /// Of a value that has no fields in this version.
+    /// Skips the numbered fields of a value for which this release defines none.
     mutating func skipFields() throws(WireError) { try readFields { _, _ in false } }
 
-    /// The fields after the last value of a message or of a record, and its end.
+    /// Skips the numbered fields at the end of a message or record, and throws if any other input remains.
     public mutating func finish() throws(WireError) {
         if format > Format.first { try readFields(isLast: true) { _, _ in false } }
         guard remaining == 0 else { throw .trailingBytes(remaining) }
@@ -98,8 +101,9 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// One field: a payload, or a workflow's plan with those of its callbacks.
+    /// The maximum size of one numbered field, which may hold a payload, or a workflow's plan with the payloads of its
+    /// callbacks.
     static let fieldBytes = frameBytes
-    /// Fields of a task that this version does not know.
+    /// The maximum size of the unknown fields that are preserved for one task.
     static let keptFieldBytes = 64 << 10
 }

@@ -39,7 +39,7 @@ extension ByteWriter {
         writeVarint(UInt64(value.attempt))
     }
 
-    /// 16 bytes.
+    /// Writes a load digest in exactly 16 bytes.
     public mutating func writeLoadDigest(_ value: LoadDigest) {
         writeUInt32(value.ready)
         writeUInt32(value.unfinished)
@@ -62,12 +62,13 @@ extension ByteReader {
         NodeID(name: try readNodeName(), generation: Generation(try readUInt64()))
     }
 
-    /// Of a process that is, or was, a member; those of workers have any number.
+    /// Reads the ID of a current or former member, and validates its generation. A worker's ID can have any generation,
+    /// and needs `readNodeID`.
     public mutating func readMemberID() throws(WireError) -> NodeID {
         NodeID(name: try readNodeName(), generation: try readGeneration())
     }
 
-    /// There is always a later one.
+    /// Reads a generation of at most `Generation.last`, so that a higher generation always exists.
     public mutating func readGeneration() throws(WireError) -> Generation {
         let generation = Generation(try readUInt64())
         guard generation <= .last else { throw .invalid("generation") }
@@ -99,7 +100,7 @@ extension ByteReader {
         FencingToken(run: try readVarint32("token"), term: Term(try readVarint()), attempt: try readVarint32("token"))
     }
 
-    /// A varint that has to fit 32 bits.
+    /// Reads a varint that must fit in 32 bits.
     public mutating func readVarint32(_ field: String) throws(WireError) -> UInt32 {
         guard let value = UInt32(exactly: try readVarint()) else { throw .invalid(field) }
         return value

@@ -1,8 +1,8 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// What a node writes down about its ledgers. Instants go as ages at the time of writing: the reader gives the
-// reader the instant that corresponds to the wall clock of the group they were written in.
+// Encodes the journal records of a node's ledgers. Instants are stored as ages at the time of writing. To decode them,
+// the caller gives the `ByteReader` the instant that corresponds to the wall-clock time of the record's journal group.
 
 extension ByteWriter {
     public mutating func writeJournalRecord(_ value: JournalRecord) {
@@ -82,7 +82,7 @@ extension ByteReader {
         }
     }
 
-    /// Which ledger a record is about that cannot be read to its end.
+    /// Reads only the ledger ID of a record, to identify the ledger of a record that cannot be fully decoded.
     public mutating func readJournalRecordLedgerID() throws(WireError) -> LedgerID {
         switch try readUInt8() {
         case 1...7, 9: try readLedgerID()

@@ -1,10 +1,10 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// Keys: what they stand for, and how they move from one home to another.
+// Encodes key bindings, submissions with keys, and the handover of keys between home nodes.
 
 extension ByteWriter {
-    /// Of what there is no room for.
+    /// The cause code in a `full` reply which indicates that the idempotency key capacity is exhausted.
     fileprivate static let keysFullCause: UInt64 = 1
 
     public mutating func writeBodyDigest(_ value: BodyDigest) {
@@ -51,7 +51,8 @@ extension ByteWriter {
         case .full(let seconds):
             writeUInt8(4)
             writeVarint(UInt64(seconds))
-        // The cause is in the upper half of the seconds: earlier nodes take that for a long time, and tell their longest.
+        // Encodes the cause in the upper 16 bits of the delay. Earlier releases read this as a very long delay, and
+        // report their maximum.
         case .keysFull(let seconds):
             writeUInt8(4)
             writeVarint(Self.keysFullCause << 16 | UInt64(min(seconds, 0xFFFF)))
@@ -77,7 +78,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// An idempotency or ordering key.
+    /// Reads a non-empty idempotency or ordering key.
     mutating func readKey(_ field: String) throws(WireError) -> String {
         let key = try readString(upTo: Limits.keyBytes, field)
         guard !key.isEmpty else { throw .invalid(field) }

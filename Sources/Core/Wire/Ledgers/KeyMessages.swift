@@ -1,13 +1,13 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// Tasks with keys, for the home of these keys to decide about: all or none.
+/// A request that the home node of some keys accept tasks with those keys. The home decides all of the tasks or none.
 public struct KeyedRequest: Hashable, Sendable {
-    /// The ledger that the keys' shards belong to, as the asker's view says.
+    /// The ledger that holds the keys' shards, according to the sender's view.
     public var home: LedgerID
-    /// For those that are accepted.
+    /// The ID that each task gets if it is accepted.
     public var ids: [TaskID]
-    /// Whether it was sent to this ledger before, under this id, and not answered.
+    /// For each task, whether it was sent to this ledger before with the same ID and got no response.
     public var isResend: [Bool]
     public var specs: [TaskSpec]
 
@@ -19,18 +19,18 @@ public struct KeyedRequest: Hashable, Sendable {
     }
 }
 
-/// What a home answers.
+/// A home node's response to a `KeyedRequest`.
 public enum KeyedReply: Hashable, Sendable {
-    /// Committed, in the order of the tasks.
+    /// The decisions are committed, and are listed in the order of the tasks.
     case decided([KeyedDecision], holders: [NodeName])
     case notHome
     case moving
-    /// Seconds after which there may be room.
+    /// The home has no capacity for the tasks, and may have some after `retryAfter` seconds.
     case full(retryAfter: UInt32)
-    /// The idempotency keys that it remembers take all the room that they may. Seconds after which some may go.
+    /// The home's idempotency keys have reached their size limit, and some may expire after `retryAfter` seconds.
     case keysFull(retryAfter: UInt32)
-    /// No room on its disk: in its data folder.
+    /// The disk that holds the home's data directory is full.
     case diskFull(directory: String)
-    /// It may not accept anything now.
+    /// The home is currently not allowed to accept tasks.
     case unavailable
 }

@@ -1,7 +1,8 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// What owners, replicas and executors say to each other. Instants go as ages, so that clocks need not agree.
+// Encodes the messages between owners, replicas and executors. Instants are sent as ages, so the nodes' clocks need not
+// agree.
 
 extension ByteWriter {
     public mutating func writeAppendRequest(_ value: AppendRequest) {
@@ -127,7 +128,7 @@ extension ByteReader {
         }
     }
 
-    /// The last value of its message.
+    /// Reads an offer request, which must be the last value of its message.
     public mutating func readOfferRequest() throws(WireError) -> OfferRequest {
         var request = OfferRequest(ledger: try readLedgerID(), tail: try readLedgerEntries())
         try readFields(isLast: true) { reader, number throws(WireError) in
@@ -195,6 +196,6 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// Tasks that one node may ask another for at once.
+    /// The maximum number of tasks that one steal can request.
     public static let stealRequestTasks = 65_535
 }

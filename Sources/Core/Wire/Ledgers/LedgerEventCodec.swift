@@ -1,7 +1,7 @@
 import ApusPrimitives
 public import ApusTaskLedger
 
-// Entries of ledgers. The tags of events are never given to another meaning: journals keep them.
+// Encodes ledger entries. Journals store the event tags, so a tag must never get a new meaning.
 
 extension ByteWriter {
     public mutating func writeLogPosition(_ value: LogPosition) {
@@ -12,7 +12,7 @@ extension ByteWriter {
     public mutating func writeLedgerEntry(_ value: LedgerEntry) {
         writeLogPosition(value.position)
         writeLedgerEvent(value.event)
-        // These are fields of the entry, which earlier versions skip.
+        // Newer event properties are numbered fields of the entry, so that earlier releases can skip them.
         switch value.event {
         case .workflowEnded(_, _, _, _, let steps): writeField(1, steps, unless: 0) { $0.writeVarint(UInt64($1)) }
         case .started(_, _, _, let silence): writeField(2, silence) { $0.writeVarint(UInt64($1)) }
@@ -103,7 +103,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// A term above which there can be others.
+    /// Reads a term that is low enough to be incremented without overflow.
     mutating func readTerm() throws(WireError) -> Term {
         Term(try readBoundedVarint(upTo: Limits.logPositionNumber, "term"))
     }
@@ -186,15 +186,15 @@ extension ByteReader {
                 try readTaskID(), try readBoundedFencingToken(), try readSuspension(), due: try readInstant(),
                 at: try readTimestamp())
         case 30: .released(try readTaskID(), at: try readTimestamp())
-        // It cannot be skipped: what follows it would mean something else. So no version writes a new kind before all
-        // members of the cluster can read it.
+        // An unknown event cannot be skipped, because later entries depend on it. A release therefore writes a new kind
+        // of event only when all members can read it.
         default: throw .invalid("kind of ledger event")
         }
     }
 }
 
 extension LedgerEvent {
-    /// Never given to another meaning.
+    /// The event's wire tag. A tag must never get a new meaning.
     fileprivate var tag: UInt8 {
         switch self {
         case .accepted: 1
@@ -228,6 +228,6 @@ extension LedgerEvent {
 }
 
 extension Limits {
-    /// Terms and sequence numbers that a peer may speak of: the next one never overflows.
+    /// The highest term or sequence number that decoders accept, so that incrementing it never overflows.
     static let logPositionNumber: UInt64 = 1 << 62
 }

@@ -1,8 +1,8 @@
 public import ApusPrimitives
 
-/// Open tasks that are to be cancelled: all that fit. Of `filter` the limit does not matter.
+/// A request to cancel all unfinished tasks that match `filter`. The filter's limit is ignored.
 public struct CancelAllRequest: Hashable, Sendable {
-    /// Only tells how many there are.
+    /// Whether to only count the matching tasks.
     public var isDryRun: Bool
     public var filter: ListRequest
 
@@ -13,13 +13,13 @@ public struct CancelAllRequest: Hashable, Sendable {
 }
 
 public struct CancelAllReply: LedgerCoveringReply, Hashable {
-    /// They will not run.
+    /// The number of tasks that were cancelled and will not run.
     public var cancelled: UInt64
-    /// They run, and were asked to stop.
+    /// The number of running tasks that were requested to stop.
     public var requested: UInt64
-    /// Older ones were not looked at. Nil: all were.
+    /// The task at which the scan stopped; older tasks were not examined. Nil if the scan was complete.
     public var stoppedAt: TaskID?
-    /// False: it may have been done in part only.
+    /// Whether the cancellations are committed. If false, only some of them may have taken effect.
     public var isCommitted: Bool
     public var covered: Set<LedgerID>?
 

@@ -1,7 +1,7 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// The errors of an owner's tasks that fit a `ListRequest`.
+/// The error groups of one owner's tasks that match a `ListRequest`.
 public struct ErrorsReply: LedgerCoveringReply, Hashable {
     public var groups: ErrorGroups
     public var covered: Set<LedgerID>?
@@ -121,7 +121,8 @@ extension ByteReader {
             reason: try readWaitReason(), count: try readVarint())
     }
 
-    /// The fields that end a message or a record, if the only one is a ledger's counts of what it has forgotten.
+    /// Reads the trailing fields of a message or record whose only numbered field is the counts of a ledger's removed
+    /// tasks.
     mutating func readTrailingTaskCounts() throws(WireError) -> TaskCounts {
         var counts = TaskCounts()
         try readFields(isLast: true) { reader, number throws(WireError) in
@@ -133,6 +134,6 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// A file, a line and a function.
+    /// The maximum length of a full source location: file, line and function.
     fileprivate static let fullSourceLocationBytes = 3 * errorLocationBytes
 }

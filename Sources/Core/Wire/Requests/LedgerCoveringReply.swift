@@ -1,11 +1,11 @@
 public import ApusPrimitives
 
-/// An answer about many tasks, which tells whose they are.
+/// A response about many tasks that also lists the ledgers that the node searched.
 ///
-/// A ledger may change owners while all nodes are asked: the earlier one does not have it any more, and the later one not yet.
-/// Only from the answers can the asker see that nobody has looked at its tasks.
+/// A ledger can change owners while a request goes to all nodes, so that neither the old nor the new owner searches it.
+/// The caller detects such a gap by comparing the covered ledgers with the view.
 public protocol LedgerCoveringReply: Sendable {
-    /// Ledgers that the node owned from the beginning to the end of its look. Nil: it is of a version that does not tell.
+    /// The ledgers that the node owned for the whole search. Nil if the node runs a release that does not report them.
     var covered: Set<LedgerID>? { get }
 }
 
@@ -20,7 +20,7 @@ extension ByteReader {
         Set(try readArray(upTo: Limits.ledgers, "ledgers") { reader throws(WireError) in try reader.readLedgerID() })
     }
 
-    /// Of a message that has no other fields.
+    /// Reads the trailing fields of a message whose only numbered field is the set of covered ledgers.
     mutating func readTrailingCoveredLedgers() throws(WireError) -> Set<LedgerID>? {
         var covered: Set<LedgerID>?
         try readFields(isLast: true) { reader, number throws(WireError) in

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-// What nodes tell each other while somebody watches the cluster.
+// Encodes the live statistics that nodes exchange while a client is monitoring the cluster.
 
 extension ByteWriter {
     public mutating func writeNodeLiveStats(_ value: NodeLiveStats) {
@@ -32,7 +32,7 @@ extension ByteWriter {
         writeVarint(value.count)
     }
 
-    /// Without its course.
+    /// Writes a failover without its progress, which callers encode separately.
     mutating func writeFailover(_ value: Failover) {
         writeLedgerID(value.ledger)
         writeVarint(value.term.rawValue)

@@ -68,7 +68,7 @@ extension ByteWriter {
                 writer.writeArray(breaker.queues) { $0.writeString($1) }
             }
         }
-        // Beside them, since what a takeover began with has no room for fields.
+        // The progress is a separate field, because the original encoding of a failover has no numbered fields.
         writeField(3, value.failovers.compactMap(\.progress), unless: []) {
             $0.writeArray($1) { $0.writeFailoverProgress($1) }
         }
@@ -94,7 +94,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// The last value of its message.
+    /// Reads a node status, which must be the last value of its message.
     public mutating func readNodeStatus() throws(WireError) -> NodeStatus {
         var status = try readFixedNodeStatusFields()
         try readFields(isLast: true) { reader, number throws(WireError) in
@@ -266,18 +266,19 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// Types of tasks that one node can run.
+    /// The maximum number of task types that one node can run.
     public static let servedTypes = 10_000
-    /// Slots in which something runs: a handler that does not end runs beside the next task.
+    /// The maximum number of busy slots in a status. Higher than the slot count, because a stuck handler keeps running
+    /// alongside the next task.
     static let busySlots = 65_536
-    /// Takeovers that a node remembers.
+    /// The number of recent failovers that a node remembers.
     public static let rememberedFailovers = 64
-    /// Queues of one status answer.
+    /// The maximum number of queues in one status response.
     public static let reportedQueues = 10_000
-    /// Queues that one circuit breaker is told to hold up.
+    /// The maximum number of blocked queues that are reported for one circuit breaker.
     public static let heldQueues = 100
-    /// Why a node takes no submissions: a sentence.
+    /// The maximum length of a human-readable reason, such as why a node rejects submissions.
     static let reasonBytes = 1024
-    /// Sentences about what is wrong with a node.
+    /// The maximum number of health warnings in one node's status.
     static let nodeWarnings = 64
 }

@@ -2,62 +2,62 @@ public import ApusPrimitives
 public import ApusTaskLedger
 public import ApusViews
 
-/// What a node knows of a task that somebody asks for.
+/// A node's response to a task lookup.
 public enum LookupReply: Hashable, Sendable {
     case found(TaskRecord)
-    /// None of the ledgers that it serves has it. `viewNumber`: as of this view.
+    /// None of the node's ledgers has the task, as of view `viewNumber`.
     case unknown(viewNumber: UInt64)
-    /// It had the task when it was asked, and cannot tell what has become of it: its end is not committed yet, or the
-    /// ledger has gone to somebody else meanwhile, or may have.
+    /// The node had the task when the request arrived, but cannot report its state. Either the outcome is not committed
+    /// yet, or the ledger may have moved to another node.
     case unsettled
-    /// One of its ledgers had the task, with an outcome, and keeps it no more.
+    /// One of the node's ledgers had the task with an outcome, but no longer retains it.
     case evicted
 }
 
-/// Which tasks to list.
+/// The filters and the page position for listing tasks.
 public struct ListRequest: Hashable, Sendable {
-    /// A bit for each raw value of a status; 0: any.
+    /// The statuses to match, with one bit per raw value. 0 matches all statuses.
     public var statuses: UInt8
     public var queue: String?
     public var taskType: String?
-    /// Ended at least so long ago.
+    /// Matches only tasks that finished at least this long ago.
     public var age: Duration?
-    /// The type of the last failure, or a part of its message.
+    /// Matches the type of a task's last failure, or a substring of the failure's message.
     public var error: String?
     public var before: TaskID?
     public var limit: UInt32
-    /// Workflows, and no tasks; else the other way round.
+    /// Whether to list workflows instead of tasks.
     public var listsWorkflows: Bool
-    /// Only the tasks of this schedule.
+    /// Matches only tasks that this schedule created.
     public var schedule: String?
-    /// Only tasks with all of these in their metadata.
+    /// Matches only tasks whose metadata contains all of these labels.
     public var labels: [TaskSpec.Label] = []
-    /// Only tasks that were made then or later.
+    /// Matches only tasks that were created at or after this time.
     public var since: Timestamp?
-    /// How many tasks to look at; nil: all.
+    /// The maximum number of tasks to examine. Nil means no limit.
     public var budget: UInt32?
-    /// Only tasks that have this somewhere: see `TextSearch`.
+    /// Matches only tasks that contain this text. See `TextSearch`.
     public var text: String?
-    /// In their payloads, too.
+    /// Whether the search for `text` includes payloads.
     public var readsPayloads = false
-    /// Only these, which are looked up; none: any.
+    /// Matches only these tasks, which are looked up by ID. Empty matches all tasks.
     public var ids: [TaskID] = []
-    /// Only tasks that wait for this reason.
+    /// Matches only tasks that are waiting for this reason.
     public var waiting: WaitReason?
-    /// What nobody serves: that depends on more than an owner knows.
+    /// The task kinds that no executor serves. The caller supplies them, because an owner cannot determine them alone.
     public var unserved: Set<TaskKind> = []  // Bound: `Limits.unservedKinds`.
-    /// Only the tasks of this workflow.
+    /// Matches only tasks of this workflow.
     public var workflow: TaskID?
-    /// Only tasks whose last error is of this group.
+    /// Matches only tasks whose last error belongs to this group.
     public var group: ErrorGroupID?
-    /// Of workflows: only messages of topics, or none of these; nil: both.
+    /// When listing workflows, true matches only topic messages, false excludes them, and nil matches both.
     public var listsMessages: Bool?
-    /// Names a retry of dead letters, so that its outcome can be asked for. In a list request with `ids`, it makes the owner count
-    /// those tasks as part of that retry.
+    /// The ID of a bulk retry of dead letters, by which its outcome can be queried. In a list request with `ids`, the
+    /// owner counts those tasks as part of that retry.
     public var retry: UInt64?
-    /// Only tasks that finished at or after this time.
+    /// Matches only tasks that finished at or after this time.
     public var endedSince: Timestamp?
-    /// Only tasks that finished before this time.
+    /// Matches only tasks that finished before this time.
     public var endedBefore: Timestamp?
 
     public init(
@@ -86,19 +86,20 @@ public struct CancelReply: Hashable, Sendable {
     }
 }
 
-/// What became of tasks that another node was asked to accept: all or none.
+/// A node's response to forwarded submissions. The node accepts all of the tasks or none.
 public enum ForwardReply: Hashable, Sendable {
     case accepted([TaskID], holders: [NodeName])
-    /// There is room for so many of them, from the first on; seconds after which there may be more.
+    /// The node has capacity for only the first `fitting` tasks, and may have more after `retryAfter` seconds.
     case full(fitting: UInt32, retryAfter: UInt32)
-    /// There is room in their queues for so many of them, from the first on.
+    /// The tasks' queues have capacity for only the first `fitting` tasks.
     case queueFull(fitting: UInt32)
     case unavailable
-    /// No room on its disk: in its data folder.
+    /// The disk that holds the node's data directory is full.
     case diskFull(directory: String)
 }
 
-/// What the voters are told, for the next view: by a primary about one of its ledgers, or by anybody about the settings.
+/// A request to the voters for a change in the next view. A primary sends requests about its ledgers, and any node can
+/// request a settings change.
 public enum ViewChangeRequest: Hashable, Sendable {
     case promoteLearner(LearnerPromotion)
     case promotionFailed(LearnerPromotion)
@@ -295,6 +296,6 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// The path of a data folder, as a peer tells it; a longer one is cut.
+    /// The maximum length of a data directory path in a message. Longer paths are truncated.
     static let directoryPathBytes = 1024
 }

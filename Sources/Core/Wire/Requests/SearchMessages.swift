@@ -1,13 +1,13 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// Tasks that fit a `ListRequest`, newest first.
+/// One owner's tasks that match a `ListRequest`, newest first.
 public struct ListReply: LedgerCoveringReply, Hashable {
     public var tasks: [TaskRecord]
-    /// The last task that was looked at, if the request's budget ended there: older ones may fit as well.
+    /// The last task examined, if the search stopped early. Older tasks may also match.
     public var stoppedAt: TaskID?
     public var covered: Set<LedgerID>?
-    /// Why each of them waits; none: a node of an earlier version.
+    /// The wait reason of each task in `tasks`. Empty if the node runs an earlier release.
     public var reasons: [WaitReason?]
 
     public init(
@@ -19,7 +19,7 @@ public struct ListReply: LedgerCoveringReply, Hashable {
         self.covered = covered
     }
 
-    /// Ends where a message is full: older ones may fit as well.
+    /// This reply, truncated to fit in one message. If tasks were removed, `stoppedAt` is the last remaining task.
     public var truncatedToFit: ListReply {
         let part = tasks.firstPart(within: .list, cost: \.cost)
         guard part.count < tasks.count else { return self }
@@ -29,11 +29,11 @@ public struct ListReply: LedgerCoveringReply, Hashable {
 }
 
 extension Bound {
-    /// Tasks of one answer, as summaries.
+    /// The size limit for the task summaries in one list response.
     static let list = Bound(bytes: Limits.frameBytes / 2)
 }
 
-/// Dead letters that fit a `ListRequest`, by what they have in common.
+/// One owner's dead letters that match a `ListRequest`, grouped by similar errors.
 public struct DeadLetterGroupsReply: LedgerCoveringReply, Hashable {
     public var groups: DeadLetterGroups
     public var covered: Set<LedgerID>?
@@ -44,21 +44,21 @@ public struct DeadLetterGroupsReply: LedgerCoveringReply, Hashable {
     }
 }
 
-/// What a node does when somebody asks any node for it.
+/// An administrative command for one node, which any node can forward.
 public enum NodeAdminRequest: Hashable, Sendable {
-    /// To take no new work, and to finish or hand over what it has.
+    /// Makes the node stop accepting work, and finish or hand over its tasks.
     case drain
-    /// And then to end.
+    /// Makes the node drain and then exit.
     case leave
-    /// To log from this level up, by its name; after that time the level that held before holds again.
+    /// Sets the node's minimum log level by name. If a duration is given, the previous level is restored afterwards.
     case log(String, for: Duration?)
-    /// To forget a process that is dead: it will not come back.
+    /// Removes a dead process that will not return.
     case dismiss(NodeID)
 }
 
 extension ByteWriter {
-    /// What came after the first version: the last fields of the message. A node that does not know a filter must not answer as if
-    /// all fitted it.
+    /// Writes the list filters that later releases added, as the last fields of the message. Filters are essential
+    /// fields, so that a node that does not know a filter cannot return unfiltered results.
     mutating func writeListRequestFields(_ value: ListRequest) {
         if !value.labels.isEmpty { writeField(1, isEssential: true) { $0.writeLabels(value.labels) } }
         if let since = value.since { writeField(2, isEssential: true) { $0.writeTimestamp(since) } }

@@ -1,15 +1,16 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// What a task's owner knows of it, for people.
+/// An owner's diagnostic information about one task.
 public struct TaskInspection: Hashable, Sendable {
     public var record: TaskRecord
-    /// The node that its ledger was made for.
+    /// The founder of the task's ledger.
     public var accepter: NodeName?
     public var cause: WaitCause
-    /// Why its owner takes no submissions; nil: it does.
+    /// The reason why the owner rejects submissions. Nil if the owner accepts them.
     public var notReadyReason: String?
-    /// The first task of its ordering key, if it waits behind that task. Nodes up to version 1.2 do not report it.
+    /// The first task with the same ordering key, if this task waits behind it. Nodes up to Apus 1.2 do not report this
+    /// value.
     public var head: TaskID?
 
     public init(record: TaskRecord, accepter: NodeName?, cause: WaitCause, notReadyReason: String?, head: TaskID? = nil)
@@ -34,7 +35,8 @@ public struct TaskChangeRequest: Hashable, Sendable {
 
 public struct TaskChangeReply: Hashable, Sendable {
     public var decision: TaskChangeDecision
-    /// Afterwards; nil as well if that is not committed, and will not be told.
+    /// The task after the change. Nil if the task is unavailable, or the change is not committed and must not be
+    /// reported.
     public var record: TaskRecord?
 
     public init(decision: TaskChangeDecision, record: TaskRecord?) {
@@ -43,7 +45,8 @@ public struct TaskChangeReply: Hashable, Sendable {
     }
 }
 
-/// Dead letters to be run again, or forgotten. Of `filter` statuses, limit and cursor do not matter.
+/// A request to retry or purge the dead letters that match `filter`. The filter's statuses, limit and cursor are
+/// ignored.
 public struct DeadLetterChangeRequest: Hashable, Sendable {
     public var isPurge: Bool
     public var filter: ListRequest
@@ -56,11 +59,11 @@ public struct DeadLetterChangeRequest: Hashable, Sendable {
 
 public struct DeadLetterChangeReply: LedgerCoveringReply, Hashable {
     public var changed: UInt64
-    /// Others that fit: there is no room for them now.
+    /// The number of matching dead letters that were not changed, because the owner has no capacity for them now.
     public var remaining: UInt64
-    /// Matching dead letters that the rules for a retry or purge reject.
+    /// The number of matching dead letters that the rules for a retry or purge reject.
     public var rejected: UInt64 = 0
-    /// False: it may have been done in part only.
+    /// Whether the changes are committed. If false, only some of them may have taken effect.
     public var isCommitted: Bool
     public var covered: Set<LedgerID>?
 
@@ -73,7 +76,7 @@ public struct DeadLetterChangeReply: LedgerCoveringReply, Hashable {
 }
 
 extension ByteWriter {
-    /// Nil: it is not known, or cannot be told.
+    /// Writes a task inspection. Nil means that the task is unknown, or its state cannot be reported.
     public mutating func writeTaskInspection(_ value: TaskInspection?) {
         writeOptional(value) { writer, value in
             writer.writeTaskRecord(value.record)
@@ -165,7 +168,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// The last value of its message.
+    /// Reads a task inspection, which must be the last value of its message.
     public mutating func readTaskInspection() throws(WireError) -> TaskInspection? {
         var inspection: TaskInspection? = try readOptional { reader throws(WireError) in
             TaskInspection(

@@ -1,6 +1,7 @@
 import ApusPrimitives
 
-// Names that a message has gained behind its list of types of tasks: as a field, so that earlier versions skip them.
+// Encodes names that follow a message's list of task types. The names are a numbered field, so that earlier releases
+// skip them.
 extension ByteWriter {
     public mutating func writeTrailingNames(_ names: [String]) {
         writeField(1, names, unless: []) { $0.writeArray($1) { $0.writeString($1) } }
@@ -8,7 +9,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// The last value of its message.
+    /// Reads the trailing names, which must be the last value of their message.
     public mutating func readTrailingNames(upTo limit: Int, _ what: String) throws(WireError) -> [String] {
         var names: [String] = []
         try readFields(isLast: true) { reader, number throws(WireError) in

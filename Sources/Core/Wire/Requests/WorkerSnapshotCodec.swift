@@ -73,12 +73,12 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// Workers that one node tells others of.
+    /// The maximum number of workers that one node reports to its peers.
     public static let reportedWorkers = 4096
-    /// Types of tasks, and queues, that are told of one worker.
+    /// The maximum number of task types, and of queues, that are reported for one worker.
     public static let reportedWorkerTypes = 100
-    /// Tasks that are told of one worker.
+    /// The maximum number of leased tasks that are listed for one worker.
     public static let reportedWorkerRuns = 10
-    /// What all workers of a node may take in a message.
+    /// The maximum size of all of a node's workers in one message.
     public static let reportedWorkerBytes = 1 << 20
 }

@@ -1,18 +1,18 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// Tasks that wait for others. About 17 bytes a parent.
+// Encodes task dependencies, which take about 17 bytes per parent.
 
-/// What a node says of tasks that another one asks after, for those that wait for them.
+/// An owner's response about one parent task, on which tasks of the requesting node depend.
 public enum ParentReply: Hashable, Sendable {
     case ended(ParentOutcome)
-    /// It has not, or that is not committed. Who has asked will be told.
+    /// The parent has no committed outcome yet. The owner notifies the requester when the parent finishes.
     case unfinished
-    /// None of the ledgers that it serves has it.
+    /// None of the node's ledgers has the parent.
     case unknown
 }
 
-/// A task that has ended, for somebody who has asked.
+/// A notification that a parent task has finished, sent to a node that queried the parent earlier.
 public struct ParentUpdate: Hashable, Sendable {
     public var parent: TaskID
     public var outcome: ParentOutcome

@@ -1,9 +1,10 @@
 #if DEBUG
 import Glibc
 
-/// Tests of upgrades run some nodes as if they were of an earlier version: those do not know a task's latest fields.
+/// Lets upgrade tests run a node as if it were an earlier release that does not know the newest task fields.
 enum EarlierVersion {
-    /// The last field that is known. In the environment, since a test runs whole processes.
+    /// The highest task field number that this node knows. Read from the environment, because the tests run separate
+    /// processes.
     static let taskFields: UInt64 =
         getenv("TEST_APUS_KNOWN_TASK_FIELDS").flatMap { UInt64(String(cString: $0)) } ?? .max
 }

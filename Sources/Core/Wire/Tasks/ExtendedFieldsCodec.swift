@@ -1,8 +1,9 @@
 import ApusPrimitives
 public import ApusTaskLedger
 
-// Unique keys, waits and groups: what nodes of Apus 1.1 cannot read. It is written only when the vocabulary of the view allows it.
-// The fields of tasks are essential all the same: who skipped them would start a task too early, or twice.
+// Encodes unique keys, waits and groups, which Apus 1.1 cannot read. Nodes write these values only if the view's
+// feature level allows it. The task fields are nevertheless marked essential, because a node that skipped them would
+// start a task too early or twice.
 
 extension ByteWriter {
     mutating func writeExtendedFields(of spec: TaskSpec) {

@@ -1,8 +1,8 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-// Tasks as Apus 1.0 wrote them (`Format.first`): all fields, one after the other. Everything else of that version is
-// read like the current one, but for the numbered fields, which it did not have.
+// Decodes tasks in the format of Apus 1.0 (`Format.first`), which stores all fields in a fixed order. All other values
+// of that format are decoded like the current format, but without numbered fields.
 
 extension ByteReader {
     mutating func readFormat1TaskSpec() throws(WireError) -> TaskSpec {
@@ -25,7 +25,7 @@ extension ByteReader {
         return spec
     }
 
-    /// All of a record after its fourth field.
+    /// Reads the fields of a format 1 task record that follow its first four fields.
     mutating func readFormat1Fields(of record: inout TaskRecord) throws(WireError) {
         record.due = try readOptionalInstant()
         record.expires = try readOptionalInstant()

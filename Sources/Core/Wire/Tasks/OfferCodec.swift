@@ -1,7 +1,8 @@
 import ApusPrimitives
 public import ApusTaskLedger
 
-// The last fields of a worker's visit and of its answer. Who does not know them gives its own next tasks, and tells of none.
+// Encodes the trailing fields of a worker's lease request and of its response. An owner that does not know these fields
+// leases its own next tasks, and sends no offers.
 
 extension ByteWriter {
     public mutating func writeLeaseRequestFields(_ visit: WorkerLeaseRequest) {
@@ -40,7 +41,7 @@ extension ByteReader {
                     reader throws(WireError) in
                     try reader.readTaskID()
                 }
-            case 2: offers = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: it is bounded.
+            case 2: offers = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: `min` bounds the value.
             case 3: bound = try reader.readInstant()
             default: return false
             }

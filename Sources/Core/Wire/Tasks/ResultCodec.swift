@@ -1,13 +1,14 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// Results, in the ledger and detached, and the messages by which nodes hand detached ones to each other.
+// Encodes inline and detached results, and the messages that transfer detached results between nodes.
 
-/// Asks a node to keep a result: sent in parts, one after the other; the last one is answered when all of it is durable.
+/// A request that a node store one part of a detached result. Parts are sent in order, and the response to the last
+/// part confirms that the whole result is durable.
 public struct StoreResultRequest: Hashable, Sendable {
     public var id: ResultID
     public var byteCount: UInt32
-    /// Where the part begins.
+    /// The offset of this part in the result, in bytes.
     public var offset: UInt32
     public var part: [UInt8]
 
@@ -19,7 +20,7 @@ public struct StoreResultRequest: Hashable, Sendable {
     }
 }
 
-/// Asks a node for a part of a result that it keeps.
+/// A request for one part of a detached result that a node stores.
 public struct FetchResultRequest: Hashable, Sendable {
     public var id: ResultID
     public var offset: UInt32
@@ -30,7 +31,7 @@ public struct FetchResultRequest: Hashable, Sendable {
     }
 }
 
-/// Asks a node to read a result that it keeps, and to compare it with what it should be.
+/// A request that a node verify a stored result against its expected size and checksum.
 public struct ScrubResultRequest: Hashable, Sendable {
     public var id: ResultID
     public var byteCount: UInt32
@@ -123,7 +124,7 @@ extension ByteReader {
         FetchResultRequest(id: try readResultID(), offset: try readResultByteCount())
     }
 
-    /// What is answered to a `ReadRequest`; nil: it is not there.
+    /// Reads the response to a `FetchResultRequest`. Returns nil if the node does not have the result.
     public mutating func readResultPart() throws(WireError) -> [UInt8]? {
         try readOptional { reader throws(WireError) in
             try reader.readByteString(upTo: Limits.resultPartBytes, "part of a result")
@@ -146,8 +147,8 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// One message carries so much of a detached result: others on the same link do not wait for long.
+    /// The maximum size of a result part in one message. Small parts avoid delaying other messages on the same link.
     public static let resultPartBytes = 256 << 10
-    /// Detached results that one message asks after.
+    /// The maximum number of detached results that one message can query.
     public static let resultsPerRequest = 1000
 }

@@ -1,11 +1,12 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// What is known of one task. Every limit that a submission has to keep is checked again: a peer's word is not trusted.
-// What a task does not name takes no room: one without a payload is about 10 bytes long, and its record 50.
+// Encodes task specifications and records. Peers are not trusted, so the decoder checks every submission limit again.
+// Default values take no space: a task without a payload encodes in about 10 bytes, and its record in about 50.
 
 extension ByteWriter {
-    /// Limited to what a reader accepts (1970 to 9999): a broken clock shows wrong times, and breaks no link.
+    /// Writes a timestamp, clamped to the range that decoders accept (1970 to 9999). A broken clock then shows wrong
+    /// times, but does not break the link.
     public mutating func writeTimestamp(_ value: Timestamp) {
         writeVarint(UInt64(min(max(value.milliseconds, 0), Limits.lastMillisecond)))
     }
@@ -143,7 +144,7 @@ extension ByteReader {
         return priority
     }
 
-    /// A varint of at most `limit`.
+    /// Reads a varint, and throws if it exceeds `limit`.
     mutating func readBoundedVarint(upTo limit: UInt64, _ field: String) throws(WireError) -> UInt64 {
         let start = position
         let value = try readVarint()
@@ -152,7 +153,7 @@ extension ByteReader {
         return value
     }
 
-    /// How often something happened. Far below what would overflow when it happens again.
+    /// Reads an event count, which is limited so that incrementing it cannot overflow.
     mutating func readCounter(_ field: String) throws(WireError) -> UInt32 {
         UInt32(try readBoundedVarint(upTo: Limits.counterValue, field))
     }
@@ -173,7 +174,8 @@ extension ByteReader {
         return spec
     }
 
-    /// A parent may be named twice: that is mended together with what is known of the parents' ends.
+    /// Reads a task specification without removing duplicate parents. The caller removes them together with the
+    /// corresponding parent outcomes.
     mutating func readUnnormalizedTaskSpec() throws(WireError) -> TaskSpec {
         guard format > Format.first else { return try readFormat1TaskSpec() }
         var spec = TaskSpec(
@@ -191,7 +193,7 @@ extension ByteReader {
             case 3: spec.retry = try reader.readRetryPolicy()
             case 4: spec.timeout = try reader.readTimeout()
             case 5: spec.delay = try reader.readPeriodMilliseconds("delay")
-            // A schedule's jitter was once added to it, beyond a year.
+            // Clamps the expiry, because earlier releases added a schedule's jitter to it and could exceed one year.
             case 6: spec.expiry = min(try reader.readVarint(), Limits.horizonMilliseconds)
             case 7: spec.delivery = try reader.readDelivery()
             case 8: spec.resultTTL = try reader.readPeriodMilliseconds("result TTL")
@@ -226,7 +228,7 @@ extension ByteReader {
         UInt32(try readBoundedVarint(upTo: UInt64(Limits.timeoutSeconds) * 1000, "timeout"))
     }
 
-    /// Milliseconds that a task may wait, or its outcome be kept.
+    /// Reads a duration of at most one year in milliseconds, such as a task's delay or result TTL.
     mutating func readPeriodMilliseconds(_ field: String) throws(WireError) -> UInt64 {
         try readBoundedVarint(upTo: Limits.horizonMilliseconds, field)
     }
@@ -305,7 +307,7 @@ extension ByteReader {
         return lease
     }
 
-    /// A record that its events could have led to; any other is refused.
+    /// Reads a task record, and rejects a record that no sequence of events could produce.
     public mutating func readTaskRecord() throws(WireError) -> TaskRecord {
         let (id, spec) = (try readTaskID(), try readUnnormalizedTaskSpec())
         guard let status = TaskStatus(rawValue: try readUInt8()) else { throw .invalid("status") }
@@ -355,7 +357,7 @@ extension ByteReader {
         return true
     }
 
-    /// A token whose numbers can still rise.
+    /// Reads a fencing token whose run and attempt numbers can be incremented without overflow.
     mutating func readBoundedFencingToken() throws(WireError) -> FencingToken {
         let token = try readFencingToken()
         guard UInt64(max(token.run, token.attempt)) <= Limits.counterValue else { throw .tooLarge("token") }
@@ -371,7 +373,8 @@ extension ByteReader {
     }
 }
 
-/// What a task's fields read as that are missing. A part of the format: other defaults of new tasks change nothing here.
+/// The values that missing task fields decode as. These values are part of the format, and must not follow changes to
+/// the defaults for new tasks.
 private enum FieldDefaults {
     static let priority = Priority.normal
     static let queue = "default"
@@ -382,8 +385,8 @@ private enum FieldDefaults {
 }
 
 extension TaskRecord {
-    /// Only a task that is processed has a lease, only a scheduled one waits for a time (a blocked one will, perhaps), only an
-    /// ended one has an end.
+    /// Whether the record's fields are consistent with its status. For example, only a processing task has a lease,
+    /// only a scheduled or blocked task has a due time, and only a finished task has a finish time.
     fileprivate var isPlausible: Bool {
         (lease != nil) == (status == .processing)
             && (due != nil) == (status == .scheduled || status == .blocked && due != nil)
@@ -394,6 +397,6 @@ extension TaskRecord {
 }
 
 extension Limits {
-    /// Attempts, failures, interruptions, duplicates and runs of one task that a peer may tell of.
+    /// The highest count of attempts, failures, interruptions, duplicates or runs that decoders accept.
     static let counterValue: UInt64 = 1 << 30
 }

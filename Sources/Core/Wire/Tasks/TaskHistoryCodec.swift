@@ -1,7 +1,7 @@
 import ApusPrimitives
 public import ApusTaskLedger
 
-// What has happened to one task before its present attempt. About 30 bytes a step, without its error.
+// Encodes the events of a task before its current attempt. Each step takes about 30 bytes, excluding its error.
 
 extension ByteWriter {
     public mutating func writeTaskHistory(_ value: TaskHistory) {

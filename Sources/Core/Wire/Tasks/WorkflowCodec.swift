@@ -1,15 +1,15 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// What tasks are in their workflows.
+// Encodes the roles of tasks in workflows, and the workflow messages.
 
-/// More tasks for a workflow.
+/// A request to add steps to a workflow.
 public struct WorkflowExtensionRequest: Hashable, Sendable {
     public var workflow: TaskID
-    /// As many as there are tasks.
+    /// The ID of each task in `specs`.
     public var ids: [TaskID]
     public var specs: [TaskSpec]
-    /// See `TaskOwner.extendWorkflow`.
+    /// Whether this request is the last part of the extension. See `TaskOwner.extendWorkflow`.
     public var isLastPart = false
 
     public init(workflow: TaskID, ids: [TaskID], specs: [TaskSpec]) {
@@ -59,7 +59,7 @@ extension ByteWriter {
         writeField(1, value.isLastPart, unless: false) { $0.writeBool($1) }
     }
 
-    /// A workflow, and its tasks.
+    /// Writes the records of a workflow and its tasks.
     public mutating func writeWorkflowRecords(_ records: [TaskRecord]?) {
         writeOptional(records) { $0.writeArray($1) { $0.writeTaskRecord($1) } }
     }
@@ -103,7 +103,7 @@ extension ByteReader {
             compensation: try readOptional { reader throws(WireError) in try reader.readFollowUp() })
     }
 
-    /// Tasks of one workflow, and itself before them, perhaps.
+    /// Reads steps of one workflow that were accepted together, optionally preceded by the workflow's own task.
     mutating func readWorkflowAcceptances() throws(WireError) -> [Acceptance] {
         let all = try readArray(upTo: Limits.readableWorkflowTasks, "tasks of a workflow") { reader throws(WireError) in
             try reader.readAcceptance()
@@ -158,6 +158,7 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// Records that tell of one workflow: its steps, their compensations, its callbacks, and some steps of each group.
+    /// The maximum number of records reported for one workflow: its steps, their compensations, its callbacks, and some
+    /// steps of each group.
     static let reportedWorkflowRecords = 2 * workflowTasks + 8 + workflowGroups * sampledStepsPerGroup
 }

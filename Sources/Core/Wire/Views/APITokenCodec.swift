@@ -1,7 +1,8 @@
 import ApusPrimitives
 import ApusViews
 
-// Tokens of clients. Whatever narrows a token has to be an essential field: a node that skipped it would allow more.
+// Encodes API tokens. Any new field that restricts a token must be essential, because a node that skipped the field
+// would grant more access.
 
 extension ByteWriter {
     mutating func writeAPITokenSettings(_ value: APITokenSettings) {

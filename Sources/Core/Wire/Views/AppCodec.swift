@@ -1,7 +1,7 @@
 import ApusPrimitives
 import ApusViews
 
-// What apps say of their types of tasks, queues and schedules.
+// Encodes the task types, queues and schedules that apps declare.
 
 extension ByteWriter {
     mutating func writeAppSettings(_ value: AppSettings) {

@@ -1,7 +1,8 @@
 import ApusPrimitives
 public import ApusViews
 
-// The permit to start tasks (rule R3): small and frequent.
+// Encodes the requests and replies for the permit that a node needs to start tasks (rule R3). These messages are small
+// and frequent.
 
 extension ByteWriter {
     public mutating func writePermitRequest(_ value: PermitRequest) {
@@ -20,7 +21,7 @@ extension ByteWriter {
             writeUInt8(3)
             writeVarint(newest)
         }
-        if value.supportsSuccession { writeField(1) { _ in } }  // Dropped: no error comes here.
+        if value.supportsSuccession { writeField(1) { _ in } }  // Dropped: no error; the field is empty.
         writeField(2, value.time) { $0.writeTimestamp($1) }
     }
 }
@@ -30,7 +31,7 @@ extension ByteReader {
         PermitRequest(requester: try readMemberID(), view: try readVarint(), number: try readVarint())
     }
 
-    /// The last value of its message.
+    /// Reads a permit reply, which must be the last value of its message.
     public mutating func readPermitReply() throws(WireError) -> PermitReply {
         var reply = PermitReply(
             number: try readVarint(), disk: StoreID(try readUInt64()), verdict: try readPermitVerdict())

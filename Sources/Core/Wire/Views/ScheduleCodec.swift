@@ -2,11 +2,11 @@ public import ApusPrimitives
 public import ApusTaskLedger
 import ApusViews
 
-// Schedules: as a part of the settings, and what their homes tell of them. One takes about 40 bytes besides its name, its
-// cron expression and its task.
+// Encodes schedule settings, and the schedule status that home nodes report. A schedule takes about 40 bytes, plus its
+// name, cron expression and task.
 
 extension TaskSpec {
-    /// As the settings carry it.
+    /// The task in the wire encoding that `ScheduleSettings.task` stores.
     public var encoded: [UInt8] {
         var writer = ByteWriter()
         writer.writeTaskSpec(self)
@@ -22,13 +22,13 @@ extension TaskSpec {
     }
 }
 
-/// What the home of a schedule knows of it.
+/// The status of a schedule, as reported by its home node.
 public struct ScheduleStatus: Hashable, Sendable {
     public var name: String
     public var version: UInt64
-    /// The newest last: at most `Limits.recentFirings`.
+    /// The most recent firings, newest last. At most `Limits.recentFirings`.
     public var recent: [FiringRecord]
-    /// Why its next firing is late, or there is none: at most `Limits.scheduleProblemBytes`.
+    /// The reason why the next firing is late or cannot be computed, at most `Limits.scheduleProblemBytes`.
     public var problem: String?
 
     public init(name: String, version: UInt64, recent: [FiringRecord], problem: String?) {
@@ -65,10 +65,10 @@ extension ByteWriter {
 
     public mutating func writeScheduleName(_ value: String?) { writeOptional(value) { $0.writeString($1) } }
 
-    /// The last value of its message.
+    /// Writes schedule statuses, which must be the last value of their message.
     public mutating func writeScheduleStatuses(_ values: [ScheduleStatus]) {
         writeArray(values) { $0.writeScheduleStatus($1) }
-        // Beside them, since earlier versions know no such outcome.
+        // Missed firings are a separate field, because earlier releases do not know that outcome.
         writeField(1, values.map { $0.recent.filter(\.isMissed).map(\.time) }, unless: values.map { _ in [] }) {
             $0.writeArray($1) { $0.writeArray($1) { $0.writeTimestamp($1) } }
         }
@@ -94,7 +94,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// The task is looked at as well: one that cannot be read could never fire.
+    /// Reads a schedule, and also validates its task, because a schedule with an unreadable task could never fire.
     mutating func readScheduleSettings() throws(WireError) -> ScheduleSettings {
         let name = try readSettingName("schedule")
         let timing: ScheduleSettings.Timing =
@@ -128,7 +128,7 @@ extension ByteReader {
         try readOptional { reader throws(WireError) in try reader.readSettingName("schedule") }
     }
 
-    /// The last value of its message.
+    /// Reads schedule statuses, which must be the last value of their message.
     public mutating func readScheduleStatuses() throws(WireError) -> [ScheduleStatus] {
         var statuses = try readArray(upTo: Limits.schedules, "schedules") { reader throws(WireError) in
             try reader.readScheduleStatus()
@@ -166,6 +166,6 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// What keeps a schedule from firing, as a peer tells it; more is cut.
+    /// The maximum length of a schedule's problem description in a message. Longer text is truncated.
     static let scheduleProblemBytes = 512
 }

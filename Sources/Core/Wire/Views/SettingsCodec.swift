@@ -1,7 +1,7 @@
 import ApusPrimitives
 public import ApusViews
 
-// Settings of the cluster, and what is to change in them. A queue with one setting takes its name and about 10 bytes.
+// Encodes the cluster settings and settings changes. A queue with one setting takes about 10 bytes plus its name.
 
 extension ByteWriter {
     public mutating func writeClusterSettings(_ value: ClusterSettings) {
@@ -15,20 +15,20 @@ extension ByteWriter {
         }
         writeField(1, value.types, unless: []) { writer, types in writer.writeArray(types) { $0.writeTypeSettings($1) }
         }
-        // Who does not know them would make the next view without them.
+        // Essential, because a node that skipped the apps would omit them from the next view.
         if !value.apps.isEmpty {
             writeField(2, isEssential: true) { $0.writeArray(value.apps) { $0.writeAppSettings($1) } }
         }
-        // Who skipped them would let everybody in.
+        // Essential, because a node that skipped the tokens would accept unauthenticated clients.
         if value.usesTokens {
             writeField(3, isEssential: true) { writer in
                 writer.writeBool(value.requiresTokens)
                 writer.writeArray(value.tokens) { $0.writeAPITokenSettings($1) }
             }
         }
-        // Who does not know it would let everybody in.
+        // Essential, because a node that skipped this flag would accept unauthenticated peers.
         if value.requiresClusterKey { writeField(4, isEssential: true) { $0.writeBool(true) } }
-        // Who does not know it cannot read the ledgers.
+        // Essential, because a node that does not know the feature level cannot read the ledgers.
         if value.featureLevel > 0 { writeField(5, isEssential: true) { $0.writeVarint(value.featureLevel) } }
         endFields()
     }
@@ -163,7 +163,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// Not yet validated: `view` does that for the whole.
+    /// Reads the cluster settings without validating them. `readView` validates the whole view.
     public mutating func readClusterSettings() throws(WireError) -> ClusterSettings {
         var settings = ClusterSettings(
             copies: try readUInt8(),
@@ -339,6 +339,6 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// Settings that one change names.
+    /// The maximum number of settings in one change.
     static let fieldsPerChange = 32
 }

@@ -1,8 +1,8 @@
 public import ApusPrimitives
 public import ApusViews
 
-// A view takes about 100 bytes a member and 50 a ledger: 30 KiB for 256 nodes. Ledger numbers are varints, since each
-// stands in up to 256 key shards.
+// Encodes views and view agreement messages. A view takes about 100 bytes per member and 50 per ledger, or 30 KiB for
+// 256 nodes. Ledger IDs are varints, because each ID can appear in up to 256 key shards.
 
 extension ByteWriter {
     public mutating func writeStoreHolder(_ value: StoreHolder) {
@@ -93,7 +93,7 @@ extension ByteReader {
 
     public mutating func readLedgerID() throws(WireError) -> LedgerID { LedgerID(try readVarint32("ledger")) }
 
-    /// A view that keeps its invariants; any other is refused.
+    /// Reads a view, and rejects a view that violates its invariants.
     public mutating func readView() throws(WireError) -> View {
         var view = View(
             number: try readVarint(), cluster: try readClusterID(),
@@ -185,7 +185,7 @@ extension ByteReader {
 }
 
 extension ViewMessage.Body {
-    /// Never given to another meaning.
+    /// The body's wire tag. A tag must never get a new meaning.
     fileprivate var tag: UInt8 {
         switch self {
         case .prepare: 1
@@ -199,7 +199,7 @@ extension ViewMessage.Body {
         }
     }
 
-    /// Whether the view inside is the one that the message is about, or one that may be forced in its place.
+    /// Returns whether the view in the body, if any, has this number or could be a forced view that takes its place.
     fileprivate func isConsistent(withViewNumber number: UInt64) -> Bool {
         switch self {
         case .decided(let view): view.number == number

@@ -1,17 +1,17 @@
 import ApusPrimitives
 public import ApusViews
 
-/// Why the file `view` of a data directory is refused. It holds votes: to go on with an empty record in its place could
-/// break agreement, so the node must not start with it.
+/// The reason why the `view` file of a data directory cannot be read. The file holds the node's votes, and continuing
+/// with an empty record could break consensus, so the node must not start.
 public enum VoterRecordError: Error, Hashable, Sendable, CustomStringConvertible {
-    /// The file does not begin as it should, or is empty.
+    /// The file is empty, or does not start with the magic number.
     case notARecord
-    /// A later version of the program wrote it.
+    /// A later release of Apus wrote the file.
     case unknownVersion(UInt8)
-    /// The file is shorter or longer than it says.
+    /// The file's size does not match the length in its header.
     case torn(expectedBytes: Int, foundBytes: Int)
     case wrongChecksum
-    /// The checksum is right, and the content makes no sense: a defect of the program that wrote it.
+    /// The checksum matches but the content is invalid, which indicates a bug in the program that wrote the file.
     case invalid(String)
 
     public var description: String {
@@ -28,7 +28,8 @@ public enum VoterRecordError: Error, Hashable, Sendable, CustomStringConvertible
     }
 }
 
-/// The format: 8 bytes of magic, 1 of version, 4 of length of the content, the content, 8 of FNV-1a over all before.
+/// Encodes the `view` file: an 8-byte magic number, a 1-byte version, a 4-byte content length, the content, and an
+/// 8-byte FNV-1a checksum of all preceding bytes.
 extension VoterRecord {
     private static let magic: [UInt8] = Array("apusview".utf8)
     private static let headerBytes = 13
@@ -49,7 +50,7 @@ extension VoterRecord {
         return writer.bytes
     }
 
-    /// Throws for everything but a whole record: there is no such thing as a silently empty one.
+    /// Decodes a `view` file. Throws unless the file is a complete record, and never falls back to an empty record.
     public init(fileBytes bytes: [UInt8]) throws(VoterRecordError) {
         guard bytes.starts(with: Self.magic) else { throw .notARecord }
         guard bytes.count >= Self.headerBytes + Self.checksumBytes else {
