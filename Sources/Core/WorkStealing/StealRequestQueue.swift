@@ -1,11 +1,11 @@
 public import ApusPrimitives
 import DequeModule
 
-/// The victim's machine: requests of thieves that wait for work, and how much each gets.
+/// The victim's side of work stealing: queues the requests of waiting thieves, and computes each thief's share.
 ///
-/// First come, first served, one share each: with r ready tasks and t waiting thieves a thief gets at most r / (t + 1), at
-/// least one, so that the victim and every thief end with about the same. A thief's later request replaces its earlier one;
-/// a request lapses after `Limits.parkTime`.
+/// Requests are served in arrival order. With r ready tasks and t waiting thieves, a thief gets at most r / (t + 1)
+/// tasks and at least one, so that the victim and all thieves end up with about the same number. A thief's new request
+/// replaces its earlier one, and a request expires after `Limits.stealRequestTimeout`.
 ///
 /// Within that share, the owner grants every second task of its sorted backlog.
 public struct StealRequestQueue: Sendable {
@@ -21,7 +21,7 @@ public struct StealRequestQueue: Sendable {
     public init() {}
 
     public var isEmpty: Bool { requests.isEmpty }
-    /// Tasks that thieves wait for, and may get if there are some.
+    /// The total number of tasks that the waiting thieves have requested.
     public var wanted: Int { requests.reduce(0) { $0 + $1.wanted } }
 
     public mutating func park(_ thief: NodeID, wanted: Int, minimumPriority: UInt8, at now: Instant) {
@@ -35,22 +35,25 @@ public struct StealRequestQueue: Sendable {
         }
     }
 
-    /// What could not be served waits on, for as long as it would have.
+    /// Requeues a request that could not be served, with its original expiry time.
     public mutating func putBack(_ request: Request) {
         if !requests.contains(where: { $0.thief == request.thief }) { requests.append(request) }
     }
 
     public mutating func remove(_ thief: NodeID) { requests.removeAll { $0.thief == thief } }
 
-    /// The next thief to serve and how many tasks it may get, with `ready` tasks to give; nil if nobody waits.
+    /// Returns the next request to serve and its share of `ready` tasks. Returns nil if no thief is waiting or no task
+    /// is ready.
     public mutating func nextRequest(ready: Int, at now: Instant) -> (request: Request, limit: Int)? {
         while let first = requests.first, first.expiresAt <= now { requests.removeFirst() }
         guard ready > 0, let first = requests.first else { return nil }
         return (first, min(first.wanted, max(1, ready / (requests.count + 1))))
     }
 
-    /// The first thief got `count` tasks. With tasks `left` it has its share, and asks again when it wants more; else the
-    /// rest of its request waits, at the end.
+    /// Removes the first request after its thief was granted `count` tasks.
+    ///
+    /// If the victim has tasks remaining, the thief has its share and sends a new request when it needs more. Otherwise
+    /// the unfilled part of the request moves to the end of the queue.
     public mutating func recordGrant(_ count: Int, remaining: Int) {
         guard var first = requests.popFirst() else { return }
         first.wanted -= count

@@ -1,34 +1,36 @@
 public import ApusPrimitives
 
-/// The thief's machine: how much work this node wants from others, and whom it asks.
+/// The thief's side of work stealing: decides how many tasks this node requests, and from which peers.
 ///
-/// A request says how many tasks the node would take now; the latest one replaces those before it. A victim that has
-/// nothing *parks* it for `Limits.parkTime`: its next submission is granted to the thief at once. So an idle node keeps a
-/// request at every peer (at most `Limits.victims` of them), and an idle cluster starts a task one commit and one hop
-/// after its submission, wherever it arrived.
+/// A request states how many tasks the node can accept now, and replaces the node's earlier requests to that victim. A
+/// victim without ready tasks *parks* the request for `Limits.stealRequestTimeout`, and grants its next submission
+/// immediately. An idle node keeps a request parked at every peer, up to `Limits.victims`. An idle cluster therefore
+/// starts a task one commit and one network hop after its submission to any node.
 ///
-/// With work to be had, the node asks one victim at a time: of two candidates, drawn among those that have ready tasks,
-/// the one with the longer queue (two choices; Mitzenmacher 2001). It asks before it runs dry: free slots, and what the
-/// slots get through in `Limits.batchTime`, less what it holds already.
+/// When peers have ready tasks, the node requests from one victim at a time. It samples two such peers and picks the
+/// one with the longer queue (the power of two choices; Mitzenmacher, 2001). It requests work before it runs out: one
+/// task per free slot, plus the tasks that its slots finish in `Limits.batchTime`, minus the work that it already
+/// holds.
 ///
-/// A node with ready tasks of its own steals nothing, unless a peer advertises a head at least `Limits.priorityGap` levels
-/// above its own best: then the next free slot takes that first. As long as there is work the node's own fills a slot at once,
-/// so it asks before one is free.
+/// A node with its own ready tasks steals only if a peer advertises a task at least `Limits.priorityGap` levels above
+/// its own best. That task then gets the next free slot. The node's own tasks would fill a slot immediately, so it
+/// sends the request before a slot is free.
 public struct Thief: Sendable {
-    /// What the node tells of itself.
+    /// This node's current load.
     public struct LocalLoad: Hashable, Sendable {
         public var slots: Int
         public var freeSlots: Int
-        /// Slots that will be free before long: what runs in them is of a kind that was measured, and not overdue.
+        /// The number of busy slots that should be free soon, because their task type has a measured duration and the
+        /// task is not overdue.
         public var soonFreeSlots: Int
-        /// Stolen tasks that wait for a slot here.
+        /// The number of stolen tasks that wait for a slot on this node.
         public var held: Int
-        /// How long these are expected to take, one after the other.
+        /// The estimated total run time of the held tasks.
         public var heldWork: Duration
         public var ready: Int
-        /// Of its best ready task; 0 if there is none.
+        /// The priority of the node's best ready task, or 0 if it has none.
         public var headPriority: UInt8
-        /// Takes no work: draining, or fenced.
+        /// Whether the node accepts no work, because it is draining or fenced.
         public var isPaused: Bool
 
         public init(
@@ -46,11 +48,11 @@ public struct Thief: Sendable {
         }
     }
 
-    /// A request to send.
+    /// A steal request to send to a victim.
     public struct Request: Hashable, Sendable {
         public var victim: NodeID
         public var wanted: Int
-        /// 1: any.
+        /// The lowest priority that the thief accepts. A value of 1 accepts any task.
         public var minimumPriority: UInt8
     }
 
@@ -59,7 +61,7 @@ public struct Thief: Sendable {
         var ready: Int
         var headPriority: UInt8
         var isDraining: Bool
-        /// What it was last asked for, less what it has granted since.
+        /// The number of tasks last requested from the victim, minus those that it has granted since.
         var outstanding = 0
         var requestedAt = Instant(nanoseconds: .min)
     }
@@ -70,14 +72,14 @@ public struct Thief: Sendable {
 
     public init(seed: UInt64) { generator = SeededGenerator(seed: seed) }
 
-    /// Who can be asked: linked members, ascending by name. What is known of those that stay is kept.
+    /// Sets the possible victims: the connected members, sorted by name. Keeps the state of victims that remain.
     public mutating func setVictims(_ ids: [NodeID]) {
         victims = ids.map { id in
             victims.first { $0.id == id } ?? Victim(id: id, ready: 0, headPriority: 0, isDraining: false)
         }
     }
 
-    /// News of a peer's load: gossip, or a digest on a grant.
+    /// Updates a peer's load from gossip or from the digest in a grant.
     public mutating func updateLoad(_ load: LoadDigest, of id: NodeID) {
         guard let index = victims.firstIndex(where: { $0.id == id }) else { return }
         victims[index].ready = Int(load.ready)
@@ -85,31 +87,32 @@ public struct Thief: Sendable {
         victims[index].isDraining = load.isDraining
     }
 
-    /// `count` tasks came from a victim, whose load is now `load`. If it has more, it has forgotten the request.
+    /// Records a grant of `count` tasks and the victim's new load. A victim that still has ready tasks has dropped the
+    /// request.
     public mutating func recordGrant(_ count: Int, from id: NodeID, load: LoadDigest) {
         updateLoad(load, of: id)
         guard let index = victims.firstIndex(where: { $0.id == id }) else { return }
         victims[index].outstanding = load.ready > 0 ? 0 : max(0, victims[index].outstanding - count)
     }
 
-    /// A task ran for so long. The mean moves by an eighth of the difference.
+    /// Adds a task's run time to the moving average, with a weight of one eighth.
     public mutating func recordTaskDuration(_ duration: Duration) {
         meanDuration += (duration - meanDuration) / 8
         meanDuration = max(meanDuration, .microseconds(10))
     }
 
-    /// How many tasks the node would take now.
+    /// Returns the number of tasks that the node can accept now.
     func wantedTaskCount(_ local: LocalLoad) -> Int {
-        // What is held may be of another kind than what ran last: its time counts, not its number.
-        // Nothing is taken to wait behind a task of which nobody knows when it ends.
+        // Use the estimated time of the held tasks instead of their number, because their types may differ from those
+        // that ran last. Count only slots that will be free soon, so that no task waits behind one of unknown duration.
         let spareTime = Limits.batchTime * (local.freeSlots + local.soonFreeSlots) - local.heldWork
         guard spareTime > .zero else { return max(0, local.freeSlots - local.held) }
         let batch = (spareTime.secondsValue / meanDuration.secondsValue).rounded(.up)
         return local.freeSlots + min(max(1, Int(batch)), Limits.stolenTasks - min(local.held, Limits.stolenTasks))
     }
 
-    /// Whom to ask for how much now. To be called when a slot becomes free, a grant has come, or news of load; and from
-    /// time to time, since requests lapse.
+    /// Returns the steal requests to send now. Call this when a slot becomes free, a grant arrives or a peer's load
+    /// changes, and periodically because requests expire.
     public mutating func makeRequests(_ local: LocalLoad, at now: Instant) -> [Request] {
         guard !local.isPaused, !victims.isEmpty else { return [] }
         for index in victims.indices where now - victims[index].requestedAt >= Limits.stealRequestTimeout {
@@ -123,7 +126,7 @@ public struct Thief: Sendable {
             addRequest(index, wanted, 1, now, &requests)
         }
         guard local.freeSlots > 0 else { return requests }
-        // Parked requests: only for what is free, so that a burst does not pile up here.
+        // Park requests only for the free slots, so that a burst of submissions does not pile up on this node.
         for index in victims.indices.prefix(Limits.victims) where victims[index].outstanding == 0 {
             addRequest(index, local.freeSlots, 1, now, &requests)
         }
@@ -142,7 +145,7 @@ public struct Thief: Sendable {
         return requests
     }
 
-    /// The one with more ready tasks of two that are drawn.
+    /// Samples two victims that have ready tasks, and returns the index of the one with more.
     private mutating func pickBusierVictim() -> Int? {
         let candidates = victims.indices.filter { victims[$0].ready > 0 && victims[$0].outstanding == 0 }
         guard let first = candidates.randomElement(using: &generator),
@@ -161,14 +164,14 @@ public struct Thief: Sendable {
 }
 
 extension Limits {
-    /// A request that finds nothing stays at the victim for so long.
+    /// How long a request stays parked at a victim that has no ready tasks.
     public static let stealRequestTimeout = Duration.seconds(1)
-    /// Peers at which an idle node parks requests.
+    /// The maximum number of peers at which an idle node parks requests.
     public static let victims = 16
-    /// Stolen tasks that wait for a slot.
+    /// The maximum number of stolen tasks that wait for a slot.
     public static let stolenTasks = 1024
-    /// A peer's head has to be so many levels above one's own best to be taken first.
+    /// The number of priority levels by which a peer's best task must exceed the local best task to be stolen first.
     public static let priorityGap: UInt8 = 2
-    /// Payload of one grant.
+    /// The maximum size of one grant in bytes.
     public static let grantBytes = 64 << 10
 }

@@ -1,15 +1,16 @@
 public import ApusPrimitives
 
-/// One thing that a backup has of a ledger.
+/// One item of a ledger in a backup file.
 ///
-/// A workflow may be larger than any message, so it is told as its opening, its tasks and its closing.
+/// A workflow can exceed the maximum message size, so it is exported as a header, its steps and a trailer.
 public enum BackupEntry: Hashable, Sendable {
     case key(KeyBinding)
-    /// A task of no workflow, or of one that is forgotten.
+    /// A task that belongs to no workflow, or whose workflow was evicted.
     case task(TaskRecord)
     case workflowHeader(TaskRecord)
     case step(TaskRecord)
-    /// The workflow as it is after its last task was told; nil: it has ended, and was forgotten meanwhile.
+    /// The workflow's record after its last step was exported. The record is nil if the workflow finished and was
+    /// evicted during the export.
     case workflowTrailer(TaskID, TaskRecord?)
 
     public var record: TaskRecord? {
@@ -30,7 +31,7 @@ public enum BackupEntry: Hashable, Sendable {
         }
     }
 
-    /// The shard whose home takes it in; nil: it goes where its workflow is.
+    /// The key shard whose home restores the entry. Nil if the entry goes to the ledger of its workflow.
     public var shard: KeyShard? {
         switch self {
         case .key(let binding): binding.name.shard
@@ -39,33 +40,34 @@ public enum BackupEntry: Hashable, Sendable {
         }
     }
 
-    /// About how many bytes it takes in a message.
+    /// The approximate encoded size in bytes.
     public var cost: Int {
         if case .key(let binding) = self { binding.cost } else { record?.cost ?? 64 }
     }
 }
 
-/// How far an export has come, in all ledgers at once: keys by their shards, then tasks by their ids.
+/// The position of an export across all ledgers: first keys, ordered by shard, then tasks, ordered by ID.
 ///
-/// Keys come first, so each one's task is still to come, unless that is forgotten. Ids ascend with time, so a task comes after those that it
-/// waits for. The tasks of a workflow stand at the id of the workflow.
+/// Keys come first, so the task of each key follows later unless it was evicted. IDs increase with time, so a task
+/// follows its dependencies. The steps of a workflow sort at the workflow's ID.
 public enum BackupPosition: Hashable, Sendable {
-    /// Nil: before the first key of the shard.
+    /// A key of a shard. A nil name is the position before the shard's first key.
     case key(KeyShard, KeyName?)
     case task(TaskID, step: TaskID)
 
     public static let start = BackupPosition.key(KeyShard(rawValue: 0), nil)
 
-    /// Behind a task, or behind all of a workflow.
+    /// Returns the position after a task, or after all entries of a workflow.
     public static func after(_ id: TaskID) -> BackupPosition { .task(id, step: TaskID(high: .max, low: .max)) }
 
-    /// The task or the workflow at which it stands.
+    /// The ID of the task or workflow at this position, or nil at a key.
     public var id: TaskID? { if case .task(let id, _) = self { id } else { nil } }
 
-    /// The workflow of which more is to be told.
+    /// The workflow that is only partly exported at this position, if any.
     public var incompleteWorkflow: TaskID? { id.flatMap { self == .after($0) ? nil : $0 } }
 
-    /// Keys of one shard are not compared: one ledger tells them all, in its own order.
+    /// Returns whether this position comes before `other`. Keys of the same shard are not compared, because one ledger
+    /// exports them all in its own order.
     public func precedes(_ other: BackupPosition) -> Bool {
         switch (self, other) {
         case (.key(let shard, _), .key(let later, _)): shard < later
@@ -77,6 +79,6 @@ public enum BackupPosition: Hashable, Sendable {
 }
 
 extension Bound {
-    /// Entries of a backup in one message between nodes.
+    /// The limit on backup entries in one message between nodes.
     public static let backupPart = Bound(count: Limits.tasksPerStep, bytes: 1 << 20)
 }

@@ -4,12 +4,13 @@ public import ApusPrimitives
 public struct BackupOutcomes: Hashable, Sendable {
     /// When a backup last completed; nil if none is known.
     public var lastSuccess: Timestamp?
-    /// Backups that have ended without completing since then.
+    /// The number of backups that have finished unsuccessfully since `lastSuccess`.
     public var failures: UInt64
     /// The newest backup task that has ended.
     public var lastTask: TaskID
 
-    /// - Returns: the outcomes with this task counted; nil if it changes nothing, because ends are repeated after a failover.
+    /// Returns `known` updated with the outcome of one backup task, or nil if that outcome is already covered. Outcomes
+    /// are reported again after a failover.
     static func addingOutcome(_ id: TaskID, isSuccess: Bool, at end: Timestamp, after known: Self?) -> Self? {
         if let success = known?.lastSuccess, end <= success { return nil }
         if isSuccess { return Self(lastSuccess: end, failures: 0, lastTask: max(id, known?.lastTask ?? id)) }
@@ -18,10 +19,14 @@ public struct BackupOutcomes: Hashable, Sendable {
     }
 }
 
-/// A busy ledger forgets completed tasks within minutes, so the outcomes are stored as a reserved key under the schedule's
-/// ordering key, like the marks of `Firing`. The key is replicated, moves with the schedule's shard, and is not exported.
+/// A busy ledger evicts completed tasks within minutes, so backup outcomes are stored as a reserved key under the
+/// schedule's ordering key, like the markers of `Firing`. The key is replicated, moves with the schedule's shard, and
+/// is not exported.
 extension TaskOwner {
-    /// - Parameter created: when the schedule was created. Older outcomes belong to a deleted schedule of the same name.
+    /// Returns the recorded outcomes of a backup schedule, or nil if there are none.
+    ///
+    /// - Parameter created: When the schedule was created. Older outcomes belong to a deleted schedule of the same
+    ///   name.
     public func backupOutcomes(of schedule: String, created: Timestamp, in ledger: LedgerID) -> BackupOutcomes? {
         guard let index = index(of: ledger),
             let binding = ledgers[index].primary.state.keys[Self.outcomesKey(of: schedule)],
@@ -33,9 +38,9 @@ extension TaskOwner {
             lastTask: binding.task)
     }
 
-    /// Counts the end of a schedule's backup task.
+    /// Records the outcome of a schedule's backup task.
     ///
-    /// - Returns: whether the end was new.
+    /// - Returns: Whether the outcome was new and was recorded.
     public mutating func recordBackupOutcome(
         _ task: TaskRecord, of schedule: String, created: Timestamp, in ledger: LedgerID, at now: Instant
     ) -> Bool {

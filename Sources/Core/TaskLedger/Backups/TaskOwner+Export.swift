@@ -1,14 +1,14 @@
 public import ApusPrimitives
 
-/// Asks a ledger for what follows a place.
+/// A request for the entries of one ledger that follow a backup position.
 public struct ExportRequest: Hashable, Sendable {
     public var ledger: LedgerID
-    /// All ledgers of one page answer in one view, so each key shard has one home.
+    /// The view in which all ledgers must respond for this page, so that each key shard has exactly one home.
     public var view: UInt64
     public var after: BackupPosition
-    /// Nothing behind this is wanted: another ledger came no further.
+    /// The last position to export, because another ledger has stopped there.
     public var upTo: BackupPosition
-    /// The export ends with this id. Else it might never end, while tasks keep coming.
+    /// The last task ID of the backup. Without this limit, an export might never finish while new tasks arrive.
     public var newest: TaskID
 
     public init(ledger: LedgerID, view: UInt64, after: BackupPosition, upTo: BackupPosition, newest: TaskID) {
@@ -21,11 +21,11 @@ public struct ExportRequest: Hashable, Sendable {
 }
 
 public struct ExportPart: Hashable, Sendable {
-    /// Ascending by place.
+    /// The entries, sorted by position.
     public var entries: [BackupEntry]
-    /// Up to here the ledger has told all; nil: as far as it was asked.
+    /// The position up to which the ledger has exported everything. Nil if it has exported the whole requested range.
     public var stoppedAt: BackupPosition?
-    /// No task that the ledger has accepted so far has a greater id.
+    /// An upper bound on the IDs of all tasks that the ledger has accepted so far.
     public var newest: TaskID
 
     public init(entries: [BackupEntry] = [], stoppedAt: BackupPosition? = nil, newest: TaskID) {
@@ -40,21 +40,23 @@ public struct ExportPart: Hashable, Sendable {
 /// A backup contains every task that was committed before its first page and not purged before its last. The pages are
 /// read at different times, so each page must be consistent on its own:
 ///
-/// - For each page, all ledgers of one view return what follows the cursor: first keys, ordered by shard, then tasks,
-///   ordered by ID. The page ends at the lowest position that any ledger reached.
+/// - For each page, all ledgers of one view return the entries after the cursor: first keys, ordered by shard, then
+///   tasks, ordered by ID. The page ends at the lowest position that any ledger reached.
 /// - Each primary needs a permit, and returns only committed state. If one primary cannot respond, the page fails.
 /// - Nodes keep no state between pages, so a new primary can continue, and a failover costs only one page.
 /// - The first page fixes the last task ID of the backup.
 /// - A key precedes its task, and a task precedes the tasks that depend on it.
 /// - A workflow is written as a header, its steps (including those added during the backup) and a trailer.
 extension TaskOwner {
-    /// - Parameter number: `accepted(number)` follows once all that the part tells is committed.
-    /// - Returns: nil: this node does not serve the ledger, or does not know the tasks of its workflows yet.
+    /// Returns this ledger's part of one backup page.
+    ///
+    /// - Parameter number: The effect `accepted(number)` follows once the exported state is committed.
+    /// - Returns: Nil if this node is not the ledger's primary, or has not finished the recovery scan.
     public mutating func export(
         _ request: ExportRequest, request number: UInt64, at now: Instant, timestamp: Timestamp
     ) -> ExportPart? {
         guard let index = index(of: request.ledger), ledgers[index].recoveryScan == nil else { return nil }
-        // The newest task may be forgotten, and its key still bound.
+        // Use the clock too, because the newest task may have been evicted while its key is still bound.
         let clock = TaskID(high: UInt64(clamping: timestamp.milliseconds) << 16 | 0xFFFF, low: .max)
         var builder = ExportPartBuilder(
             request: request, budget: Bound.backupPart.limited(to: settings.tasksPerStep).budget,
@@ -66,12 +68,12 @@ extension TaskOwner {
     }
 }
 
-/// Fills one part. Functions that return a truth say whether the part may go on.
+/// Builds one `ExportPart`. Methods that return a Boolean return false when the export must stop for this page.
 private struct ExportPartBuilder {
     let request: ExportRequest
     var budget: Bound.Budget
     var part: ExportPart
-    /// Of what was looked at last.
+    /// The position of the last entry that was examined.
     var position: BackupPosition
 
     mutating func addKeys(of ledger: TaskOwner.OwnedLedger, at now: Instant) -> Bool {
@@ -92,7 +94,8 @@ private struct ExportPartBuilder {
         return true
     }
 
-    /// Marks of ledgers and the keys of firings name numbers of ledgers and views, which mean something else in another cluster.
+    /// Returns whether a key must not be exported. Ledger markers and schedule firing keys contain ledger and view
+    /// numbers, which mean something different in another cluster.
     private static func isClusterSpecific(_ name: KeyName) -> Bool {
         OrphanedCopy.isMarker(name) || name.orderingKey?.hasPrefix(TaskSpec.scheduleOrderingKey(for: "")) == true
     }
@@ -116,7 +119,8 @@ private struct ExportPartBuilder {
         }
     }
 
-    /// Also those that came after the export began: a step that is told as completed may have added them.
+    /// Adds a workflow's steps and its trailer. Includes steps that are newer than the export, because a step that is
+    /// exported as completed may have added them.
     private mutating func addSteps(of root: TaskRecord, after step: TaskID?, _ ledger: TaskOwner.OwnedLedger) -> Bool {
         var members = SortedChunks<TaskID>()
         for id in ledger.workflows[root.id]?.members.sorted() ?? [] { members.insert(id) }
@@ -131,7 +135,8 @@ private struct ExportPartBuilder {
         return addEntry(.workflowTrailer(root.id, exportedRecord(root)))
     }
 
-    /// What is newer than the export is not in it. So a task has to make such a delivery again, and has to begin such a wait again.
+    /// Returns the record without references to tasks that are newer than the export. After a restore, the task creates
+    /// its webhook delivery again, or starts its wait again.
     private func exportedRecord(_ record: TaskRecord) -> TaskRecord {
         var record = record
         let newest = request.newest
@@ -149,7 +154,9 @@ private struct ExportPartBuilder {
 
     private mutating func addEntry(_ entry: BackupEntry) -> Bool { addEntry(entry, at: entry.position) }
 
-    /// - Parameter entry: nil: there is nothing to tell there, and the look counts all the same.
+    /// Adds an entry and advances to `next`, if the requested range and the budget allow it.
+    ///
+    /// - Parameter entry: Nil if there is nothing to export at `next`. The position still counts against the budget.
     private mutating func addEntry(_ entry: BackupEntry?, at next: BackupPosition) -> Bool {
         guard !request.upTo.precedes(next) else { return false }
         guard budget.reserve(entry?.cost ?? 0) else {

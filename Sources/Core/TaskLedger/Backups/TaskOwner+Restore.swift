@@ -1,39 +1,40 @@
 public import ApusPrimitives
 
-/// What a ledger knows of a task that a backup has.
+/// Whether a ledger has, or once had, a task that is being restored from a backup.
 public enum TaskPresence: UInt8, Hashable, Sendable, CaseIterable {
     case unknown = 0
     case present
     case evicted
-    /// It is older than a task that was forgotten. That means something only if it was this ledger's.
+    /// The task is older than a task that the ledger has evicted. This matters only if the task belonged to this
+    /// ledger.
     case possiblyEvicted
 }
 
-/// What a ledger did with entries of a backup.
+/// The result of restoring backup entries into a ledger.
 public enum RestoreDecision: Hashable, Sendable {
     public struct Counts: Hashable, Sendable {
         public var tasks = 0
         public var workflows = 0
         public var keys = 0
-        /// Of the tasks: those that were open, and must not run.
+        /// The number of restored tasks that were unfinished and were failed because they must not run.
         public var failed = 0
 
         public init() {}
     }
 
     case done(Counts)
-    /// The ledger, or one of its key shards, is changing hands. Nothing was done.
+    /// The ledger or one of its key shards is changing owners. No entry was restored.
     case retryLater
-    /// There is no room. Nothing was done.
+    /// The node has no capacity. No entry was restored.
     case full
 }
 
 /// Restores the tasks and keys of a backup, and skips every task that a ledger already has.
 ///
-/// A restore asks all ledgers of one view which tasks they know. It sends the unknown tasks to the homes of their
-/// shards, which accept them only in that view. If two restores of one task run concurrently, either both reach the
-/// same home or the later one finds the task. In the cluster that made the backup, a restore also skips a task whose
-/// ledger has drained or may have purged it.
+/// A restore first queries all ledgers of one view for the tasks that they know. It sends the unknown tasks to the
+/// homes of their shards, which accept them only in that view. If two restores of one task run concurrently, either
+/// both reach the same home or the later one finds the task. In the cluster that made the backup, a restore also skips
+/// a task whose ledger has drained or may have purged it.
 ///
 /// One `restored` entry holds a task's whole record, so a failover never finds a task without its outcome or its
 /// checkpoints. That entry is never adopted from a former primary: the client got no response and sends the task again,
@@ -51,8 +52,10 @@ public enum RestoreDecision: Hashable, Sendable {
 /// For an hour after restoring a task with unfinished dependencies, a ledger declares no dependency lost, because the
 /// dependencies may still be restored.
 extension TaskOwner {
-    /// - Parameter request: `accepted(request)` follows once what is told is committed.
-    /// - Returns: nil: this node does not serve the ledger.
+    /// Returns for each task whether the ledger has it or has evicted it.
+    ///
+    /// - Parameter request: The effect `accepted(request)` follows once the reported state is committed.
+    /// - Returns: Nil if this node is not the ledger's primary.
     public mutating func checkPresence(
         of ids: [TaskID], in ledger: LedgerID, request: UInt64, at now: Instant
     ) -> [TaskPresence]? {
@@ -67,9 +70,11 @@ extension TaskOwner {
         }
     }
 
+    /// Restores backup entries into a ledger, or none of them if the ledger is not ready or lacks capacity.
+    ///
     /// - Parameters:
-    ///   - entries: no other ledger has their tasks.
-    ///   - request: `accepted(request)` follows once they are committed, if it is `done`.
+    ///   - entries: Entries whose tasks no other ledger has.
+    ///   - request: If the result is `done`, the effect `accepted(request)` follows once the entries are committed.
     public mutating func restore(
         _ entries: [BackupEntry], into ledger: LedgerID, request: UInt64, at now: Instant, timestamp: Timestamp
     ) -> RestoreDecision {
@@ -159,7 +164,7 @@ extension TaskOwner {
         record(.restored(task), in: index, then: task.status.isFinal ? .ended(task.id) : nil)
     }
 
-    /// Why an open task must not run.
+    /// Returns the failure for an unfinished restored task that must not run, or nil if the task may run.
     private func restoreFailure(for task: TaskRecord, in index: Int, at now: Instant, _ timestamp: Timestamp)
         -> TaskFailure?
     {
@@ -176,7 +181,8 @@ extension TaskOwner {
             message: "this at-most-once task was restored from a backup and may already have run", isRetryable: false)
     }
 
-    /// Another task that has had its key within the time for which this one was promised it. A key may serve one task after the other.
+    /// Returns another task that was bound to this task's idempotency key within this task's idempotency window.
+    /// Outside the window, a key may be reused.
     private func conflictingTask(of task: TaskRecord, in index: Int, at now: Instant, _ timestamp: Timestamp) -> TaskID?
     {
         guard let name = task.spec.keyName, let window = task.spec.idempotency?.window,
@@ -186,9 +192,10 @@ extension TaskOwner {
         return bound.task.createdAt < end && task.id.createdAt < timestamp + (bound.expiresAt - now) ? bound.task : nil
     }
 
-    // MARK: Parents that are still to come
+    // MARK: Parents that are not restored yet
 
-    /// The mark is kept as idempotency keys are, so that the next primary has it, too.
+    /// Records that more parents may be restored. The marker is stored like an idempotency key, so that the next
+    /// primary has it too.
     private mutating func markParentsPendingRestore(in index: Int, at now: Instant) {
         let mark = KeyBinding(
             name: OrphanedCopy.restoreMarker(of: ledgers[index].primary.id), body: BodyDigest(high: 0, low: 0),
@@ -196,7 +203,7 @@ extension TaskOwner {
         record(.keysBound([mark]), in: index)
     }
 
-    /// Whether a task that nobody knows may be in a part of a backup that has not come yet.
+    /// Returns whether an unknown parent task may still arrive in a later part of a backup.
     func awaitsRestoredParents(at now: Instant) -> Bool {
         ledgers.indices.contains { index in
             let name = OrphanedCopy.restoreMarker(of: ledgers[index].primary.id)
@@ -206,14 +213,16 @@ extension TaskOwner {
 }
 
 extension TaskRecord {
-    /// It is a workflow of which a backup has more tasks.
+    /// Whether this is a workflow that is being restored and whose trailer has not arrived.
     var awaitsSteps: Bool { isBeingRestored && !status.isFinal }
 
-    /// Who had its lease is not known here.
+    /// Drops the exported lease, whose holder is unknown in this cluster, and applies `failure` or a requested
+    /// cancellation.
     fileprivate mutating func prepareForRestore(failingWith failure: TaskFailure?, at now: Timestamp) {
         progress = nil
         guard !status.isFinal else {
-            // Its end must not cancel its nested workflow again while that is being restored.
+            // Otherwise the task's outcome would cancel its nested workflow again while that workflow is being
+            // restored.
             if spec.type == TaskSpec.nestedType { awaited = awaited.filter { !$0.isOpen } }
             return
         }
@@ -227,6 +236,6 @@ extension TaskRecord {
 }
 
 extension Limits {
-    /// How long a ledger gives up no parent as lost after it has restored a task that waits for one.
+    /// How long a ledger declares no parent lost after restoring a task with unfinished dependencies.
     static let restoreGracePeriod = Duration.seconds(3600)
 }

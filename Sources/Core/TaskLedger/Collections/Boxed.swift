@@ -1,22 +1,24 @@
-/// Something that can say nothing.
+/// A value with a default that `Boxed` does not need to store.
 protocol Boxable: Hashable, Sendable {
     init()
 }
 
-/// What few of a kind have: it takes 8 bytes in each of them, and more only where it says something.
+/// Out-of-line storage for rarely set fields. The box takes 8 bytes, and allocates memory only for a non-default value.
 struct Boxed<Value: Boxable>: Hashable, Sendable {
-    /// One, or none if it would say nothing: so equal things are equal.
+    /// One element, or none for the default value, so that equal values have equal storage.
     private var storage: [Value] = []
 
-    /// Nil: it says nothing.
+    /// The stored value, or nil if the value is the default.
     var value: Value? { storage.first }
 
-    /// Nil: it says nothing.
+    /// Returns a field of the stored value, or nil if the value is the default.
     func get<Field>(_ field: (Value) -> Field) -> Field? { storage.isEmpty ? nil : field(storage[0]) }
 
     func get<Field>(_ field: (Value) -> Field?) -> Field? { storage.isEmpty ? nil : field(storage[0]) }
 
-    /// - Parameter isNothing: the field gets the value that it has anyway.
+    /// Mutates the value, and frees the storage if the value becomes the default.
+    ///
+    /// - Parameter isDefault: Whether `change` sets a field to its default.
     mutating func set(isDefault: Bool, _ change: (inout Value) -> Void) {
         if storage.isEmpty {
             guard !isDefault else { return }

@@ -1,7 +1,7 @@
 public import ApusPrimitives
 import DequeModule
 
-/// Something that has a place in an order. Keys do not change.
+/// An element with a sort key. The key must not change while the element is in a collection.
 protocol Ordered: Sendable {
     associatedtype Key: Comparable & Sendable
     var key: Key { get }
@@ -11,22 +11,22 @@ extension TaskID: Ordered {
     var key: TaskID { self }
 }
 
-/// Elements in the order of their keys; equal ones as they came.
+/// A collection sorted by key, in which equal keys keep their insertion order.
 ///
-/// They stand in chunks of some 32 KB, and a step touches one of those. So a million elements grow, shrink, are cut in two or
-/// copied as fast as a thousand: a node must not stand still for any number of tasks. What is nearly always done is the
-/// cheapest: to append, and to take the first one.
+/// Elements are stored in chunks of about 32 KB, and an operation touches one chunk. Growing, shrinking, splitting or
+/// copying a million elements is therefore about as fast as for a thousand, so a large backlog never stalls the node.
+/// The most common operations, appending and removing the first element, are the cheapest.
 struct SortedChunks<Element: Ordered>: Sendable {
-    /// Where an element stands, until the next change.
+    /// The position of an element, valid until the next mutation.
     struct Position: Equatable {
         fileprivate var chunk: Int
         fileprivate var offset: Int
     }
 
     private struct Chunk: Sendable {
-        /// None of its elements comes before this, none of an earlier chunk after it.
+        /// A key that is at most every key in this chunk, and at least every key in earlier chunks.
         var lowerBound: Element.Key
-        /// Never empty.
+        /// The chunk's elements. Never empty.
         var elements: Deque<Element>
     }
 
@@ -34,7 +34,9 @@ struct SortedChunks<Element: Ordered>: Sendable {
     private let capacity: Int
     private(set) var count = 0
 
-    /// - Parameter capacity: elements of a chunk.
+    /// Creates an empty collection.
+    ///
+    /// - Parameter capacity: The maximum number of elements in a chunk.
     init(capacity: Int = Swift.max(16, 32_768 / Swift.max(1, MemoryLayout<Element>.stride))) {
         self.capacity = capacity
     }
@@ -48,11 +50,11 @@ struct SortedChunks<Element: Ordered>: Sendable {
         _modify { yield &chunks[position.chunk].elements[position.offset] }
     }
 
-    // MARK: Looking
+    // MARK: Lookup
 
-    /// The last chunk that may begin with `key` or before it.
+    /// Returns the index of the last chunk whose lower bound is at most `key`, or 0 if there is no such chunk.
     private func chunk(for key: Element.Key) -> Int {
-        // What comes is nearly always newer than what is there.
+        // Check the last chunk first, because new keys are nearly always the largest.
         guard let last = chunks.last, key < last.lowerBound else { return chunks.count - 1 }
         var low = 0
         var high = chunks.count - 1
@@ -63,7 +65,8 @@ struct SortedChunks<Element: Ordered>: Sendable {
         return Swift.max(0, low - 1)
     }
 
-    /// How many elements of a chunk come before `key`, or are equal to it if `isAfterEqual`.
+    /// Returns the number of elements in a chunk that sort before `key`, including equal keys if `isAfterEqual` is
+    /// true.
     private func offset(of key: Element.Key, in chunk: Int, isAfterEqual: Bool) -> Int {
         var low = 0
         var high = chunks[chunk].elements.count
@@ -75,7 +78,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
         return low
     }
 
-    /// Of keys that no two elements share.
+    /// Returns the position of the element with this key, or nil if there is none. The key must be unique.
     func position(of key: Element.Key) -> Position? {
         guard !chunks.isEmpty else { return nil }
         let chunk = chunk(for: key)
@@ -84,7 +87,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
         return Position(chunk: chunk, offset: offset)
     }
 
-    /// The first element after `key`, and after all that are equal to it; of all if there is no key.
+    /// Returns the position of the first element with a greater key, or of the first element if `key` is nil.
     func position(after key: Element.Key?) -> Position? {
         guard !chunks.isEmpty else { return nil }
         guard let key else { return Position(chunk: 0, offset: 0) }
@@ -92,7 +95,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
         return normalized(Position(chunk: chunk, offset: offset(of: key, in: chunk, isAfterEqual: true)))
     }
 
-    /// The last element before `key`; of all if there is no key.
+    /// Returns the position of the last element with a smaller key, or of the last element if `key` is nil.
     func position(before key: Element.Key?) -> Position? {
         guard let last = chunks.last else { return nil }
         guard let key else { return Position(chunk: chunks.count - 1, offset: last.elements.count - 1) }
@@ -121,7 +124,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
         return position.chunk + 1 < chunks.count ? Position(chunk: position.chunk + 1, offset: 0) : nil
     }
 
-    // MARK: Changing
+    // MARK: Mutation
 
     mutating func insert(_ element: Element) {
         count += 1
@@ -144,12 +147,12 @@ struct SortedChunks<Element: Ordered>: Sendable {
         if key < chunks[chunk].lowerBound { chunks[chunk].lowerBound = key }
     }
 
-    /// Unless one with its key is there.
+    /// Inserts the element unless an element with the same key exists.
     mutating func insertIfAbsent(_ element: Element) { if position(of: element.key) == nil { insert(element) } }
 
     private mutating func insertChunk(with element: Element, at index: Int) {
         var elements = Deque<Element>()
-        // Small ones stay small; what follows others will probably be full as well.
+        // Do not preallocate the first chunk, so that small collections stay small. Later chunks will probably fill up.
         if index > 0 { elements.reserveCapacity(capacity) }
         elements.append(element)
         chunks.insert(Chunk(lowerBound: element.key, elements: elements), at: index)
@@ -168,7 +171,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
         if left == 0 {
             chunks.remove(at: position.chunk)
         } else if left < capacity / 4 {
-            // A few that stay for long would keep the room of all that have gone.
+            // Merge sparse chunks, or a few long-lived elements would keep the memory of all removed ones.
             mergeWithNeighbor(position.chunk)
         }
         return element
@@ -183,7 +186,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
         }
     }
 
-    /// Of keys that no two elements share. Returns whether it was there.
+    /// Removes the element with this key, and returns whether it was present. The key must be unique.
     @discardableResult
     mutating func remove(_ key: Element.Key) -> Bool {
         guard let position = position(of: key) else { return false }

@@ -1,8 +1,8 @@
 public import ApusPrimitives
 
-/// The tasks of a ledger, in the order of their ids, and so about in that of their acceptance.
+/// The tasks of a ledger, sorted by ID, which approximates their acceptance order.
 public struct TaskTable: Sequence, Sendable {
-    private var records = SortedChunks<TaskRecord>()  // Bound: `Room` of the owner.
+    private var records = SortedChunks<TaskRecord>()  // Bound: the owner's capacity.
 
     public var count: Int { records.count }
     public var isEmpty: Bool { records.isEmpty }
@@ -11,39 +11,39 @@ public struct TaskTable: Sequence, Sendable {
 
     public subscript(id: TaskID) -> TaskRecord? { records.position(of: id).map { records[$0] } }
 
-    /// Without taking the record out, which is large.
+    /// Returns whether the task exists, without copying its large record.
     func contains(_ id: TaskID) -> Bool { records.position(of: id) != nil }
 
-    /// The tasks that follow one, or all; a place to go on from is the id of the last one that was seen.
+    /// Returns the first task with a greater ID, or the first task if `id` is nil.
     func next(after id: TaskID?) -> TaskRecord? {
         IterationCounter.record()
         return records.position(after: id).map { records[$0] }
     }
 
-    /// The task is not here yet: its caller has looked.
+    /// Adds a record. The caller must have checked that the task is not in the table.
     mutating func add(_ record: TaskRecord) { records.insert(record) }
 
-    /// Nil: there is no such task, or it stays.
+    /// Removes and returns a task. Returns nil if the task does not exist or `shouldRemove` returns false.
     mutating func remove(_ id: TaskID, if shouldRemove: (TaskRecord) -> Bool = { _ in true }) -> TaskRecord? {
         guard let position = records.position(of: id), shouldRemove(records[position]) else { return nil }
         return records.remove(at: position)
     }
 
-    /// Reads some fields in place: a copy of a record counts a reference to each of its parts. Nil: there is no such task.
+    /// Reads a record in place, because a copy would retain each of its parts. Returns nil if the task does not exist.
     @inline(__always)
     func withRecord<Result>(_ id: TaskID, _ read: (TaskRecord) -> Result) -> Result? {
         guard let position = records.position(of: id) else { return nil }
         return read(records[position])
     }
 
-    /// In place: a record is not copied to be changed. Nil: there is no such task.
+    /// Mutates a record in place, without copying it. Returns nil if the task does not exist.
     mutating func update<Result>(_ id: TaskID, _ change: (inout TaskRecord) -> Result) -> Result? {
         records.position(of: id).map { change(&records[$0]) }
     }
 
     func newest(before id: TaskID?) -> TaskID? { records.position(before: id).map { records[$0].id } }
 
-    /// The newest tasks before one, or of all, until `isEnough`.
+    /// Visits the tasks before `id` (all tasks if nil), newest first, until `shouldStop` returns true.
     func forEachNewest(before id: TaskID?, until shouldStop: (TaskRecord) -> Bool) {
         var position = records.position(before: id)
         while let current = position, !shouldStop(records[current]) {
@@ -53,7 +53,7 @@ public struct TaskTable: Sequence, Sendable {
     }
 
     public struct Iterator: IteratorProtocol {
-        fileprivate var records: SortedChunks<TaskRecord>.Iterator  // Bound: `Room` of the owner.
+        fileprivate var records: SortedChunks<TaskRecord>.Iterator  // Bound: the owner's capacity.
         public mutating func next() -> TaskRecord? {
             IterationCounter.record()
             return records.next()

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// A fingerprint of what a client sent, so that the same request can be told from another one under the same key.
+/// A fingerprint of a request body, which distinguishes a repeated request from a different request with the same key.
 public struct BodyDigest: Hashable, Sendable {
     public var high: UInt64
     public var low: UInt64
@@ -11,9 +11,9 @@ public struct BodyDigest: Hashable, Sendable {
     }
 }
 
-/// An idempotency key, among those that come with the same ordering key, or with none.
+/// An idempotency key, scoped by the ordering key that was submitted with it, if any.
 public struct KeyName: Hashable, Comparable, Sendable {
-    /// 1...`Limits.keyBytes` bytes.
+    /// The idempotency key, 1...`Limits.keyBytes` bytes long.
     public var key: String
     public var orderingKey: String?
 
@@ -40,12 +40,12 @@ public struct KeyName: Hashable, Comparable, Sendable {
     }
 }
 
-/// What an idempotency key stands for: the one task that was accepted under it.
+/// The mapping from an idempotency key to the one task that was accepted under it.
 public struct KeyBinding: Hashable, Sendable {
     public var name: KeyName
     public var body: BodyDigest
     public var task: TaskID
-    /// From then on the key is free.
+    /// When the binding expires and the key becomes free.
     public var expiresAt: Instant
 
     public init(name: KeyName, body: BodyDigest, task: TaskID, expiresAt: Instant) {
@@ -55,37 +55,38 @@ public struct KeyBinding: Hashable, Sendable {
         self.expiresAt = expiresAt
     }
 
-    /// Whether it counts rather than what was bound before.
+    /// Returns whether this binding takes precedence over an existing binding of the same key.
     fileprivate func replaces(_ old: KeyBinding) -> Bool {
-        // Of two marks that of the later time counts, whatever clocks say.
+        // Of two firing markers, the one with the later firing time wins, regardless of node clocks.
         if let time = lastFiringTime, let before = old.lastFiringTime, time != before { return time > before }
         return expiresAt > old.expiresAt
     }
 
-    /// About how many bytes it takes in a message.
+    /// The approximate encoded size in bytes.
     public var cost: Int { 64 + name.key.utf8.count + (name.orderingKey?.utf8.count ?? 0) }
 }
 
-/// The idempotency keys that a ledger knows. A key outlives its task: that may be forgotten long before.
+/// The idempotency keys of a ledger. A key can outlive its task, which may be evicted much earlier.
 ///
-/// A binding comes with the entry that accepts its task, so there is never one without the other; or from the ledger that
-/// the key's shard belonged to before. It is void once its time is up, by the clock of the node that decides; the memory is
-/// given back with later bindings, so replicas need not agree on when.
+/// A binding is created by the same entry that accepts its task, or arrives from the ledger that previously held the
+/// key's shard. A binding expires by the clock of the node that decides about the key. Later insertions reclaim the
+/// memory of expired bindings, so replicas need not agree on when that happens.
 public struct KeyBindings: Sendable {
-    /// When a binding is void, and where it stands. It may have been bound anew since, for another time.
+    /// A binding's expiry time and cell. The entry is stale if the key was bound again with another expiry time.
     private struct Expiry: Ordered {
         var key: Instant
         var cellIndex: UInt32
     }
 
     private var table = KeyTable()
-    private var expiries = SortedChunks<Expiry>()  // Bound: keys.
-    /// About how many bytes they take, but for those that stand for tasks of lost ledgers: clients can do nothing about these.
+    private var expiries = SortedChunks<Expiry>()  // Bound: one entry per key binding.
+    /// The approximate memory use in bytes. Excludes internal markers (see `OrphanedCopy`), which clients cannot
+    /// influence.
     public private(set) var cost = 0
 
     public var count: Int { table.count }
 
-    /// When room is given back next; nil: there is nothing to be given back.
+    /// When the next expired binding can be pruned, or nil if there are no bindings.
     var nextPruneTime: Instant? { expiries.first.map { $0.key + Limits.expiredKeyRetention } }
 
     public subscript(name: KeyName) -> KeyBinding? {
@@ -94,9 +95,9 @@ public struct KeyBindings: Sendable {
 
     func isEmpty(_ shard: KeyShard) -> Bool { cellIndices(in: shard, after: nil, upTo: 1).isEmpty }
 
-    /// The bindings of a shard that follow `name` in a stable order, as many as there is room for.
+    /// Returns the bindings of a shard that follow `name` in a stable order, as many as fit the budget.
     ///
-    /// - Returns: also whether these are the last ones.
+    /// - Returns: The bindings, and whether they are the last ones of the shard.
     func nextBindings(
         of shard: KeyShard, after name: KeyName?, budget: inout Bound.Budget
     ) -> (bindings: [KeyBinding], isLast: Bool) {
@@ -109,7 +110,8 @@ public struct KeyBindings: Sendable {
         return (bindings, true)
     }
 
-    /// The first ones after `name`: at least so many, if there are.
+    /// Returns the cells of the first bindings after `name`, sorted by name: at least `limit` if the shard has that
+    /// many.
     private func cellIndices(in shard: KeyShard, after name: PackedKeyName?, upTo limit: Int) -> [UInt32] {
         var found: [(name: PackedKeyName, place: UInt32)] = []
         var last: PackedKeyName?
@@ -117,7 +119,7 @@ public struct KeyBindings: Sendable {
             if let name, !(name < cell.name) { return }
             if let last, last < cell.name { return }
             found.append((cell.name, cellIndex))
-            // Sorting all of them for each part would take longer than a step may.
+            // Keep only the smallest names, because sorting the whole shard for each part would block the event loop.
             guard found.count >= 2 * limit + 64 else { return }
             found.sort { $0.name < $1.name }
             found.removeLast(found.count - limit)
@@ -126,9 +128,9 @@ public struct KeyBindings: Sendable {
         return found.sorted { $0.name < $1.name }.map(\.place)
     }
 
-    /// Of two bindings of a key the later one counts.
+    /// Adds a binding. If the key is already bound, the binding that expires later wins.
     ///
-    /// - Parameter now: of the entry; bindings that were void long before it are given up. Nil: none are.
+    /// - Parameter now: The time of the ledger entry, used to prune a few long-expired bindings. Nil skips pruning.
     mutating func bind(_ binding: KeyBinding, at now: Instant?) {
         if let mark = TaskSpec.firingMarker(for: binding) { bind(mark, at: nil) }
         let cell = KeyTable.Cell(binding)
@@ -151,10 +153,10 @@ public struct KeyBindings: Sendable {
         cost += change * Self.cost(of: name)
     }
 
-    /// About how many bytes a binding takes: its cell, the head of a chain, the time of its end, and a long name.
+    /// Returns the approximate bytes of one binding: its cell, a chain head, its expiry entry and any out-of-line name.
     static func cost(of name: PackedKeyName) -> Int { 88 + name.cost }
 
-    /// Gives up so many bindings that were void long before.
+    /// Removes up to `limit` bindings that expired more than `Limits.expiredKeyRetention` ago.
     mutating func prune(at now: Instant, upTo limit: Int) {
         var remaining = limit
         while remaining > 0, let first = expiries.first, first.key + Limits.expiredKeyRetention < now {
@@ -168,13 +170,16 @@ public struct KeyBindings: Sendable {
 }
 
 extension Limits {
-    /// An idempotency or ordering key.
+    /// The maximum length of an idempotency key or ordering key, in bytes.
     public static let keyBytes = 255
-    /// About how many bytes the idempotency keys of one ledger may take; beyond, submissions with a new key are refused. It is a
-    /// quarter of what open tasks may take, and at least 256 MiB: 3,000,000 keys that client libraries made.
+    /// Returns the approximate bytes that one ledger's idempotency keys may use before submissions with new keys are
+    /// rejected.
+    ///
+    /// The limit is a quarter of the limit for unfinished tasks, and at least 256 MiB, which holds 3,000,000 keys
+    /// generated by the client libraries.
     public static func boundKeyBytes(besideQueued bytes: Int) -> Int { max(256 << 20, bytes / 4) }
-    /// How long a key is bound unless its task says otherwise: a day, in milliseconds.
+    /// The default lifetime of an idempotency key in milliseconds: one day.
     public static let keyWindow: UInt64 = 86_400_000
-    /// How much longer a void binding is kept at least: replicas tell the time a little differently.
+    /// The minimum time for which an expired binding is kept, because the clocks of replicas differ slightly.
     static let expiredKeyRetention = Duration.seconds(60)
 }

@@ -1,31 +1,33 @@
 import ApusPrimitives
 import DequeModule
 
-/// Which tasks of a ledger have to wait for others with the same ordering key: each key has a lane of its open tasks, in
-/// the order of their acceptance, and only the first one may run; the others are `blocked`.
+/// Orders the tasks of a ledger that share an ordering key.
 ///
-/// A task leaves its lane when it ends, however that may be: a dead letter does not hold up those behind it. One that is
-/// run again joins at the end. Retries and interruptions keep the place.
+/// Each key has a *lane* of its unfinished tasks, in acceptance order. Only the first task may run; the others are
+/// `blocked`. A task leaves its lane when it finishes in any way, so a dead letter does not block the tasks behind it.
+/// A manually retried task joins at the end. Automatic retries and interruptions keep the task's position.
 ///
-/// The order is that of the ledger's entries, and goes with the tasks' records as an ordinal. Ordinals follow from the
-/// entries' sequence numbers: a copy that is still being made gives those that join in the meantime the places that they
-/// have at the primary, though it does not know yet who comes before them.
+/// The order is that of the ledger's entries, and is stored as an ordinal in each task's record. Ordinals derive from
+/// the entries' sequence numbers. A replica that is still copying the ledger therefore gives new tasks the same
+/// ordinals as the primary, although it does not know yet which tasks precede them.
 ///
-/// Such a copy may lack a task, and then takes the next one for the first; so nobody decides by a copy before it is whole,
-/// and a new primary settles who is first (`LedgerState.settleLane`).
+/// An incomplete replica may lack a task and treat the next one as first. No decision is made from such a replica, and
+/// a new primary corrects the head of each lane (`LedgerState.repairLaneOrder`).
 struct OrderingLanes: Sendable {
     private struct Entry: Sendable {
         var ordinal: UInt64
         var id: TaskID
     }
 
-    /// By shard: there may be as many keys as tasks, and a table that grows is moved.
-    private var shards: [[ExactText: Deque<Entry>]] = Array(repeating: [:], count: Limits.keyShards)  // Bound: tasks.
+    /// The lanes, partitioned by key shard. There may be as many keys as tasks, and one large dictionary would be slow
+    /// to resize.
+    private var shards: [[ExactText: Deque<Entry>]] = Array(repeating: [:], count: Limits.keyShards)  // Bound: one per task.
     private var nextOrdinal: UInt64 = 1
 
-    /// Before an entry is applied.
+    /// Advances the next ordinal to the range of a ledger entry. Call this before applying the entry.
     ///
-    /// Ordinals that were counted, as earlier versions did, are lower than those of any later entry.
+    /// Earlier releases assigned ordinals from a counter. Those ordinals are lower than the ordinals of any later
+    /// entry.
     mutating func advanceOrdinals(to sequence: UInt64) {
         nextOrdinal = max(nextOrdinal, min(sequence, Limits.maxOrdinalSequence) * Limits.ordinalsPerEntry)
     }
@@ -50,19 +52,19 @@ struct OrderingLanes: Sendable {
 
     func last(of key: String) -> TaskID? { lane(of: key)?.last?.id }
 
-    /// How many tasks come before this one.
+    /// Returns the number of tasks ahead of this task in its lane.
     func count(before id: TaskID, of key: String) -> Int { lane(of: key)?.firstIndex { $0.id == id } ?? 0 }
 
-    /// All tasks of a key, in their order.
+    /// Returns all tasks of a key's lane, in order.
     func tasks(of key: String) -> [TaskID] { lane(of: key)?.map(\.id) ?? [] }
 
-    /// At the end. Returns its ordinal.
+    /// Appends a task to a key's lane, and returns its ordinal.
     mutating func append(_ id: TaskID, to key: String) -> UInt64 {
         insert(id, key, ordinal: nextOrdinal)
         return nextOrdinal - 1
     }
 
-    /// Where its ordinal says.
+    /// Inserts a task into a key's lane at the position given by its ordinal.
     mutating func insert(_ id: TaskID, _ key: String, ordinal: UInt64) {
         nextOrdinal = max(nextOrdinal, ordinal + 1)
         let shard = Int(KeyShard(of: key, in: .ordering).rawValue)
@@ -75,7 +77,7 @@ struct OrderingLanes: Sendable {
         lane.insert(entry, at: position)
     }
 
-    /// Returns who is the first one now, if that has changed.
+    /// Removes a task from its lane, and returns the new first task if the removed task was first.
     mutating func remove(_ id: TaskID, from key: String) -> TaskID? {
         let shard = Int(KeyShard(of: key, in: .ordering).rawValue)
         guard var lane = shards[shard].removeValue(forKey: ExactText(key)) else { return nil }
@@ -87,8 +89,8 @@ struct OrderingLanes: Sendable {
 }
 
 extension Limits {
-    /// More than one entry can add to the lanes: a batch is one entry.
+    /// The ordinals reserved for each ledger entry. This exceeds the number of tasks in one entry, even for a batch.
     fileprivate static let ordinalsPerEntry: UInt64 = 1 << 20
-    /// Ordinals stay below 2^62, which is what nodes take from each other.
+    /// Keeps ordinals below 2^62, the largest value that nodes accept from each other.
     fileprivate static let maxOrdinalSequence: UInt64 = 1 << 41
 }

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// Idempotency keys on their way to the ledger that is to have their shards.
+/// A batch of idempotency keys that is sent to the ledger that will own their shards.
 public struct KeyShipment: Hashable, Sendable {
     public var from: LedgerID
     /// The view in which the shards were frozen.
@@ -16,27 +16,30 @@ public struct KeyShipment: Hashable, Sendable {
     }
 }
 
-/// How key shards get another home while both homes live: because a node has joined, or since the ledger was taken over and
-/// is to drain. (A crash moves nothing: the shards stay with their ledger, under any primary.)
+/// The state of moving key shards from one live primary to another.
 ///
-/// 1. A view says that a shard is to move (`LedgerRole.moves`). It still belongs to its ledger.
-/// 2. The ledger's primary **freezes** it: from then on nothing with such a key is accepted here. A shard in which a task with
-///    an ordering key is open, or has not completed and may be run again, is not frozen: its order would be lost.
-/// 3. When everything that was accepted before is committed, the keys are **shipped**: the primary of the other ledger binds
-///    them, and answers once that is committed.
-/// 4. The voters are told, in the name of this very view, and repeatedly. The next view moves the shards; with it the other
-///    home **opens**.
+/// Shards move when a node has joined, or when a ledger has failed over and has to drain. A crash alone moves no
+/// shards: they stay with their ledger under its new primary.
 ///
-/// A view in between voids it all: what was frozen is free again, and it begins anew. Keys that were shipped in vain
-/// are true all the same, and harmless: nobody asks that ledger for them. So at no time two primaries accept the same key: the
-/// old one accepts nothing after the freeze, since its word to the voters counts only for the view in which it froze; the
-/// new one nothing before the view. Had the old ledger got another primary meanwhile, its term would be another one, and the
-/// word void.
+/// 1. A view lists a shard as moving (`LedgerRole.moves`). The shard still belongs to its old ledger.
+/// 2. The old primary **freezes** the shard, and accepts no more tasks with its keys. A shard is not frozen while it
+///    has a task with an ordering key that is unfinished or could be retried, because the task's order would be lost.
+/// 3. When all earlier entries are committed, the old primary **ships** the keys. The new primary binds them, and
+///    responds once they are committed.
+/// 4. The old primary repeatedly notifies the voters, naming the current view. The next view moves the shards, and the
+///    new home **starts accepting** their keys.
+///
+/// Any other view cancels the handover: the shards are unfrozen, and the handover starts again. Keys that were already
+/// shipped are still correct, and harmless because no request for them goes to that ledger.
+///
+/// Two primaries therefore never accept the same key. The old primary accepts none after the freeze, and its
+/// notification is valid only in the view in which it froze the shard. The new primary accepts none before the next
+/// view. If the old ledger fails over meanwhile, its term changes, which invalidates the notification.
 struct ShardHandover: Sendable {
     enum Stage: Sendable {
-        /// What was accepted before is not committed yet.
+        /// Entries from before the freeze are not committed yet.
         case freezing
-        /// Keys are to be sent, or on their way.
+        /// Keys remain to be sent, or a shipment is in flight.
         case shipping(isInFlight: Bool)
         /// All keys are bound in their new ledgers.
         case shipped
@@ -45,24 +48,25 @@ struct ShardHandover: Sendable {
     let view: UInt64
     let moves: [ShardMove]
     var stage = Stage.freezing
-    /// Shards that are still to be shipped, one ledger after the other; of the first one what follows `key`.
+    /// The shards that remain to be shipped, grouped by destination ledger. The first shard continues after
+    /// `lastShippedKey`.
     var remainingMoves: ArraySlice<ShardMove> = []
     var lastShippedKey: KeyName?
-    /// Where to go on when what is on its way has arrived.
+    /// The position from which to continue once the shipment in flight is confirmed.
     var nextCursor: (rest: ArraySlice<ShardMove>, key: KeyName?) = ([], nil)
 
     func isFrozen(_ shard: KeyShard) -> Bool { moves.contains { $0.shard == shard } }
 }
 
 extension TaskOwner {
-    /// What a view says about the ledger's key shards.
+    /// Applies a new view's shard assignment to the ledger, and cancels any handover in progress.
     mutating func installShards(from role: LedgerRole, in index: Int) {
         ledgers[index].shards = role.shards
         ledgers[index].moves = role.moves
         ledgers[index].handover = nil
     }
 
-    /// Begins a handover, or goes on with it.
+    /// Starts a handover if the view requires one, or performs its next step.
     mutating func advanceHandover(in index: Int, at now: Instant, into effects: inout [OwnerEffect]) {
         guard !ledgers[index].moves.isEmpty else { return }
         let primary = ledgers[index].primary
@@ -81,7 +85,7 @@ extension TaskOwner {
         }
     }
 
-    /// Everything that was accepted before the freeze is committed.
+    /// Starts the shipping stage once all entries from before the freeze are committed.
     mutating func handleShardsFrozen(in index: Int, _ view: UInt64) {
         guard var handover = ledgers[index].handover, handover.view == view, case .freezing = handover.stage else {
             return
@@ -92,7 +96,7 @@ extension TaskOwner {
         ledgers[index].handover = handover
     }
 
-    /// Shards without keys have nothing to be shipped.
+    /// Skips leading shards that have no keys to ship.
     private func skipEmptyShards(_ handover: inout ShardHandover, in index: Int) {
         while let move = handover.remainingMoves.first, handover.lastShippedKey == nil,
             ledgers[index].primary.state.keys.isEmpty(move.shard)
@@ -101,7 +105,7 @@ extension TaskOwner {
         }
     }
 
-    /// As many keys as fit a message, for one ledger.
+    /// Sends as many keys as fit in one message to the next destination ledger.
     private mutating func shipKeys(in index: Int, into effects: inout [OwnerEffect]) {
         guard var handover = ledgers[index].handover, let to = handover.remainingMoves.first?.to else { return }
         var bindings: [KeyBinding] = []
@@ -125,7 +129,7 @@ extension TaskOwner {
                 KeyShipment(from: ledgers[index].primary.id, view: handover.view, to: to, bindings: bindings)))
     }
 
-    /// The other ledger has bound the keys, or it is not known whether it has: then they are sent again.
+    /// Handles the result of a shipment. If `isBound` is false, the result is unknown and the keys are sent again.
     public mutating func handleShipmentResult(_ shipment: KeyShipment, isBound: Bool, into effects: inout [OwnerEffect])
     {
         guard let index = index(of: shipment.from), var handover = ledgers[index].handover,
@@ -138,7 +142,7 @@ extension TaskOwner {
         }
         if handover.remainingMoves.isEmpty { handover.stage = .shipped }
         ledgers[index].handover = handover
-        // What failed is tried again with the next upkeep.
+        // The next maintenance tick retries a failed shipment.
         if isBound, !handover.remainingMoves.isEmpty { shipKeys(in: index, into: &effects) }
         if isBound, handover.remainingMoves.isEmpty {
             let primary = ledgers[index].primary
@@ -146,10 +150,10 @@ extension TaskOwner {
         }
     }
 
-    /// Binds keys whose shards the ledger is to have.
+    /// Binds the keys of shards that are moving to one of this node's ledgers.
     ///
-    /// - Parameter request: `accepted(request)` follows once they are committed.
-    /// - Returns: false if this node is not the primary of that ledger.
+    /// - Parameter request: The effect `accepted(request)` follows once the keys are committed.
+    /// - Returns: False if this node is not the ledger's primary, or if the ledger is congested.
     public mutating func receive(_ shipment: KeyShipment, request: UInt64) -> Bool {
         guard let index = index(of: shipment.to), !ledgers[index].primary.isCongested else { return false }
         record(.keysBound(shipment.bindings), in: index)
@@ -159,6 +163,6 @@ extension TaskOwner {
 }
 
 extension Bound {
-    /// Keys of one message to another home, where they are one entry.
+    /// The limit on the keys of one shipment, which become one ledger entry at the destination.
     static let shipment = Bound(bytes: 128 << 10)
 }

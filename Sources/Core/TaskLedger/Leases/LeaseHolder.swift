@@ -1,47 +1,50 @@
 public import ApusPrimitives
 import DequeModule
 
-/// What the executor side of a node wants done.
+/// An action that `LeaseHolder` requires its driver to perform.
 public enum LeaseEffect: Hashable, Sendable {
-    /// Call the handler now.
+    /// Call the task's handler now.
     case run(Assignment)
-    /// Stop the handler: cancelled, or superseded.
+    /// Stop the handler, because the attempt was cancelled or superseded.
     case stop(AttemptID)
-    /// Tell the owners, now.
+    /// Send the new outcome reports to the task owners now.
     case reportsReady
 }
 
-/// The executor's machine: what this node's slots run, hold, and have to report (rule R6).
+/// The executor's state machine: tracks the attempts that this node holds, runs and has to report (rule R6).
 ///
-/// An assignment comes from an owner, this node's own or another's; it waits for a slot (`held`), runs (`running`), and
-/// its outcome is kept (`finished`) until an owner says that it is settled: reports go to the node that the view names as the
-/// ledger's primary, again and again.
+/// An assignment comes from a task owner, which may be this node. The assignment waits for a slot (`held`) and then
+/// runs (`running`). Its outcome is kept (`finished`) until the owner confirms that the outcome is settled. Until then,
+/// the report is sent repeatedly to the node that the view names as the ledger's primary.
 ///
-/// A bar refuses one token of a task and all lower ones: it is set when an owner asks about a grant that never came, so
-/// that the grant, should it come late, is not run.
+/// When an owner requests the status of a grant that never arrived, the executor rejects that attempt's token and all
+/// lower tokens of the task. A delayed grant therefore cannot start the attempt.
 ///
-/// A task that may be poison runs alone: it waits until all slots are free, and nothing starts beside it.
+/// A suspected poison task runs in isolation: it waits until all slots are free, and no other task starts while it
+/// runs.
 public struct LeaseHolder: Sendable {
     public struct RunningAttempt: Sendable, Hashable {
         public var assignment: Assignment
         public var slot: Int
         public var startedAt: Timestamp
-        /// The owner does not want it any more.
+        /// Whether the owner has requested that the attempt stop.
         public var isStopped = false
-        /// Its outcome was reported without it: it did not return when its time was up. It still has its slot.
+        /// Whether an outcome was already reported because the handler did not return in time. The attempt still
+        /// occupies its slot.
         public var isAbandoned = false
     }
 
     public let slots: Int
-    /// Nothing begins: the node has no permit (rule R3). What waits stays, or is released.
+    /// Whether the node lacks a permit and therefore starts no attempt (rule R3). Held assignments stay or are
+    /// released.
     public private(set) var isFenced = false
-    /// By slot; nil: free.
+    /// The attempt in each slot, or nil if the slot is free.
     public private(set) var running: [RunningAttempt?]
     private var held: Deque<Assignment> = []
-    private var finished: [AttemptID: AttemptReport] = [:]  // Bound: outcomes that are not settled.
-    /// Those that were not handed out yet, in the order in which they ended.
+    private var finished: [AttemptID: AttemptReport] = [:]  // Bound: one entry per unsettled outcome.
+    /// Reports that `takeNewReports` has not returned yet, in the order in which the attempts ended.
     private var newReports: [AttemptReport] = []
-    private var rejectedTokens: [TaskID: FencingToken] = [:]  // Bound: `Limits.bars`.
+    private var rejectedTokens: [TaskID: FencingToken] = [:]  // Bound: `Limits.rejectedTokens`.
     private var rejectionOrder: Deque<TaskID> = []
 
     public init(slots: Int) {
@@ -54,16 +57,16 @@ public struct LeaseHolder: Sendable {
     public var heldCount: Int { held.count }
     /// The types of the tasks that wait for a slot.
     public var heldTypes: some Collection<String> { held.lazy.map(\.spec.type) }
-    /// Slots that neither run a task nor have one waiting for them.
+    /// The number of slots that neither run a task nor are needed for a held assignment.
     public var freeSlots: Int { isRunningIsolated ? 0 : max(0, slots - runningCount - held.count) }
     private var isRunningIsolated: Bool { running.indices.contains { running[$0]?.assignment.isIsolated == true } }
 
-    /// Outcomes that are not settled.
+    /// The reports that no owner has confirmed yet, sorted by task ID and token.
     public var unsettledReports: [AttemptReport] {
         finished.values.sorted { ($0.attempt.id, $0.attempt.token) < ($1.attempt.id, $1.attempt.token) }
     }
 
-    /// Outcomes that have come since the last call.
+    /// Removes and returns the reports that were added since the last call.
     public mutating func takeNewReports() -> [AttemptReport] {
         defer { newReports.removeAll(keepingCapacity: true) }
         return newReports
@@ -79,7 +82,7 @@ public struct LeaseHolder: Sendable {
 
     public var isIdle: Bool { runningCount == 0 && held.isEmpty && finished.isEmpty }
 
-    /// Takes assignments. Those that are barred, or held already, are ignored.
+    /// Adds assignments and starts as many as there are free slots. Ignores duplicates and rejected tokens.
     public mutating func receive(_ assignments: [Assignment], timestamp: Timestamp, into effects: inout [LeaseEffect]) {
         for assignment in assignments where !holds(assignment.attempt) && !isRejected(assignment.attempt) {
             held.append(assignment)
@@ -96,7 +99,7 @@ public struct LeaseHolder: Sendable {
             || finished[attempt] != nil
     }
 
-    /// Which of these it has; the others are barred from now on.
+    /// Returns which of the attempts this node holds, and rejects the tokens of the missing attempts from now on.
     public mutating func verifyHeldAttempts(_ attempts: [AttemptID]) -> (held: [AttemptID], missing: [AttemptID]) {
         var present: [AttemptID] = []
         var missing: [AttemptID] = []
@@ -129,7 +132,7 @@ public struct LeaseHolder: Sendable {
         }
     }
 
-    /// The handler returned, threw, was cancelled or timed out.
+    /// Frees the slot and records the outcome after a handler returned, threw, was cancelled or timed out.
     public mutating func handleAttemptEnd(
         _ attempt: AttemptID, _ outcome: AttemptOutcome, timestamp: Timestamp, into effects: inout [LeaseEffect]
     ) {
@@ -140,7 +143,8 @@ public struct LeaseHolder: Sendable {
         fillFreeSlots(timestamp, &effects)
     }
 
-    /// The handler was told to end and does not: its outcome is reported now, its slot stays taken until it returns.
+    /// Reports the outcome of a handler that does not react to a stop request. The slot stays occupied until the
+    /// handler returns.
     public mutating func abandonAttempt(
         _ attempt: AttemptID, _ outcome: AttemptOutcome, into effects: inout [LeaseEffect]
     ) {
@@ -151,8 +155,10 @@ public struct LeaseHolder: Sendable {
         recordOutcome(attempt, outcome, &effects)
     }
 
-    /// The owner wants it stopped: what waits is given back, what runs is told. What is not here (its grant, or its start,
-    /// is on the way) is barred, and said to be stopped: its owner waits for that.
+    /// Stops an attempt at the owner's request: drops a held assignment, or signals a running handler.
+    ///
+    /// If the attempt has not arrived yet, rejects its token and reports it as stopped, because the owner waits for a
+    /// report.
     public mutating func stop(_ attempt: AttemptID, timestamp: Timestamp, into effects: inout [LeaseEffect]) {
         if let index = held.firstIndex(where: { $0.attempt == attempt }) {
             held.remove(at: index)
@@ -167,18 +173,19 @@ public struct LeaseHolder: Sendable {
         }
     }
 
-    /// The owner has it, or will never want it.
+    /// Removes the reports that the owner has committed or will never need.
     public mutating func removeSettledReports(_ attempts: [AttemptID]) {
         for attempt in attempts { finished[attempt] = nil }
     }
 
-    /// The permit has come, or gone.
+    /// Records that the node has lost or regained its permit, and starts held assignments if it may.
     public mutating func setFenced(_ isFenced: Bool, timestamp: Timestamp, into effects: inout [LeaseEffect]) {
         self.isFenced = isFenced
         fillFreeSlots(timestamp, &effects)
     }
 
-    /// Gives back what has not begun: all of it, since the node drains or is fenced, or what is over.
+    /// Returns the held assignments that match `shouldRelease` to their owners. The default releases all of them, as a
+    /// draining or fenced node must.
     public mutating func releaseHeldAssignments(
         into effects: inout [LeaseEffect], where shouldRelease: (Assignment) -> Bool = { _ in true }
     ) {
@@ -188,7 +195,7 @@ public struct LeaseHolder: Sendable {
         held.removeAll(where: shouldRelease)
     }
 
-    /// Gives assignments back that were never taken.
+    /// Returns incoming assignments to their owners without holding them, and rejects their tokens from now on.
     public mutating func decline(_ assignments: [Assignment], into effects: inout [LeaseEffect]) {
         for assignment in assignments where !holds(assignment.attempt) {
             rejectToken(of: assignment.attempt)
@@ -198,6 +205,6 @@ public struct LeaseHolder: Sendable {
 }
 
 extension Limits {
-    /// Tokens that an executor remembers to refuse.
+    /// The maximum number of tasks for which an executor remembers a rejected token.
     public static let rejectedTokens = 100_000
 }

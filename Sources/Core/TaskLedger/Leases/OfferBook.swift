@@ -1,11 +1,11 @@
 public import ApusPrimitives
 
-/// A ready task, as its owner tells of it.
+/// A ready task that its owner advertises to the nodes that serve workers.
 public struct Offer: Hashable, Sendable {
     public var id: TaskID
     public var type: String
     public var queue: String
-    /// Of fairness; empty: none.
+    /// The task's fairness key, or empty if it has none.
     public var fairnessKey: String
     public var priority: Priority
     public var enqueuedAt: Instant
@@ -20,10 +20,10 @@ public struct Offer: Hashable, Sendable {
     }
 }
 
-/// What an owner would give next, in its order. It promises nothing.
+/// The tasks that an owner would lease next, in order. The tasks are not reserved.
 public struct Offers: Hashable, Sendable {
     public var tasks: [Offer]
-    /// There are more behind them.
+    /// Whether the owner has more ready tasks than it listed.
     public var isTruncated: Bool
 
     public init(tasks: [Offer] = [], isTruncated: Bool = false) {
@@ -32,24 +32,25 @@ public struct Offers: Hashable, Sendable {
     }
 }
 
-/// What all owners offer to workers that take the same types and queues, in one order: that of `ReadyQueue`, as if one node owned all.
+/// Merges the offers of all owners for workers that serve the same types and queues. The offers are ordered by
+/// `ReadyQueue`, as if one node owned all tasks.
 ///
-/// | an owner | |
+/// | Owner | Treatment |
 /// | --- | --- |
-/// | has told what it would give | is visited for what is chosen here |
-/// | has told of all that was chosen, and has more | is asked again before anybody else's are taken |
-/// | has called, and nobody has anything else | is visited at once |
-/// | does not answer in time | is not waited for, and what it has told before is not chosen |
-/// | has answered, and told of no tasks | is of a version that knows no offers: it is visited last |
+/// | has sent offers | gets a lease request for the tasks that are selected here |
+/// | has more tasks, and all its offers were selected | is polled again before any other task is selected |
+/// | has announced new tasks, and no other owner has any | gets a lease request immediately |
+/// | does not respond in time | is not waited for, and its earlier offers are discarded |
+/// | has responded without an offer list | runs a release without offers, and gets lease requests last |
 public struct OfferBook: Sendable {
-    /// Whom to visit for what.
+    /// The tasks to request from one owner.
     public struct Selection: Hashable, Sendable {
         public var owner: NodeName
         public var preferredTasks: [TaskID]
         public var wanted: Int
-        /// What comes after this may not replace them: others have something better.
+        /// The sort key of the best remaining offer. The owner must not substitute a task that sorts after this key.
         public var sortKeyLimit: Instant?
-        /// Of how many more it is to tell.
+        /// The number of new offers that the owner should include in its response.
         public var offerLimit: Int
 
         public init(
@@ -65,12 +66,12 @@ public struct OfferBook: Sendable {
     }
 
     private struct Owner: Sendable {
-        /// In place of a ledger in the order.
+        /// A synthetic ledger ID that represents the owner in the ready queue.
         let number: LedgerID
         var items: [TaskID: ReadyQueue.Item] = [:]  // Bound: `Limits.offers`.
         var isTruncated = false
-        /// Chosen, and not answered yet: an answer that is under way may still have them.
-        var requestedTasks: Set<TaskID> = []  // Bound: leases of workers.
+        /// Selected tasks whose lease request is in flight. A concurrent poll response may still list them.
+        var requestedTasks: Set<TaskID> = []  // Bound: one entry per worker lease.
         var updatedAt: Instant?
         var polledAt: Instant?
         var hasNewTasks = false
@@ -80,24 +81,27 @@ public struct OfferBook: Sendable {
     }
 
     private var ready = ReadyQueue()
-    private var owners: [NodeName: Owner] = [:]  // Bound: members.
-    private var names: [LedgerID: NodeName] = [:]  // Bound: `owners`.
+    private var owners: [NodeName: Owner] = [:]  // Bound: one entry per member.
+    private var names: [LedgerID: NodeName] = [:]  // Bound: the size of `owners`.
     private var lastOwnerNumber: UInt32 = 0
-    /// Whose of equals comes first.
-    private var ranks: [NodeName: Int64] = [:]  // Bound: `owners`.
-    private var shares: [String: UInt16] = [:]  // Bound: settings.
-    /// How many tasks an owner is to tell of.
+    /// The rank of each owner, which breaks ties between tasks of equal age.
+    private var ranks: [NodeName: Int64] = [:]  // Bound: the size of `owners`.
+    private var shares: [String: UInt16] = [:]  // Bound: one entry per configured queue.
+    /// The number of offers to request from each owner.
     private var offersPerOwner = Limits.offers.lowerBound
     private let me: NodeName
 
     public init(at me: NodeName) { self.me = me }
 
-    /// How old what an owner has told may be: questions take little of a node's time, however many owners there are.
+    /// The age at which offers are refreshed. It grows with the number of owners, so that the total polling rate stays
+    /// bounded.
     private var refreshInterval: Duration { max(Limits.offerAge, Limits.offerPollSpacing * owners.count) }
 
     // MARK: Owners
 
-    /// - Parameter shares: of queues that have another one than 1.
+    /// Sets the current owners and queue weights.
+    ///
+    /// - Parameter shares: The weights of the queues whose weight is not 1.
     public mutating func setOwners(_ new: Set<NodeName>, shares newShares: [String: UInt16]) {
         for queue in Set(shares.keys).union(newShares.keys).sorted() { ready.setShare(newShares[queue], of: queue) }
         shares = newShares
@@ -108,7 +112,7 @@ public struct OfferBook: Sendable {
             owners[name] = Owner(number: LedgerID(lastOwnerNumber))
             names[LedgerID(lastOwnerNumber)] = name
         }
-        // Each node begins with itself, and then with another one than its neighbours do.
+        // Each node ranks itself first and the others in rotated order, so that nodes prefer different owners.
         let all = new.sorted()
         let start = all.firstIndex { $0 >= me } ?? 0
         for (rank, name) in (all[start...] + all[..<start]).enumerated() { ranks[name] = Int64(rank) }
@@ -121,10 +125,10 @@ public struct OfferBook: Sendable {
         ranks[name] = nil
     }
 
-    /// It has something that it did not have.
+    /// Records an owner's notification that it has new ready tasks.
     public mutating func handleNewTasksNotice(from name: NodeName) { owners[name]?.hasNewTasks = true }
 
-    /// The only one that may have something.
+    /// The owner that has announced new tasks, if no other owner may have any.
     private var soleNotifyingOwner: NodeName? {
         guard ready.count == 0 else { return nil }
         let notifyingOwners = owners.filter { $0.value.hasNewTasks || $0.value.needsRefill }
@@ -132,11 +136,13 @@ public struct OfferBook: Sendable {
             ? notifyingOwners.first?.key : nil
     }
 
-    /// Owners that are to be asked now; and those of them, or of those who were asked before, that are worth waiting for.
+    /// Returns the owners to poll now, the number of offers to request, and the owners whose response is worth waiting
+    /// for, including earlier polls.
     ///
     /// - Parameters:
-    ///   - isExpecting: workers have waited here, so who had nothing would have called.
-    ///   - patience: how long an owner is waited for.
+    ///   - expectsNotices: Whether workers have been waiting on this node, so that an owner without tasks would have
+    ///     announced new ones.
+    ///   - timeout: Returns how long to wait for an owner's response.
     public mutating func ownersToPoll(
         for wanted: Int, at now: Instant, expectsNotices: Bool, timeout: (NodeName) -> Duration
     ) -> (polled: [NodeName], offers: Int, awaited: Set<NodeName>) {
@@ -170,10 +176,10 @@ public struct OfferBook: Sendable {
         return (polled, offersPerOwner, awaited)
     }
 
-    /// It has been asked, and has not answered yet.
+    /// Returns whether the owner was polled and has not responded yet.
     public func isPollInFlight(_ name: NodeName) -> Bool { owners[name]?.polledAt != nil }
 
-    /// What it has told is too old.
+    /// Discards an owner's outdated offers.
     private mutating func discardOffers(_ name: NodeName) {
         guard let owner = owners[name] else { return }
         if !owner.items.isEmpty { ready.removeAll(of: owner.number) }
@@ -182,12 +188,12 @@ public struct OfferBook: Sendable {
         owners[name]?.hasNewTasks = false
     }
 
-    /// The answer to a question.
+    /// Handles the result of polling an owner.
     ///
     /// - Parameters:
-    ///   - hasAnswered: false: there is none.
-    ///   - offers: nil: it knows none.
-    /// - Returns: whether it has something, and had nothing.
+    ///   - offers: The owner's offers, or nil if it did not respond or does not support offers.
+    ///   - hasResponded: Whether the owner responded.
+    /// - Returns: Whether the owner has tasks now and had none before.
     @discardableResult
     public mutating func handlePollResult(_ offers: Offers?, hasResponded: Bool, from name: NodeName, at now: Instant)
         -> Bool
@@ -204,7 +210,7 @@ public struct OfferBook: Sendable {
         return false
     }
 
-    /// Owners that tell of no tasks.
+    /// The owners that run a release without offers, sorted by rank.
     public var ownersWithoutOfferSupport: [NodeName] {
         owners.filter(\.value.lacksOfferSupport).keys.sorted { ranks[$0] ?? 0 < ranks[$1] ?? 0 }
     }
@@ -229,8 +235,11 @@ public struct OfferBook: Sendable {
         owners[name] = owner
     }
 
-    /// Ages that differ by less than what is known of them are equal. Of these, this node's own come first, and then one owner's after
-    /// the other's: so a worker that takes several has few owners to visit.
+    /// Converts an offer to a ready queue item, and rounds its submission time down to `Limits.offerAge`, the precision
+    /// of the offers.
+    ///
+    /// Among tasks of equal age, this node's tasks come first, followed by each other owner's in turn. A worker that
+    /// leases several tasks therefore needs requests to few owners.
     private func makeItem(_ offer: Offer, from name: NodeName, _ number: LedgerID) -> ReadyQueue.Item {
         let grain = Limits.offerAge.nanoseconds
         let remainder = (offer.enqueuedAt.nanoseconds % grain + grain) % grain
@@ -241,12 +250,14 @@ public struct OfferBook: Sendable {
             queue: offer.queue, fairnessKey: offer.fairnessKey, type: offer.type)
     }
 
-    // MARK: Choosing
+    // MARK: Selecting tasks
 
-    /// The best for a worker: whom to visit for it. Nobody else gets these meanwhile.
+    /// Selects the highest-ranked tasks for a worker, grouped by owner. No other worker gets these tasks while their
+    /// lease request is in flight.
     ///
-    /// - Parameter owner: the choice ends before the first task of another one; nil: it does not.
-    /// - Returns: fewer than are wanted if somebody has to be asked first (`hasQuestions`), or if there are no more.
+    /// - Parameter owner: If set, the selection stops before the first task of any other owner.
+    /// - Returns: Fewer tasks than wanted if an owner must be polled first (`needsPoll`), or if there are no more
+    ///   tasks.
     public mutating func selectTasks(_ wanted: Int, of owner: NodeName? = nil, at now: Instant) -> [Selection] {
         var chosen: [NodeName: [TaskID]] = [:]
         var count = 0
@@ -274,14 +285,16 @@ public struct OfferBook: Sendable {
         }
     }
 
-    /// Tasks that come before another one, by their owners.
+    /// The number of tasks that are ahead of a given task, by owner.
     public struct TasksAhead: Sendable {
-        public var counts: [NodeName: Int]  // Bound: members.
-        /// There are more.
+        public var counts: [NodeName: Int]  // Bound: one entry per member.
+        /// Whether more tasks are ahead than were counted.
         public var isMore: Bool
     }
 
-    /// - Parameter owner: that of the task. It may have so many before it that it has not told of it.
+    /// Counts the offered tasks that are ahead of a task.
+    ///
+    /// - Parameter owner: The task's owner, which may have too many earlier tasks to have offered this one.
     public func tasksAhead(of id: TaskID, from owner: NodeName) -> TasksAhead {
         var ahead = TasksAhead(counts: [:], isMore: true)
         var left = owners.mapValues(\.items.count)
@@ -293,21 +306,21 @@ public struct OfferBook: Sendable {
             guard let name = names[item.ledger] else { continue }
             ahead.counts[name, default: 0] += 1
             left[name, default: 0] -= 1
-            // What comes behind its last one is not known.
+            // The order is unknown beyond the last offer of a truncated list.
             if left[name] == 0, owners[name]?.isTruncated == true { break }
         }
         if owners[owner]?.items[id] == nil, owners[owner]?.isTruncated != true { ahead.isMore = false }
         return ahead
     }
 
-    /// Somebody is to be asked before any more is chosen.
+    /// Whether an owner must be polled before more tasks are selected.
     public var needsPoll: Bool {
         soleNotifyingOwner == nil && owners.contains { $0.value.needsRefill || $0.value.hasNewTasks }
     }
 
-    /// An owner was visited.
+    /// Updates the offers after a lease request to an owner.
     ///
-    /// - Parameter given: how many tasks it gave; nil: there is no answer.
+    /// - Parameter leasedCount: The number of tasks that the owner leased, or nil if it did not respond.
     public mutating func handleLeaseResponse(
         _ selection: Selection, leasedCount: Int?, _ offers: Offers?, at now: Instant
     ) {
@@ -324,7 +337,7 @@ public struct OfferBook: Sendable {
 }
 
 extension ReadyQueue.Item {
-    /// The same task as before, told anew.
+    /// Returns whether a new offer of the same task leaves its position in the order essentially unchanged.
     fileprivate func isEquivalent(_ other: Self) -> Bool {
         priority == other.priority && queue == other.queue && fairnessKey == other.fairnessKey
             && (enqueuedAt - other.enqueuedAt).nanoseconds.magnitude <= 2 * Limits.offerAge.nanoseconds.magnitude
@@ -332,12 +345,13 @@ extension ReadyQueue.Item {
 }
 
 extension Limits {
-    /// Tasks that an owner tells of at a time.
+    /// The range for the number of offers that an owner sends at a time.
     public static let offers = 64...1000
-    /// How old it may be what a node knows of the tasks of others while workers ask.
+    /// The maximum age of other owners' offers while workers are requesting tasks.
     public static let offerAge = Duration.milliseconds(100)
-    /// With many owners it may be older: there is one question in so long.
+    /// The mean time between polls. With many owners, offers may therefore be older than `offerAge`.
     static let offerPollSpacing = Duration.milliseconds(5)
-    /// Who had nothing, and hears each second that workers wait, calls. Now and then it is asked all the same.
+    /// How often an owner without ready tasks is polled. Polling is only a fallback, because the owner learns each
+    /// second that workers are waiting, and announces new tasks.
     static let emptyOfferAge = Duration.seconds(10)
 }

@@ -1,9 +1,10 @@
 public import ApusPrimitives
 
-/// The lease of a worker, as the worker shows it: which attempt, and who was given it.
+/// A lease as a worker presents it: the attempt and the lease holder.
 ///
-/// A worker is a program of a user that asks nodes for tasks by HTTP, and is no member. It has a name of its own choice. The
-/// generation beside it is drawn at random for each grant: a lease that was given to another one is recognised by it.
+/// A worker is a user's program that requests tasks from nodes over HTTP. A worker is not a cluster member, and chooses
+/// its own name. The holder's generation is a random number for each grant, which distinguishes this lease from a lease
+/// that was granted to another process.
 public struct WorkerLease: Hashable, Sendable {
     public var attempt: AttemptID
     public var holder: NodeID
@@ -14,7 +15,7 @@ public struct WorkerLease: Hashable, Sendable {
     }
 }
 
-/// As workers are told it. It means nothing to them.
+/// The string form that workers receive and treat as opaque.
 extension WorkerLease: LosslessStringConvertible {
     public var description: String {
         let token = attempt.token
@@ -37,27 +38,28 @@ extension WorkerLease: LosslessStringConvertible {
     }
 }
 
-/// What a worker has of an owner's tasks, and would take.
+/// A worker's request to a task owner, which renews the leases that the worker holds and may lease more tasks.
 public struct WorkerLeaseRequest: Hashable, Sendable {
     public var worker: NodeName
-    /// For how many milliseconds from now on nobody may hear of it.
+    /// Milliseconds from now after which the leases expire unless the worker renews them.
     public var leaseMilliseconds: UInt32
-    /// Tasks that it would take.
+    /// The maximum number of new tasks to lease.
     public var wanted: UInt32
-    /// Only of these types.
+    /// The task types that the worker accepts.
     public var taskTypes: [String]
-    /// Only of these queues; none: of all.
+    /// The queues that the worker serves. Empty means all queues.
     public var queues: [String]
     public var held: [WorkerLease]
-    /// It has nothing else: what it was given besides has not arrived, or was given up.
+    /// Whether `held` is complete. Any other lease of this worker then never arrived or was abandoned.
     public var listsAllLeases: Bool
-    /// It may be gone: the node at which it was last has lost it.
+    /// Whether the worker's contact node has lost its connection to the worker, which may have exited.
     public var isDisconnected: Bool
-    /// Tasks that it would take before all others. What somebody else has by now is replaced by the owner's next.
+    /// Tasks to lease first. If one is no longer available, the owner substitutes its next task.
     public var preferredTasks: [TaskID]
-    /// Unless that comes after what others offer: the key of theirs, as `ReadyQueue` has it.
+    /// The `ReadyQueue` sort key of the best task at other owners. Substitutes must not sort after this key. Nil means
+    /// no limit.
     public var sortKeyLimit: Instant?
-    /// Of how many more the owner is to tell: those that it would give next. See `OfferBook`.
+    /// The number of further ready tasks that the owner should list in its response. See `OfferBook`.
     public var offerLimit: Int
 
     public init(
@@ -82,14 +84,14 @@ public struct WorkerLeaseRequest: Hashable, Sendable {
     }
 }
 
-/// A lease that a worker need not go on with.
+/// A lease whose attempt the worker should stop.
 public struct StoppedLease: Hashable, Sendable {
     public enum Reason: UInt8, Hashable, Sendable, CaseIterable {
-        /// A client wants the task cancelled.
+        /// A client has requested cancellation of the task.
         case cancelled = 1
-        /// The time of the attempt is up.
+        /// The attempt has exceeded its timeout.
         case timeout = 2
-        /// The task has its outcome, or somebody else has it by now.
+        /// The task has finished, or is leased to another executor by now.
         case lost = 3
     }
 
@@ -102,13 +104,13 @@ public struct StoppedLease: Hashable, Sendable {
     }
 }
 
-/// The owner's answer to a visit.
+/// The owner's response to a `WorkerLeaseRequest`.
 public struct WorkerGrant: Hashable, Sendable {
-    /// The worker, under the generation of this grant.
+    /// The worker's name with the generation of this grant.
     public var holder: NodeID
     public var assignments: [Assignment]
     public var stopped: [StoppedLease]
-    /// Nil: it was not asked for them, or does not know them.
+    /// The owner's next ready tasks. Nil if none were requested, or if the owner does not support offers.
     public var offers: Offers?
 
     public init(holder: NodeID, assignments: [Assignment], stopped: [StoppedLease], offers: Offers? = nil) {
@@ -119,18 +121,20 @@ public struct WorkerGrant: Hashable, Sendable {
     }
 }
 
-/// Leases of workers that an owner looks after, and when they end. Memory only: a new owner gives each lease its recorded duration again.
+/// Tracks the deadlines of the leases that an owner has granted to workers.
+///
+/// The deadlines exist only in memory, so a new owner restarts each lease with its recorded duration.
 struct WorkerLeaseTracker: Sendable {
     struct TrackedLease: Sendable {
         let lease: WorkerLease
         var duration: Duration
-        /// Somebody has to have heard of the worker by then.
+        /// When the lease expires unless the worker renews it.
         var expiresAt: Instant
-        /// The time of the attempt is up.
+        /// When the attempt exceeds its timeout.
         var attemptDeadline: Instant
-        /// The node at which the worker was last.
+        /// The node that the worker contacted last, or nil if unknown.
         var contactNode: NodeName?
-        /// When it is looked at next; nil: nothing is set.
+        /// When the lease is checked next, or nil if no timer is set.
         var timer: Instant?
         /// The sequence number of the entry that last changed the duration of the lease.
         var durationChangeSequence: UInt64 = 0
@@ -138,14 +142,14 @@ struct WorkerLeaseTracker: Sendable {
         var nextDeadline: Instant { min(expiresAt, attemptDeadline) }
     }
 
-    private var trackedLeases: [TaskID: TrackedLease] = [:]  // Bound: open tasks.
-    private var tasks: [NodeName: Set<TaskID>] = [:]  // Bound: open tasks.
-    /// Workers that are to ask again, since a lease of theirs has ended or is to end: by the node at which they were last.
-    private var workersToNotify: [NodeName: Set<NodeName>] = [:]  // Bound: members.
+    private var trackedLeases: [TaskID: TrackedLease] = [:]  // Bound: one entry per unfinished task.
+    private var tasks: [NodeName: Set<TaskID>] = [:]  // Bound: one entry per unfinished task.
+    /// Workers that must be notified because one of their leases has ended or should stop, by contact node.
+    private var workersToNotify: [NodeName: Set<NodeName>] = [:]  // Bound: one entry per member.
 
     subscript(id: TaskID) -> TrackedLease? { trackedLeases[id] }
 
-    /// Ascending.
+    /// Returns the tasks that are leased to the worker, sorted by ID.
     func tasks(of worker: NodeName) -> [TaskID] { tasks[worker]?.sorted() ?? [] }
 
     mutating func startTracking(_ tracked: TrackedLease) {
@@ -155,7 +159,7 @@ struct WorkerLeaseTracker: Sendable {
         tasks[tracked.lease.holder.name, default: []].insert(id)
     }
 
-    /// Somebody has heard of the worker.
+    /// Extends the lease to `duration` from now, and updates the contact node if one is given.
     mutating func renew(_ id: TaskID, for duration: Duration, at now: Instant, contactNode: NodeName?) {
         trackedLeases[id]?.duration = duration
         trackedLeases[id]?.expiresAt = now + duration
@@ -166,7 +170,8 @@ struct WorkerLeaseTracker: Sendable {
         trackedLeases[id]?.durationChangeSequence = sequence
     }
 
-    /// The worker has left the node at which it was. If it has been at another one since, that knows better.
+    /// Shortens the lease after the worker has disconnected from `contactNode`. Has no effect if the worker has
+    /// contacted another node since.
     mutating func shortenLease(_ id: TaskID, to duration: Duration, at now: Instant, contactNode: NodeName) {
         guard let tracked = trackedLeases[id], tracked.contactNode == nil || tracked.contactNode == contactNode else {
             return
@@ -174,14 +179,16 @@ struct WorkerLeaseTracker: Sendable {
         trackedLeases[id]?.expiresAt = min(tracked.expiresAt, now + duration)
     }
 
-    /// It does not end before that.
+    /// Moves the lease's expiry and the attempt's deadline to `time` if they are earlier.
     mutating func postponeDeadlines(_ id: TaskID, to time: Instant) {
         guard let tracked = trackedLeases[id] else { return }
         trackedLeases[id]?.expiresAt = max(tracked.expiresAt, time)
         trackedLeases[id]?.attemptDeadline = max(tracked.attemptDeadline, time)
     }
 
-    /// When it has to be looked at, and what was set instead, if that is sooner.
+    /// Moves the lease's timer to its next deadline, unless the timer already fires by then.
+    ///
+    /// - Returns: The previous and the new timer, or nil if the timer is unchanged.
     mutating func rescheduleTimer(of id: TaskID) -> (from: Instant?, to: Instant)? {
         guard let tracked = trackedLeases[id], tracked.timer.map({ tracked.nextDeadline < $0 }) ?? true else {
             return nil
@@ -190,19 +197,19 @@ struct WorkerLeaseTracker: Sendable {
         return (tracked.timer, tracked.nextDeadline)
     }
 
-    /// Nil: another alarm is set for it.
+    /// Clears the lease's timer and returns the lease. Returns nil if the lease is unknown or its timer is not due yet.
     mutating func takeDueTimer(of id: TaskID, at now: Instant) -> TrackedLease? {
         guard let tracked = trackedLeases[id], tracked.timer.map({ $0 <= now }) ?? true else { return nil }
         trackedLeases[id]?.timer = nil
         return tracked
     }
 
-    /// Nobody could have heard of any worker for a while.
+    /// Restarts every lease, after a period in which no worker could have renewed its leases.
     mutating func renewAll(at now: Instant) {
         for (id, tracked) in trackedLeases { trackedLeases[id]?.expiresAt = now + tracked.duration }
     }
 
-    /// The worker is to hear that this lease is not what it was.
+    /// Queues a notification to the worker that the task's lease has changed.
     mutating func queueNotification(_ id: TaskID) {
         guard let tracked = trackedLeases[id], let contactNode = tracked.contactNode else { return }
         workersToNotify[contactNode, default: []].insert(tracked.lease.holder.name)
@@ -214,7 +221,7 @@ struct WorkerLeaseTracker: Sendable {
         return workersToNotify.sorted { $0.key < $1.key }.map { ($0.key, $0.value.sorted()) }
     }
 
-    /// - Returns: the alarm that was set for it.
+    /// Stops tracking the task's lease, and returns the time of its timer, if one was set.
     @discardableResult
     mutating func remove(_ id: TaskID) -> Instant? {
         guard let tracked = trackedLeases.removeValue(forKey: id) else { return nil }
@@ -224,7 +231,7 @@ struct WorkerLeaseTracker: Sendable {
         return tracked.timer
     }
 
-    /// The same, and the worker is called.
+    /// Queues a notification to the worker, stops tracking the lease, and returns the time of its timer.
     mutating func removeAndNotify(_ id: TaskID) -> Instant? {
         guard !trackedLeases.isEmpty else { return nil }
         queueNotification(id)

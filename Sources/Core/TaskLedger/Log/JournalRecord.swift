@@ -1,42 +1,45 @@
 public import ApusPrimitives
 
-/// What a node writes down about its ledgers. `StoredLedgers` folds these, in their order, back to the copies.
+/// A record that a node writes to its journal about its ledgers. `StoredLedgers` replays the records to rebuild the
+/// replicas.
 ///
-/// The tags in the codec are stable: these are read by later versions of the program.
+/// The codec's tags are stable, because later releases read these records.
 public enum JournalRecord: Hashable, Sendable {
-    /// What the entries were added to.
+    /// The copy of a ledger to which entries were appended.
     public enum Target: UInt8, Hashable, Sendable {
-        /// The copy that counts.
+        /// The node's current replica.
         case held
-        /// The copy that a primary is sending, beside the one that counts.
+        /// A full copy that a primary is still sending, which exists alongside the current replica.
         case incoming
     }
 
-    /// Why a whole copy is written.
+    /// The reason for writing a full copy of a ledger.
     public enum Purpose: UInt8, Hashable, Sendable {
-        /// A primary sends it: it replaces the copy that counts with `copyEnds`, at once.
+        /// A primary is sending the copy, which atomically replaces the current replica at `copyEnds`.
         case incoming
-        /// The node's own copy, so that older segments of the journal can go.
+        /// A snapshot of the node's own replica, which allows older journal segments to be deleted.
         case snapshot
     }
 
-    /// Contiguous entries, and up to where the ledger was known to be committed then.
+    /// Contiguous entries, with the sequence number that was known to be committed when they were written.
     case entries(LedgerID, Target, [LedgerEntry], committed: UInt64)
-    /// A term above any before it was seen: lower ones are refused.
+    /// The replica has observed a higher term, and rejects lower terms from now on.
     case seen(LedgerID, Term)
-    /// Records of the tasks follow, with entries in between.
+    /// The start of a full copy. Task records follow, interleaved with new entries.
     case copyBegins(LedgerID, Purpose, position: LogPosition, seen: Term)
-    /// Right after `copyBegins`: entries up to its place that may not be committed; their effects are in the records.
+    /// The possibly uncommitted entries up to the copy's position, written right after `copyBegins`. The task records
+    /// already reflect these entries.
     case copyTail(LedgerID, Purpose, [LedgerEntry])
-    /// Tasks as they were when this was written, all entries written before included.
+    /// Task records at the time of writing, which reflect all entries written before.
     case copyRecords(LedgerID, Purpose, [TaskRecord])
-    /// Idempotency keys as they were when this was written.
+    /// Idempotency keys at the time of writing.
     case copyKeys(LedgerID, Purpose, [KeyBinding])
-    /// Tasks up to `forgottenUpTo` may have been in the ledger, and been forgotten; `counts` says how those had ended.
+    /// The end of a full copy. Tasks up to `evictedUpTo` may have been evicted, and `counts` has their final statuses.
     case copyEnds(LedgerID, Purpose, committed: UInt64, evictedUpTo: TaskID?, counts: TaskCounts = TaskCounts())
-    /// The node keeps nothing of the ledger any more.
+    /// The node has deleted its replica of the ledger.
     case dropped(LedgerID)
-    /// The store begins: written before anybody hears of it, so that an empty journal is known to be a lost one.
+    /// The first record of a store, written before any peer learns of the store. An empty journal therefore indicates
+    /// data loss.
     case opened
 
     public var ledger: LedgerID? {
@@ -49,16 +52,16 @@ public enum JournalRecord: Hashable, Sendable {
     }
 }
 
-/// The ledgers of a node, as its journal's records add up to them.
+/// The ledgers of a node, rebuilt by replaying its journal records.
 ///
-/// - Between `snapshotBegan` and `snapshotEnded` each ledger is written anew while it changes: entries apply to the old copy
-///   and to the one that is being written (a fuzzy snapshot). What the journal held before the mark may be gone, so entries
-///   of a ledger that is not known yet are passed over until its own copy begins.
-/// - A snapshot without an end is discarded: the segments before it are there.
-/// - Everything else that does not fit is damage, and closes its ledger: nothing is skipped in silence. What is written of the ledger as a
-///   whole later opens it again.
+/// - Between `handleSnapshotStart` and `handleSnapshotEnd`, each ledger is rewritten while it changes (a fuzzy
+///   snapshot), so entries apply to both the old and the new copy. Segments before the snapshot may have been deleted,
+///   so entries of an unknown ledger are skipped until its copy starts.
+/// - An incomplete snapshot is discarded, because the segments before it still exist.
+/// - Any other inconsistency is corruption and makes the ledger unreadable; no record is skipped silently. A later full
+///   copy makes the ledger readable again.
 public struct StoredLedgers: Sendable {
-    /// The journal holds what its writer cannot have written.
+    /// A sequence of records that the journal's writer cannot have produced.
     public enum Corruption: Error, Hashable, Sendable, CustomStringConvertible {
         case gap(LedgerID, after: LogPosition, found: LogPosition)
         case missingCopyStart(LedgerID)
@@ -71,10 +74,10 @@ public struct StoredLedgers: Sendable {
         }
     }
 
-    /// A record that cannot be read, and so closes its ledger.
+    /// A journal record that cannot be read, which makes its ledger unreadable.
     public struct Unreadable: Hashable, Sendable, CustomStringConvertible {
         public var ledger: LedgerID
-        /// Where it stands in the journal.
+        /// The journal segment that contains the record.
         public var segment: UInt64
         public var offset: Int
         public var description: String
@@ -93,28 +96,28 @@ public struct StoredLedgers: Sendable {
         var snapshot: LedgerCopy?
     }
 
-    private var ledgers: [LedgerID: Stored] = [:]  // Bound: ledgers of the journal.
+    private var ledgers: [LedgerID: Stored] = [:]  // Bound: one entry per ledger in the journal.
     private var isInSnapshot = false
-    /// The first record of each ledger that cannot be read.
-    private var unreadable: [LedgerID: Unreadable] = [:]  // Bound: ledgers of the journal.
-    /// Ledgers that go on without a record.
-    private var ledgersWithGap: Set<LedgerID> = []  // Bound: ledgers of the journal.
+    /// The first unreadable record of each ledger.
+    private var unreadable: [LedgerID: Unreadable] = [:]  // Bound: one entry per ledger in the journal.
+    /// Ledgers whose replay continues although a record was skipped.
+    private var ledgersWithGap: Set<LedgerID> = []  // Bound: one entry per ledger in the journal.
 
     public init() {}
 
-    /// Ascending by ledger.
+    /// The first unreadable record of each unreadable ledger, sorted by ledger.
     public var unreadableLedgers: [Unreadable] { unreadable.values.sorted { $0.ledger < $1.ledger } }
 
-    /// The ledger cannot be told any more by what follows.
+    /// Discards a ledger's state, because the records after an unreadable record cannot rebuild it.
     public mutating func markUnreadable(_ record: Unreadable) {
         ledgers[record.ledger] = nil
         if unreadable[record.ledger] == nil { unreadable[record.ledger] = record }
     }
 
-    /// The ledger goes on without a record: what that told is missing.
+    /// Lets a ledger's replay continue after a skipped record. The changes in that record are lost.
     public mutating func allowGap(in id: LedgerID) { ledgersWithGap.insert(id) }
 
-    /// What the node holds, ascending by ledger.
+    /// The node's replicas, sorted by ledger.
     public var copies: [LedgerCopy] { ledgers.keys.sorted().compactMap { ledgers[$0]?.held } }
 
     public mutating func handleSnapshotStart() {
@@ -135,7 +138,7 @@ public struct StoredLedgers: Sendable {
 
     public mutating func apply(_ record: JournalRecord) throws(Corruption) {
         guard let id = record.ledger else { return }
-        // Taken out, so that a copy has one reference and is changed in place.
+        // Remove the value, so that each copy is uniquely referenced and is mutated in place.
         var stored = ledgers.removeValue(forKey: id) ?? Stored()
         defer {
             if stored.held != nil { unreadable[id] = nil }
@@ -184,7 +187,8 @@ public struct StoredLedgers: Sendable {
             copy.recordEvictions(upTo: evictedUpTo, counts: counts)
             copy.commit(upTo: committed)
             stored.held = copy
-            // It was written whole since the mark, or the snapshot would not have begun.
+            // The incoming copy was written entirely after the snapshot started, or the snapshot would not have
+            // started.
             if isInSnapshot { stored.snapshot = copy }
             stored.incoming = nil
         case .copyEnds(_, .snapshot, let committed, let evictedUpTo, let counts):

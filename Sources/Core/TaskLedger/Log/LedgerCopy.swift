@@ -1,25 +1,28 @@
 public import ApusPrimitives
 public import DequeModule
 
-/// One replica of a ledger: the state that its entries add up to, and the newest entries themselves.
+/// One replica of a ledger: the state that results from its entries, and the most recent entries.
 ///
-/// Entries are folded as they come, committed or not. A copy whose newest entries turn out not to be the primary's is
-/// therefore not mended: its tail is offered to the primary, and the whole copy is replaced by the primary's.
+/// Entries are applied when they arrive, whether or not they are committed. A replica whose newest entries diverge from
+/// the primary's therefore cannot roll them back. It offers its tail to the primary, and is then replaced by a full
+/// copy.
 ///
-/// `recent` holds at least all that may not be committed yet (a primary bounds that to `Limits.uncommittedEntries`), so a
-/// replica that becomes primary can re-send its tail, and one that diverged can offer it.
+/// `recentEntries` holds at least all entries that may be uncommitted, which the primary limits to
+/// `Limits.uncommittedEntries`. A replica can therefore resend its tail when it becomes the primary, and offer its tail
+/// when it has diverged.
 public struct LedgerCopy: Sendable {
     public let id: LedgerID
     public private(set) var last: LogPosition
-    /// The highest term seen: what comes from a lower one is refused.
+    /// The highest term that the replica has observed. Requests from lower terms are rejected.
     public private(set) var highestTerm: Term
     public private(set) var state = LedgerState()
-    /// Contiguous, ending with `last`.
+    /// The most recent entries, contiguous and ending at `last`.
     public private(set) var recentEntries: Deque<LedgerEntry> = []
     private var recentCost = 0
-    /// Up to here entries are known to be committed.
+    /// The sequence number up to which entries are known to be committed.
     public private(set) var committed: UInt64 = 0
-    /// The last term in which this process was the ledger's primary, once that is over; nil: never, or not since it has started.
+    /// The last term in which this process was the ledger's primary, set when it steps down. Nil if that has not
+    /// happened since the process started.
     private var lastPrimaryTerm: Term?
 
     public init(id: LedgerID, last: LogPosition = .start, highestTerm: Term = Term(0)) {
@@ -30,7 +33,7 @@ public struct LedgerCopy: Sendable {
 
     // MARK: Writing
 
-    /// As primary: the next entry of `term`.
+    /// Appends an event as the primary of `term`, and returns the new entry's position.
     public mutating func append(_ event: LedgerEvent, in term: Term) -> LogPosition {
         precondition(term >= last.term, "a primary never writes in an earlier term")
         let position = LogPosition(term: term, sequence: last.sequence + 1)
@@ -38,7 +41,7 @@ public struct LedgerCopy: Sendable {
         return position
     }
 
-    /// As backup: the primary's next entry. The caller has checked that it follows `last`.
+    /// Applies the next entry. The caller must have checked that the entry follows `last`.
     mutating func apply(_ entry: LedgerEntry) {
         last = entry.position
         highestTerm = max(highestTerm, entry.position.term)
@@ -48,31 +51,33 @@ public struct LedgerCopy: Sendable {
         trimRecentEntries()
     }
 
-    /// The primary's record of a task, while the whole ledger is being copied.
+    /// Inserts a task record from a full copy.
     mutating func insert(_ record: TaskRecord) { state.insert(record) }
 
-    /// The primary's idempotency keys, while the whole ledger is being copied.
+    /// Inserts idempotency keys from a full copy.
     mutating func bind(_ bindings: [KeyBinding]) {
         for binding in bindings { state.bind(binding) }
     }
 
-    /// No entry: a void binding means nothing, at whichever replica it is kept longer.
+    /// Removes expired keys. This needs no ledger entry, because an expired binding has no effect on replicas that keep
+    /// it longer.
     mutating func pruneKeys(at now: Instant, upTo limit: Int) { state.pruneKeys(at: now, upTo: limit) }
 
-    /// See `LedgerState`.
+    /// Corrects whether the task is blocked by its ordering key. See `LedgerState.repairLaneOrder`.
     mutating func repairLaneOrder(of id: TaskID) { state.repairLaneOrder(of: id) }
 
     mutating func recordEvictions(upTo id: TaskID?, counts: TaskCounts? = nil) {
         state.recordEvictions(upTo: id, counts: counts)
     }
 
-    /// Entries up to `last`, whose effects are in the records of the tasks.
+    /// Adds entries up to `last` to `recentEntries` without applying them, because the task records already reflect
+    /// them.
     mutating func restoreRecentEntries(_ entries: [LedgerEntry]) {
         recentEntries.append(contentsOf: entries)
         recentCost += entries.reduce(0) { $0 + $1.event.cost }
     }
 
-    /// Places that a copy in progress has caught up to without entries of its own.
+    /// Moves `last` forward over missing entries, and discards the recent entries.
     mutating func skipAhead(to position: LogPosition) {
         recentEntries.removeAll()
         recentCost = 0
@@ -82,19 +87,20 @@ public struct LedgerCopy: Sendable {
 
     mutating func markDue(_ id: TaskID) { state.markDue(id) }
 
-    /// What it is committed up to, as far as this replica knows.
+    /// Advances the sequence number that this replica knows to be committed.
     mutating func commit(upTo sequence: UInt64) {
         committed = max(committed, min(sequence, last.sequence))
         trimRecentEntries()
     }
 
-    /// Its primary steps down.
+    /// Records that this process has stepped down as the primary of `term`.
     mutating func recordPrimaryTerm(in term: Term) { lastPrimaryTerm = term }
 
-    /// Refuses lower terms from now on.
+    /// Raises the highest observed term, so that lower terms are rejected from now on.
     mutating func observeTerm(_ term: Term) { highestTerm = max(highestTerm, term) }
 
-    /// Committed entries are kept only as far as they help others to catch up without a whole copy.
+    /// Drops old committed entries, and keeps only a limited number that let other replicas catch up without a full
+    /// copy.
     private mutating func trimRecentEntries() {
         while let first = recentEntries.first, first.position.sequence <= committed,
             recentEntries.count > Limits.recentEntries || recentCost > Limits.recentBytes
@@ -106,18 +112,21 @@ public struct LedgerCopy: Sendable {
 
     // MARK: Reading
 
-    /// The entries that may not be committed.
+    /// The entries that are not known to be committed.
     public var uncommitted: [LedgerEntry] {
         guard let first = recentEntries.first, committed < last.sequence else { return [] }
         return Array(
             recentEntries.dropFirst(Int(max(committed + 1, first.position.sequence) - first.position.sequence)))
     }
 
-    /// The next entries of which nobody was ever told: this process wrote them as primary, and could not commit them. There are none
-    /// once a later primary has written here, since that has them, and may have told.
+    /// Returns the next entries that this process wrote as primary but could not commit, and so never confirmed to a
+    /// client.
     ///
-    /// - Parameter sequence: of the last one that was looked at; it is moved on, by `limit` entries at most.
-    /// - Returns: nil: there are no more.
+    /// There are no such entries once a later primary has written to this replica, because that primary has them and
+    /// may have confirmed them.
+    ///
+    /// - Parameter sequence: The last sequence number examined. Advances by at most `limit`.
+    /// - Returns: Nil if there are no more entries.
     func unconfirmedEntries(after sequence: inout UInt64, limit: Int) -> [LedgerEntry]? {
         guard let lastPrimaryTerm, lastPrimaryTerm == last.term, let first = recentEntries.first else { return nil }
         let start = max(sequence, committed, first.position.sequence - 1)
@@ -127,23 +136,23 @@ public struct LedgerCopy: Sendable {
         return recentEntries[offset..<offset + Int(sequence - start)].filter { $0.position.term == lastPrimaryTerm }
     }
 
-    /// Whether `place` is in this history; nil if it is too old to tell.
+    /// Returns whether `position` is part of this log, or nil if the position is too old to check.
     func contains(_ position: LogPosition) -> Bool? {
         if position == last || position == .start { return true }
         if position.sequence > last.sequence { return false }
         guard let first = recentEntries.first else { return position.sequence == last.sequence ? false : nil }
         if position.sequence + 1 < first.position.sequence { return nil }
-        // The place before the first recent entry: its term is not known any more.
+        // The term of the entry just before the first recent entry is no longer known.
         if position.sequence + 1 == first.position.sequence { return nil }
         return recentEntries[Int(position.sequence - first.position.sequence)].position == position
     }
 
-    /// Whether all entries after `sequence` are held.
+    /// Returns whether all entries after `sequence` are still in memory.
     func hasEntries(after sequence: UInt64) -> Bool {
         sequence >= last.sequence || recentEntries.first.map { sequence + 1 >= $0.position.sequence } ?? false
     }
 
-    /// Entries after `sequence`, as many as fit a part, or all; nil if they are not held any more.
+    /// Returns the entries after `sequence`, limited by `bound` if given. Returns nil if they are no longer in memory.
     public func entries(after sequence: UInt64, within bound: Bound? = nil) -> [LedgerEntry]? {
         guard sequence < last.sequence else { return [] }
         guard hasEntries(after: sequence), let first = recentEntries.first else { return nil }
@@ -151,7 +160,7 @@ public struct LedgerCopy: Sendable {
         return Array(bound.map { remaining.firstPart(within: $0, cost: \.event.cost) } ?? remaining)
     }
 
-    /// The place of an entry that is held; nil if it is not.
+    /// Returns the position of the entry with this sequence number, or nil if the entry is not in memory.
     func position(at sequence: UInt64) -> LogPosition? {
         if sequence == last.sequence { return last }
         if sequence == 0 { return .start }
@@ -163,10 +172,10 @@ public struct LedgerCopy: Sendable {
 }
 
 extension Limits {
-    /// Entries that a primary may have written ahead of what is committed; beyond, submissions are refused.
+    /// The number of uncommitted entries above which a primary rejects submissions.
     public static let uncommittedEntries = 65_536
     public static let uncommittedBytes = 64 << 20
-    /// Committed entries that are kept for a backup whose link was down for a moment.
+    /// The number of committed entries kept in memory, so that a replica can catch up after a short disconnect.
     public static let recentEntries = 16_384
     public static let recentBytes = 8 << 20
 }

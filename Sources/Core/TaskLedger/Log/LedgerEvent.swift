@@ -1,10 +1,12 @@
 public import ApusPrimitives
 
-/// A place in a ledger's log. Since a term has one primary, and a primary never writes a place twice, the same place means
-/// the same entry, and the same history before it.
+/// A position in a ledger's log.
+///
+/// A term has one primary, and a primary never writes a position twice. Equal positions therefore identify the same
+/// entry and the same preceding log.
 public struct LogPosition: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var term: Term
-    /// 1 is the first entry.
+    /// The entry's sequence number, starting at 1.
     public var sequence: UInt64
 
     public init(term: Term, sequence: UInt64) {
@@ -12,7 +14,7 @@ public struct LogPosition: Hashable, Comparable, Sendable, CustomStringConvertib
         self.sequence = sequence
     }
 
-    /// Before the first entry.
+    /// The position before the first entry.
     public static let start = LogPosition(term: Term(0), sequence: 0)
 
     public static func < (a: LogPosition, b: LogPosition) -> Bool { (a.term, a.sequence) < (b.term, b.sequence) }
@@ -30,62 +32,66 @@ public struct LedgerEntry: Hashable, Sendable {
     }
 }
 
-/// What can happen to a task, as its owner decides it. The journal and the links between nodes carry these; the tags in
-/// their codec are stable.
+/// A change to a task, decided by the task's owner. Events are journaled and replicated, so their codec tags are
+/// stable.
 public enum LedgerEvent: Hashable, Sendable {
-    // Beside the others it is large, and entries are moved about a lot.
+    // Indirect, because the payload is much larger than the others and entries are copied often.
     indirect case accepted(Acceptance)
-    /// A task or a workflow from a backup, as it is from now on. See `Restoring`.
+    /// A task or workflow was restored from a backup with this record. See `TaskOwner+Restore.swift`.
     indirect case restored(TaskRecord)
-    /// An executor was given the task under a token. To a slot of the owner itself this is also the start.
+    /// The task was leased to an executor. A lease to one of the owner's own slots also starts the attempt.
     case leased(TaskID, Lease)
-    /// The executor began the attempt. With `silence`, a worker changed the duration of its lease to that many milliseconds;
-    /// earlier versions read this as a repeated start.
+    /// The executor started the attempt. If `workerLeaseMilliseconds` is set, a worker changed its lease duration;
+    /// earlier releases read that as a repeated start.
     case started(TaskID, FencingToken, at: Timestamp, workerLeaseMilliseconds: UInt32? = nil)
-    /// The attempt leaves something for the next one, as JSON; empty: nothing any more.
+    /// The attempt saved a JSON checkpoint for the next attempt. An empty array clears the checkpoint.
     case checkpointSaved(TaskID, FencingToken, [UInt8])
     case completed(TaskID, FencingToken, result: TaskResult, by: NodeName, at: Timestamp)
-    /// For good.
+    /// The task failed permanently.
     case failed(TaskID, FencingToken, TaskFailure, by: NodeName?, at: Timestamp)
     /// An attempt failed, and another one is due later.
     case rescheduled(TaskID, FencingToken, TaskFailure, due: Instant, at: Timestamp)
-    /// The lease was revoked: its executor is gone, or never got it. `isBlamed` if the attempt had begun there, or may have
-    /// and that not for the first time.
+    /// The lease was revoked because the executor was lost or never received it. `isBlamed` is true if the attempt had
+    /// started, or if an earlier lease also ended without a reported start.
     case interrupted(TaskID, FencingToken, isBlamed: Bool, at: Timestamp)
-    /// A client wants it cancelled; its executor has it.
+    /// A client requested cancellation while an executor holds the task.
     case cancelRequested(TaskID, at: Timestamp)
     case cancelled(TaskID, at: Timestamp)
     case expired(TaskID, at: Timestamp)
-    /// An outcome came after the first one.
+    /// A second outcome arrived and was discarded.
     case duplicateDiscarded(TaskID)
-    /// The ledger need not keep it any more: the registry has its outcome, its time is up, or a client wants that.
+    /// The finished task was removed from the ledger, for example because the registry has its outcome, its TTL expired
+    /// or a client purged it.
     case evicted(TaskID)
-    /// A client wants another priority, or another time, of a task that waits; `due` nil: it may start.
+    /// A client changed the priority or start time of a waiting task. A nil `due` means that the task may start now.
     case changed(TaskID, Priority, due: Instant?, at: Timestamp)
-    /// Idempotency keys whose shards this ledger is to have, from the one that has them now.
+    /// Keys were bound without accepting a task, for example keys of a shard that is moving to this ledger.
     case keysBound([KeyBinding])
-    /// A client wants a task that has ended run again. From then on it is enqueued at `enqueuedAt`.
+    /// A client retried a finished task. The new run is ordered in the queue by `enqueuedAt`.
     indirect case retried(TaskID, run: UInt32, enqueuedAt: Instant, at: Timestamp, timing: RunTiming = RunTiming())
-    /// The second task has ended, which the first waits for. May release the first, or end it: see `Dependencies`.
+    /// A dependency (the second ID) of a task (the first ID) has finished, which may unblock or finish the task. See
+    /// `TaskDependencies`.
     case dependencyEnded(TaskID, TaskID, ParentOutcome, at: Timestamp)
-    /// All at once: a workflow and its tasks, or more tasks of one; never empty.
+    /// A workflow and its steps, or additional steps, were accepted atomically. The array is never empty.
     case acceptedTogether([Acceptance])
-    /// A step of a workflow has failed for good: what has not begun is not begun any more.
+    /// A step has failed permanently, so the workflow starts no further steps.
     case workflowFailing(TaskID, by: TaskID, at: Timestamp)
-    /// All that belongs to the workflow has ended. One that has failed tells how many steps it has: see `Mending`.
+    /// All tasks of the workflow have finished. A failed workflow records its number of steps, which a retry checks
+    /// (see `TaskOwner+WorkflowRetry.swift`).
     case workflowEnded(TaskID, TaskStatus, TaskFailure?, at: Timestamp, steps: UInt32 = 0)
-    /// Other nodes keep the detached result of that attempt from now on.
+    /// The attempt's detached result is now stored on different nodes.
     case resultMoved(TaskID, FencingToken, to: [StoreHolder])
-    /// Somebody is to be told that the task has ended: there is a task for that from now on. See `Callbacks`.
+    /// A webhook delivery task was created for the finished task. See `TaskOwner+Webhooks.swift`.
     indirect case callbackCreated(TaskID, Acceptance)
-    /// A task that no executor has gets another payload or time.
+    /// The payload or timing of a task without a lease was changed.
     indirect case amended(TaskID, Amendment)
-    /// The attempt has ended by waiting, until `due` at the latest. See `Suspending`.
+    /// The attempt suspended the task until `due` at the latest. See `TaskOwner+Suspension.swift`.
     indirect case suspended(TaskID, FencingToken, Suspension, due: Instant, at: Timestamp)
-    /// The owner holds a task back no longer: its time to wait is over, its group has ended, or a workflow is mended.
+    /// The owner stopped blocking a task, because its wait timed out, its group finished, or the workflow's steps have
+    /// all been restarted.
     case released(TaskID, at: Timestamp)
 
-    /// The task that it is about; nil: none.
+    /// The task to which the event applies, or nil if it applies to none.
     public var task: TaskID? {
         switch self {
         case .accepted(let acceptance): acceptance.id
@@ -106,7 +112,7 @@ public enum LedgerEvent: Hashable, Sendable {
         }
     }
 
-    /// The task has ended by it, and has not completed.
+    /// Whether the event fails, cancels or expires its task.
     var isUnsuccessfulOutcome: Bool {
         switch self {
         case .failed, .cancelled, .expired: true
@@ -114,7 +120,7 @@ public enum LedgerEvent: Hashable, Sendable {
         }
     }
 
-    /// About how many bytes it takes, in memory and on the wire.
+    /// The approximate size in bytes, in memory and on the wire.
     public var cost: Int {
         switch self {
         case .accepted(let acceptance): 160 + acceptance.spec.cost
@@ -137,15 +143,15 @@ public enum LedgerEvent: Hashable, Sendable {
     }
 }
 
-/// A task as it was accepted.
+/// A task at the time of its acceptance.
 public struct Acceptance: Hashable, Sendable {
     public var id: TaskID
     public var spec: TaskSpec
-    /// When it was submitted, on the clock of the node that reads this: it is aged on the way.
+    /// The submission time on the reading node's clock. The codec transfers the time as an age.
     public var enqueuedAt: Instant
-    /// Not to be started before; nil: at once.
+    /// The earliest start time, or nil if the task may start immediately.
     public var due: Instant?
-    /// Not to be started after; nil: never too late.
+    /// The latest start time, or nil if the task never expires.
     public var expires: Instant?
 
     public init(id: TaskID, spec: TaskSpec, enqueuedAt: Instant, due: Instant?, expires: Instant?) {
@@ -156,7 +162,7 @@ public struct Acceptance: Hashable, Sendable {
         self.expires = expires
     }
 
-    /// What its idempotency key stands for from now on.
+    /// The binding that the acceptance creates, or nil if the task has no idempotency key.
     var binding: KeyBinding? {
         guard let idempotency = spec.idempotency, let name = spec.keyName else { return nil }
         return KeyBinding(
@@ -165,15 +171,16 @@ public struct Acceptance: Hashable, Sendable {
     }
 }
 
-/// Who may run a task, and under which token.
+/// The permission for one executor to run a task under a fencing token.
 public struct Lease: Hashable, Sendable {
     public var token: FencingToken
-    /// A generation of a node: the lease of an older one is void. Or a worker, under a random number: see `WorkerLease`.
+    /// A node with its generation, so that a restart invalidates the lease, or a worker with a random generation (see
+    /// `WorkerLease`).
     public var holder: NodeID
     public var at: Timestamp
-    /// The attempt has begun: at the owner's own slots with the lease itself.
+    /// Whether the attempt has started. A lease to one of the owner's own slots is started from the beginning.
     public var isStarted: Bool
-    /// For how many milliseconds nobody may hear of the worker that has it; nil: a node has it.
+    /// Milliseconds for which the lease stays valid without contact from the worker. Nil if a node holds the lease.
     public var workerLeaseMilliseconds: UInt32?
 
     public init(

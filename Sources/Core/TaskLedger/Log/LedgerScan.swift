@@ -1,12 +1,13 @@
 import ApusPrimitives
 
-/// A way through all that a ledger holds, a part at a time, while that changes: tasks in the order of their ids, then keys.
+/// An incremental scan of a ledger that may change during the scan: first tasks in ID order, then keys.
 ///
-/// It ends with the newest task of its beginning. What comes meanwhile, or comes again, is told by entries.
+/// The scan stops at the task that was newest when it started. Ledger entries convey the tasks that are added or
+/// changed later.
 struct LedgerScan: Sendable {
     private let end: TaskID?
     private var task: TaskID?
-    /// Nil: tasks are still to come.
+    /// The key shard that is being scanned, or nil while tasks remain.
     private var shard: Int?
     private var key: KeyName?
     var isDone: Bool { shard == Limits.keyShards }
@@ -18,7 +19,7 @@ struct LedgerScan: Sendable {
 
     private mutating func startKeyPhase(_ state: LedgerState) { shard = state.keys.count == 0 ? Limits.keyShards : 0 }
 
-    /// What comes next, as one part.
+    /// Returns the next records and keys, as many as fit `bound`.
     mutating func nextPart(of state: LedgerState, within bound: Bound) -> (records: [TaskRecord], keys: [KeyBinding]) {
         var records: [TaskRecord] = []
         var keys: [KeyBinding] = []

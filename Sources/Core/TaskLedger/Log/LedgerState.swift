@@ -1,38 +1,41 @@
 public import ApusPrimitives
 import DequeModule
 
-/// What the entries of a ledger add up to: its tasks. The same entries give the same state at every replica.
+/// The tasks and keys that result from applying a ledger's entries. The same entries produce the same state on every
+/// replica.
 ///
-/// That a `scheduled` task has become due is not an entry: every replica can see it from the time.
+/// No entry records that a `scheduled` task has become due, because every replica can derive that from the time.
 public struct LedgerState: Sendable {
     public private(set) var tasks = TaskTable()
-    /// Tasks without an outcome.
+    /// The number of tasks without an outcome.
     public private(set) var unfinishedCount = 0
-    /// About how many bytes those take.
+    /// The approximate size of the unfinished tasks in bytes.
     public private(set) var unfinishedCost = 0
-    /// About how many bytes all tasks take.
+    /// The approximate size of all tasks in bytes.
     public private(set) var cost = 0
-    /// Ended tasks other than dead letters and stored values, and their approximate size in bytes.
+    /// The number and approximate bytes of finished tasks, excluding dead letters and stored values.
     public private(set) var outcomeCount = 0
     public private(set) var outcomeCost = 0
-    /// Tasks that have failed for good, and about how many of the bytes are theirs.
+    /// The number and approximate bytes of dead letters.
     public private(set) var deadLetterCount = 0
     public private(set) var deadLetterCost = 0
-    /// What signals and files with a value occupy: in the ledger, and as files on disk.
+    /// The space used by signals and files that have a value: bytes in the ledger, and the number and bytes of files on
+    /// disk.
     private(set) var storedValueUsage = (cost: 0, files: 0, fileBytes: 0)
-    /// How many tasks with a `replace` key ended without success, by lane.
-    private(set) var unsuccessfulReplacements: [String: Int] = [:]  // Bound: tasks.
-    /// How many tasks of each queue are in each status, by the status's raw value.
-    public private(set) var statusCountsByQueue: [String: [Int]] = [:]  // Bound: queues with tasks.
-    /// About how many bytes the open tasks of each queue take.
-    public private(set) var unfinishedCostByQueue: [String: Int] = [:]  // Bound: queues with open tasks.
-    /// Tasks that rest after a failed attempt, and how many of them each queue has.
-    private(set) var retrying = SortedChunks<TaskID>()  // Bound: open tasks.
-    private(set) var retryingCountByQueue: [String: Int] = [:]  // Bound: queues with open tasks.
-    /// How the tasks had ended that are forgotten. A copy that is made of tasks alone has to be told.
+    /// The number of tasks with a `replace` key that finished unsuccessfully, by ordering key.
+    private(set) var unsuccessfulReplacements: [String: Int] = [:]  // Bound: one entry per task.
+    /// The number of tasks in each queue, indexed by the raw value of their status.
+    public private(set) var statusCountsByQueue: [String: [Int]] = [:]  // Bound: one entry per queue with tasks.
+    /// The approximate bytes of the unfinished tasks in each queue.
+    public private(set) var unfinishedCostByQueue: [String: Int] = [:]  // Bound: one per queue with unfinished tasks.
+    /// The tasks that are in backoff after a failed attempt.
+    private(set) var retrying = SortedChunks<TaskID>()  // Bound: one entry per unfinished task.
+    private(set) var retryingCountByQueue: [String: Int] = [:]  // Bound: one entry per queue with unfinished tasks.
+    /// The final statuses of evicted tasks. A full copy carries these counts separately, because it has no records of
+    /// those tasks.
     public private(set) var evictedCounts = TaskCounts()
 
-    /// All tasks that the ledger ever had.
+    /// The number of tasks in each status, including evicted tasks.
     public var counts: TaskCounts {
         statusCountsByQueue.values.reduce(into: evictedCounts) { sums, counts in
             for (status, count) in counts.enumerated() { sums[UInt8(status)] &+= UInt64(max(0, count)) }
@@ -40,35 +43,35 @@ public struct LedgerState: Sendable {
     }
 
     public private(set) var keys = KeyBindings()
-    /// About how many bytes all of it takes.
+    /// The approximate size of all tasks and keys in bytes.
     public var liveCost: Int { cost + keys.cost }
     private var lanes = OrderingLanes()
-    /// How many tasks with ordering keys of each shard have not completed.
+    /// The number of tasks in each shard that have an ordering key and have not completed.
     private var orderedTasksByShard: [KeyShard: Int] = [:]  // Bound: `Limits.keyShards`.
-    /// The task that the last event let go, if any: nothing comes before it any more.
+    /// The task that became the first of its ordering lane through the last event, if any.
     private(set) var lastUnblockedTask: TaskID?
 
-    private var processing: Set<TaskID> = []  // Bound: tasks.
-    private var urgent = SortedChunks<UrgentTaskKey>()  // Bound: tasks.
-    /// Tasks that have completed, and whose results are kept elsewhere. Never iterated unsorted.
-    private(set) var detached: Set<TaskID> = []  // Bound: tasks.
-    /// What those take.
+    private var processing: Set<TaskID> = []  // Bound: one entry per task.
+    private var urgent = SortedChunks<UrgentTaskKey>()  // Bound: one entry per task.
+    /// Completed tasks whose results are stored outside the ledger. Sort the set before iterating, for determinism.
+    private(set) var detached: Set<TaskID> = []  // Bound: one entry per task.
+    /// The total size of the detached results in bytes.
     private(set) var fileBytes = 0
-    /// Tasks that were forgotten not long ago, with the token of their outcome: a later outcome of one is a duplicate.
-    private(set) var recentlyEvicted: [TaskID: FencingToken] = [:]  // Bound: `Limits.forgottenTasks`.
+    /// Recently evicted tasks with the token of their outcome, used to recognize a later outcome as a duplicate.
+    private(set) var recentlyEvicted: [TaskID: FencingToken] = [:]  // Bound: `Limits.rememberedEvictions`.
     private var evictionOrder: Deque<TaskID> = []
-    /// Ids up to this one may have been forgotten, though `forgotten` does not say so.
+    /// Tasks up to this ID may have been evicted although `recentlyEvicted` does not list them.
     private var evictionHorizon: TaskID?
 
-    /// Whether the task was here, has ended and is kept no more; false as well of one that was forgotten long before.
+    /// Returns whether the task was evicted recently. Returns false for a task that was evicted long ago.
     public func hasEvicted(_ id: TaskID) -> Bool { recentlyEvicted[id] != nil }
 
-    /// Whether a task that is not known now may have been: it is not to be taken for a new one.
+    /// Returns whether an unknown task may have been evicted, in which case it must not be treated as new.
     func mayHaveEvicted(_ id: TaskID) -> Bool {
         recentlyEvicted[id] != nil || evictionHorizon.map { id <= $0 } ?? false
     }
 
-    /// What a copy of this state that is made of its tasks alone has to be told.
+    /// The highest ID that may have been evicted. A full copy carries this value in addition to the task records.
     public var evictedUpTo: TaskID? { [recentlyEvicted.keys.max(), evictionHorizon].compactMap(\.self).max() }
 
     mutating func recordEvictions(upTo id: TaskID?, counts: TaskCounts? = nil) {
@@ -80,10 +83,10 @@ public struct LedgerState: Sendable {
 
     func nextUrgent(after mark: UrgentTaskKey?) -> UrgentTaskKey? { urgent.position(after: mark).map { urgent[$0] } }
 
-    /// Tasks that an executor has, ascending.
+    /// The tasks that are leased to an executor, sorted by ID.
     public var leased: [TaskID] { processing.sorted() }
 
-    /// What a process has begun, and not ended as far as this copy knows.
+    /// Returns the specs of the tasks that `holder` has started and, according to this replica, not finished.
     public func startedTasks(by holder: NodeID) -> [TaskSpec] {
         processing.compactMap { id in
             guard let record = tasks[id], let lease = record.lease, lease.holder == holder, lease.isStarted else {
@@ -95,12 +98,12 @@ public struct LedgerState: Sendable {
 
     public subscript(id: TaskID) -> TaskRecord? { tasks[id] }
 
-    /// Without taking the record out, which is large.
+    /// Returns whether the task exists, without copying its large record.
     func contains(_ id: TaskID) -> Bool { tasks.contains(id) }
 
     func status(of id: TaskID) -> TaskStatus? { tasks.withRecord(id) { $0.status } }
 
-    /// In a stable order: ids ascend, so that two replicas walk their tasks alike.
+    /// All task IDs in ascending order, which is the same on every replica.
     public var sortedIDs: [TaskID] { tasks.map(\.id) }
 
     mutating func apply(_ entry: LedgerEntry) {
@@ -118,7 +121,7 @@ public struct LedgerState: Sendable {
             for binding in bindings { keys.bind(binding, at: nil) }
         case .callbackCreated(let id, let acceptance):
             applyEvent(to: id, event)
-            // Of a copy that is being made, the task that has ended may not be here yet.
+            // Accept the delivery even if the finished task is missing, which can happen during a full copy.
             if !contains(acceptance.id) { accept(acceptance) }
         case .amended(let id, let amendment):
             applyEvent(to: id, event)
@@ -144,7 +147,8 @@ public struct LedgerState: Sendable {
         if let binding = acceptance.binding { keys.bind(binding, at: acceptance.enqueuedAt) }
     }
 
-    /// A known task stays as it is. Only the opening of a workflow gives way, to its closing.
+    /// Adds a restored record. An existing task is left unchanged, except that a workflow's trailer replaces its
+    /// header.
     private mutating func restore(_ exported: TaskRecord) {
         guard tasks.withRecord(exported.id, { $0.awaitsSteps }) != false else { return }
         if let header = tasks.remove(exported.id) { removeFromTotals(header) }
@@ -180,33 +184,33 @@ public struct LedgerState: Sendable {
         }
     }
 
-    /// Whether a task is the first one of its ordering key, or has none.
+    /// Returns whether the task is the first of its ordering lane, or has no ordering key.
     func isFirstInLane(_ record: TaskRecord) -> Bool {
         record.spec.orderingKey.map { lanes.isFirst(record.id, of: $0) } ?? true
     }
 
-    /// How many tasks with the same ordering key come before this one.
+    /// Returns the number of tasks with the same ordering key that are ahead of this task.
     func countBefore(_ record: TaskRecord) -> Int {
         record.spec.orderingKey.map { lanes.count(before: record.id, of: $0) } ?? 0
     }
 
-    /// The open tasks with an ordering key, in their order.
+    /// Returns the unfinished tasks with an ordering key, in order.
     func lane(of key: String) -> [TaskID] { lanes.tasks(of: key) }
 
     func firstTask(of key: String) -> TaskID? { lanes.first(of: key) }
 
-    /// See `OrderingLanes.forEachContended`.
+    /// Visits each ordering key of a shard that has several tasks. See `OrderingLanes.forEachContended`.
     func forEachContendedLane(inShard shard: Int, _ visit: (String, [TaskID], Int) -> Void) -> Int {
         lanes.forEachContended(inShard: shard, visit)
     }
 
     func lastTask(of key: String) -> TaskID? { lanes.last(of: key) }
 
-    /// Whether no task with an ordering key of this shard is here that is open, or may be run again.
+    /// Returns whether the shard has no task with an ordering key that is unfinished or could be retried.
     func hasNoOrderedTasks(in shard: KeyShard) -> Bool { orderedTasksByShard[shard] == nil }
 
-    /// The first task of each lane may run, and no other: a copy that was made of records and entries in between may have
-    /// it otherwise.
+    /// Unblocks the task if it is the first of its lane, and blocks it otherwise. A replica that was built from records
+    /// interleaved with entries may have this wrong.
     mutating func repairLaneOrder(of id: TaskID) {
         guard let record = tasks[id], record.spec.orderingKey != nil else { return }
         let isFirst = isFirstInLane(record)
@@ -220,7 +224,7 @@ public struct LedgerState: Sendable {
 
     mutating func bind(_ binding: KeyBinding) { keys.bind(binding, at: nil) }
 
-    /// In place: a record is not copied to be changed.
+    /// Mutates a record in place, without copying it, and updates the ledger's totals.
     private mutating func update(_ id: TaskID, _ change: (inout TaskRecord) -> Void) {
         let changed = tasks.update(id) { record in
             let before = TaskTotals(record)
@@ -230,7 +234,8 @@ public struct LedgerState: Sendable {
         if let changed { updateTotals(id, changed.names, from: changed.before, to: changed.after) }
     }
 
-    /// Nil: it was not there before, or is not there any more.
+    /// Updates the counters and indexes for a changed task. `before` is nil for a new task, and `after` for a removed
+    /// task.
     private mutating func updateTotals(
         _ id: TaskID, _ names: TaskGrouping, from before: TaskTotals?, to after: TaskTotals?
     ) {
@@ -253,7 +258,7 @@ public struct LedgerState: Sendable {
         Self.updateMembership(id, in: &processing, before?.status == .processing, after?.status == .processing)
         Self.updateMembership(
             id, in: &detached, before.map { $0.fileBytes > 0 } ?? false, after.map { $0.fileBytes > 0 } ?? false)
-        // A workflow is in no queue.
+        // A workflow's own record belongs to no queue.
         guard !names.isWorkflow else { return }
         if before?.isRetrying ?? false != after?.isRetrying ?? false {
             updateRetrying(id, in: names.queue, after?.isRetrying ?? false)
@@ -306,7 +311,7 @@ public struct LedgerState: Sendable {
         if let after { counts[Int(after.rawValue)] += 1 }
     }
 
-    /// A record from a snapshot replaces what was known of its task.
+    /// Inserts a record from a snapshot or full copy, replacing any existing record of the task.
     mutating func insert(_ record: TaskRecord) {
         if let old = tasks.remove(record.id) {
             removeFromTotals(old)
@@ -325,7 +330,7 @@ public struct LedgerState: Sendable {
 
     private mutating func removeFromTotals(_ record: TaskRecord) {
         updateTotals(record.id, TaskGrouping(record), from: TaskTotals(record), to: nil)
-        // A queue that nobody uses any more is forgotten, or names chosen by clients would pile up.
+        // Drop the counters of an empty queue, or queue names chosen by clients would accumulate.
         if statusCountsByQueue[record.spec.queue]?.allSatisfy({ $0 == 0 }) == true {
             statusCountsByQueue[record.spec.queue] = nil
         }
@@ -343,7 +348,7 @@ public struct LedgerState: Sendable {
     mutating func markDue(_ id: TaskID) { update(id) { $0.markDue() } }
 }
 
-/// What a task adds to the sums of its ledger.
+/// The contribution of one task to its ledger's counters and indexes.
 private struct TaskTotals: Equatable {
     enum Kind {
         case unfinished
@@ -355,11 +360,11 @@ private struct TaskTotals: Equatable {
     let kind: Kind
     let status: TaskStatus
     let cost: Int
-    /// In its queue, as long as it is open.
+    /// The bytes that count against the task's queue. Zero once the task has finished.
     let waitingCost: Int
-    /// Tasks with the same ordering key may still have to wait for it.
+    /// Whether tasks with the same ordering key may still have to wait for this task.
     let isOrdered: Bool
-    /// Of a result that is kept elsewhere; 0: of none.
+    /// The size of the task's detached result in bytes, or 0 if it has none.
     let fileBytes: Int
     let urgency: UrgentTaskKey?
     let isRetrying: Bool
@@ -380,7 +385,7 @@ private struct TaskTotals: Equatable {
     }
 }
 
-/// By what a task is counted.
+/// The attributes by which a task is grouped in its ledger's counters.
 private struct TaskGrouping {
     let queue: String
     let orderingKey: String?
@@ -394,6 +399,6 @@ private struct TaskGrouping {
 }
 
 extension Limits {
-    /// Tasks that a ledger has forgotten and would still recognise.
+    /// The number of evicted tasks that a ledger still recognizes.
     public static let rememberedEvictions = 65_536
 }

@@ -1,28 +1,28 @@
 public import ApusPrimitives
 
-/// Writes a node's ledgers anew, a part at a time, while they change (a fuzzy snapshot): the other half of
-/// `StoredLedgers`, where it says how the parts are read back.
+/// Writes a fuzzy snapshot of a node's ledgers, one part at a time, while they change. `StoredLedgers` reads the
+/// snapshot back.
 ///
-/// Before each part everything that has happened has to be in the journal, since the records hold its effects. A ledger that
-/// comes while the snapshot is being written is written too. One that is dropped is forgotten, and written from its
-/// beginning if it comes back.
+/// All entries must be in the journal before each part is written, because the part's records reflect them. A ledger
+/// that is added during the snapshot is written too. A ledger that is dropped and added again is written from its
+/// beginning.
 public struct SnapshotWriter: Sendable {
-    private var startedLedgers: Set<LedgerID> = []  // Bound: ledgers of the journal.
+    private var startedLedgers: Set<LedgerID> = []  // Bound: one entry per ledger in the journal.
     private var current: (ledger: LedgerID, walk: LedgerScan)?
 
     public init() {}
 
-    /// The node keeps nothing of this ledger any more.
+    /// Discards the progress for a ledger whose replica the node has deleted.
     public mutating func handleLedgerDropped(_ id: LedgerID) {
         startedLedgers.remove(id)
         if current?.ledger == id { current = nil }
     }
 
-    /// The next part; nil: everything has been written.
+    /// Returns the journal records of the next part, or nil if the snapshot is complete.
     ///
     /// - Parameters:
-    ///   - ledgers: those that the node holds now, ascending.
-    ///   - copy: the copy of one of them.
+    ///   - ledgers: The ledgers that the node currently holds, in ascending order.
+    ///   - copy: Returns the node's replica of a ledger.
     public mutating func nextRecords(
         ledgers: [LedgerID], within bound: Bound, copy: (LedgerID) -> LedgerCopy?
     ) -> [JournalRecord]? {

@@ -1,8 +1,9 @@
 import ApusPrimitives
 
-/// Whether the books of an owner are right. It goes through all tasks, so only tests and the simulator ask.
+/// Consistency checks of an owner's derived state. They scan all tasks, so only tests and the simulator run them.
 extension TaskOwner {
-    /// What is derived from the states of tasks, counted anew; a sentence about the first thing that differs.
+    /// Recomputes the derived state from the task records, and describes the first difference. Returns nil if there is
+    /// none.
     package func firstInvariantViolation() -> String? {
         var unfenced: [String: Int] = [:]
         for owned in ledgers {
@@ -57,7 +58,8 @@ extension TaskOwner {
         return slots.reserved < 0 ? "\(slots.reserved) slots are reserved" : nil
     }
 
-    /// Whatever has ended can be forgotten in its turn; and what waits for a workflow waits for one that needs it.
+    /// Checks that every finished task is in a retention list, and that steps are retained only for a workflow that
+    /// needs them.
     private func retentionViolation(in owned: OwnedLedger) -> String? {
         let deadLetters = owned.unwrittenDeadLetters.union(owned.evictableDeadLetters.map(\.id))
         let known = Set(owned.deadLetters.map(\.id))
@@ -66,7 +68,7 @@ extension TaskOwner {
         kept.formUnion(owned.releasedSteps.joined())
         kept.formUnion(owned.primary.state.sortedIDs.filter(owned.retryableWorkflows.contains))
         for (root, steps) in owned.retainedSteps {
-            // Without a registry, too, a workflow lets go of them only once its end is committed.
+            // Even without a registry, a workflow releases its steps only once its outcome is committed.
             guard let index = index(of: owned.primary.id),
                 isRetainedForRetry(root, in: index) || owned.unwritten.position(of: root) != nil
                     || steps.allSatisfy({ owned.primary.state[$0].map { isRetainedByWorkflow($0, in: index) } == true })
@@ -82,11 +84,11 @@ extension TaskOwner {
         return lost.map { "\($0.id) is \($0.status), and stays for ever" }
     }
 
-    /// Each alarm has a reason that is still there.
+    /// Checks that each timer is unique and still has a reason.
     private func timerViolation(in owned: OwnedLedger) -> String? {
         let timers = Set(owned.timers.map { "\($0.id) \($0.at)" })
         if timers.count != owned.timers.count { return "an alarm is set twice" }
-        // Also of tasks that are forgotten meanwhile.
+        // Include the fencing delays of tasks that were evicted in the meantime.
         var reasons = Set(leases.revoked.map { "\($0.key) \($0.value)" })
         for record in owned.primary.state.tasks where owned.recoveryScan?.awaitsRecoveryScan(record) != true {
             var times = [leases.workers[record.id]?.timer]
@@ -97,7 +99,7 @@ extension TaskOwner {
         return timers.subtracting(reasons).min().map { "nothing is to be seen of \($0)" }
     }
 
-    /// The ready queue holds the tasks that are ready, and none of them has lapsed when its turn comes.
+    /// Checks that the ready queue holds exactly the ready tasks, and no stale item.
     private func readyQueueViolation() -> String? {
         let queued = ledgers.reduce(0) { $0 + $1.readyCountByQueue.values.reduce(0, +) }
         if queued != ready.count { return "the ready queue says that it has \(ready.count) tasks, counted \(queued)" }
@@ -115,7 +117,7 @@ extension TaskOwner {
         return count == readyCount ? nil : "the ready queue has \(count) tasks, counted \(readyCount)"
     }
 
-    /// Types with limits know what runs of them.
+    /// Checks that each type gate lists exactly the running tasks of its type.
     private func typeGateViolation() -> String? {
         for (type, gate) in gates.byType {
             var running: [TaskID: LedgerID] = [:]

@@ -1,15 +1,16 @@
 public import ApusPrimitives
 
-/// What has to be done from time to time.
+/// Periodic maintenance, and the handling of replication replies.
 extension TaskOwner {
-    /// Looks after replicas: who is no good is replaced, who is missing is chosen. Also notices ledgers that have drained.
+    /// Replaces failing replicas, adds missing replicas, advances shard handovers, evicts old data and reports drained
+    /// ledgers.
     ///
     /// - Parameters:
-    ///   - candidates: living members that may hold a copy, the least loaded first.
-    ///   - suspects: members that may be gone: their copies count, and they get no new ones.
-    ///   - heirs: who is to go on with a ledger, and needs a copy for that.
-    ///   - copies: how many nodes are to hold each task.
-    ///   - distance: how much longer an answer may take, by the way to that node and back.
+    ///   - candidates: Live members that may hold a replica, least loaded first.
+    ///   - suspects: Members that may be dead. Their replicas still count, but they get no new ones.
+    ///   - successors: The node that should become each ledger's next primary, and therefore needs a replica.
+    ///   - copies: The number of nodes that should hold each task.
+    ///   - roundTripAllowance: The extra time that a node's response may take because of the network round trip.
     public mutating func performMaintenance(
         candidates: [StoreHolder], suspects: [StoreHolder] = [], successors: [LedgerID: StoreHolder] = [:], copies: Int,
         at now: Instant,
@@ -39,8 +40,8 @@ extension TaskOwner {
         effects.append(contentsOf: replication.map(OwnerEffect.replicate))
     }
 
-    /// Whether nothing is under way here that would have to be looked after: no open task, no doubtful lease, nothing on
-    /// its way to a replica, and no ledger that is to drain.
+    /// Returns whether the owner needs no maintenance: it has no unfinished task, no unverified lease, no replication
+    /// in progress and no ledger to drain.
     public func isIdle(isLinked: (NodeName) -> Bool) -> Bool {
         leases.unverified.isEmpty && recordsOfLostLedgers.isEmpty && !isRecovering && !limits.hasPendingReports
             && pendingCallbacks.isEmpty

@@ -1,31 +1,31 @@
 public import ApusPrimitives
 
-/// Reading what this node owns.
+/// Read-only queries about the tasks and ledgers that this node owns.
 extension TaskOwner {
     public func task(_ id: TaskID) -> TaskRecord? { find(id) { $0 }?.value }
 
-    /// See `LedgerState`.
+    /// Returns the specs of the tasks that `holder` has started and not finished.
     public func startedTasks(by holder: NodeID) -> [TaskSpec] {
         ledgers.flatMap { $0.primary.state.startedTasks(by: holder) }
     }
 
-    /// Whether a ledger of this node had the task, with an outcome, and was let go of it not long ago.
+    /// Returns whether one of this node's ledgers has recently evicted the task.
     public func hasEvicted(_ id: TaskID) -> Bool { ledgers.contains { $0.primary.state.recentlyEvicted[id] != nil } }
 
-    /// Which ledger of this node has the task.
+    /// Returns the ledger of this node that contains the task, if any.
     public func ledger(of id: TaskID) -> LedgerID? { index(of: id).map { ledgers[$0].primary.id } }
 
-    /// Whether what is known of the task may be told: an outcome only once it is committed (rule R5).
+    /// Returns whether the record may be shown to clients. An outcome is visible only once it is committed (rule R5).
     public func isVisible(_ record: TaskRecord) -> Bool {
         !record.status.isFinal || !uncommittedOutcomes.contains(record.id) && !awaitsRecoveryScan(record)
     }
 
-    /// The term in which this node serves a ledger; nil if it does not.
+    /// Returns the term in which this node is a ledger's primary, or nil if it is not the primary.
     public func term(of ledger: LedgerID) -> Term? { index(of: ledger).map { ledgers[$0].primary.term } }
 
     public var ownedLedgers: [LedgerID] { ledgers.map(\.primary.id) }
 
-    /// What this node serves, and in which term.
+    /// The current term of each ledger for which this node is the primary.
     public var terms: [LedgerID: Term] {
         Dictionary(uniqueKeysWithValues: ledgers.map { ($0.primary.id, $0.primary.term) })
     }
@@ -34,13 +34,13 @@ extension TaskOwner {
         index(of: ledger).map { ledgers[$0].primary.state.unfinishedCount }
     }
 
-    /// About how many bytes the tasks take.
+    /// The approximate size of all tasks and keys in bytes.
     public var liveCost: Int { ledgers.reduce(0) { $0 + $1.primary.state.liveCost } }
 
-    /// The copy of a ledger that this node serves.
+    /// Returns this node's copy of a ledger for which it is the primary.
     public func copy(of ledger: LedgerID) -> LedgerCopy? { index(of: ledger).map { ledgers[$0].primary.copy } }
 
-    /// A ledger that this node serves, for checkers.
+    /// Returns the state of a ledger for which this node is the primary, for use by invariant checkers.
     public func servedLedger(_ ledger: LedgerID) -> ServedLedger? {
         index(of: ledger).map { index in
             let primary = ledgers[index].primary
@@ -52,15 +52,15 @@ extension TaskOwner {
 
     public var unfinishedCount: Int { ledgers.reduce(0) { $0 + $1.primary.state.unfinishedCount } }
 
-    /// Whether the task has ended by this very attempt, and nobody may know it yet.
+    /// Returns whether this attempt has finished its task, but the outcome is not visible yet.
     public func isOutcomeUncommitted(_ attempt: AttemptID) -> Bool {
         uncommittedOutcomes.contains(attempt.id) && task(attempt.id)?.finalToken == attempt.token
     }
 
-    /// Outcomes that the registry lacks.
+    /// The number of outcomes that are not written to the registry yet.
     public var unwrittenCount: Int { ledgers.reduce(0) { $0 + $1.unwrittenCount } }
 
-    /// How many tasks of each queue are in each status.
+    /// Returns the number of tasks in each queue, indexed by the raw value of their status and sorted by queue.
     public func statusCountsByQueue() -> [(queue: String, counts: [Int])] {
         var total: [String: [Int]] = [:]
         for owned in ledgers {
@@ -71,7 +71,7 @@ extension TaskOwner {
         return total.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
     }
 
-    /// The backups of a ledger and whether they are as many as wanted.
+    /// Returns a ledger's backup replicas, or an empty array if this node is not its primary.
     public func backups(of ledger: LedgerID) -> [StoreHolder] {
         index(of: ledger).map { ledgers[$0].primary.backups } ?? []
     }
@@ -81,9 +81,9 @@ extension TaskOwner {
 public struct ServedLedger: Sendable {
     public var copy: LedgerCopy
     public var term: Term
-    /// Up to here everything is committed.
+    /// The sequence number up to which entries are committed.
     public var committed: UInt64
-    /// Outcomes that may be forgotten in their turn, but for dead letters.
+    /// The number of evictable outcomes, excluding dead letters.
     public var evictableCount = 0
 
     public init(copy: LedgerCopy, term: Term, committed: UInt64) {

@@ -1,9 +1,9 @@
 public import ApusPrimitives
 
-/// When tasks are to be looked at again: their delays, retries, expiry, rests, and the patience with workers.
+/// Per-task timers for delays, retries, expiry, fencing delays and worker leases.
 ///
-/// Each task has the alarms that its record tells, and no others: one whose reason is gone is removed, or a task that has ended would
-/// take room until its last moment has come, which may be a year ahead. They leave with their ledger.
+/// A timer is removed as soon as its reason is gone. Otherwise a finished task would use memory until the timer fires,
+/// which may be a year later. Timers belong to their ledger and are dropped with it.
 extension TaskOwner {
     struct TaskTimer: Ordered, Comparable {
         var at: Instant
@@ -13,13 +13,13 @@ extension TaskOwner {
         static func < (a: TaskTimer, b: TaskTimer) -> Bool { (a.at, a.id) < (b.at, b.id) }
     }
 
-    /// One serves all that has to be seen at that time.
+    /// Sets a timer for a task. One timer serves all of the task's deadlines at that time.
     mutating func setTimer(at time: Instant, for id: TaskID, in index: Int) {
         let timer = TaskTimer(at: time, id: id)
         if ledgers[index].timers.position(of: timer) == nil { ledgers[index].timers.insert(timer) }
     }
 
-    /// What was to be seen then is not any more. It stays if something else is.
+    /// Removes a task's timer, unless another deadline of the task falls at the same time.
     mutating func removeTimer(at time: Instant, for id: TaskID, in index: Int) {
         guard !leases.needsTimer(at: time, for: id) else { return }
         if let record = ledgers[index].primary.state[id], !record.status.isFinal,
@@ -30,15 +30,17 @@ extension TaskOwner {
         ledgers[index].timers.remove(TaskTimer(at: time, id: id))
     }
 
-    /// When the next delay, retry, expiry or end of a rest is due; nil if there is none.
+    /// The time of the next timer, end of a fencing delay or end of a circuit breaker's cooldown. Nil if there is none.
     public var nextTimerDeadline: Instant? {
         [ledgers.lazy.compactMap(\.timers.first?.at).min(), nextFencingDelayEnd, gates.nextCooldownEnd].compactMap {
             $0
         }.min()
     }
 
-    /// Tasks that have become due, or have rested, are ready; tasks that were not started in time are expired. If they are many
-    /// some are left: `nextAlarm` has come, then.
+    /// Handles the timers that are due: makes delayed and fenced tasks ready, and expires tasks that did not start in
+    /// time.
+    ///
+    /// Handles at most `tasksPerStep` timers. If more are due, `nextTimerDeadline` stays in the past.
     public mutating func fireDueTimers(at now: Instant, timestamp: Timestamp) {
         endElapsedFencingDelays(at: now)
         gates.endExpiredCooldowns(at: now, ready: &ready)
@@ -65,7 +67,8 @@ extension TaskOwner {
         if isExpired, record.status == .pending || record.status == .scheduled || record.status == .blocked {
             terminate(record, as: .expired, in: index, timestamp)
         }
-        // Only now: what rests was never counted as ready, so its end must not be taken for one that was.
+        // Clear the fence only after the expiry: a fenced task was never counted as ready, so its expiry must not
+        // decrement the count.
         if hasFenceEnded { leases.revoked[record.id] = nil }
         guard ledgers[index].primary.state.status(of: record.id) == record.status else { return }
         if record.status == .scheduled, record.due.map({ $0 <= now }) ?? true {

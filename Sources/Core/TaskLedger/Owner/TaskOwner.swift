@@ -1,23 +1,23 @@
 public import ApusPrimitives
 import DequeModule
 
-/// A task that an executor may run, under a token.
+/// A task that an executor may run under a fencing token.
 public struct Assignment: Hashable, Sendable {
     public var ledger: LedgerID
     public var id: TaskID
     public var token: FencingToken
     public var spec: TaskSpec
-    /// It runs alone on its node: it may be what killed others.
+    /// Whether the task must run alone on its node, because it may have crashed other nodes.
     public var isIsolated: Bool
-    /// How the tasks ended that it depends on, in the order in which `spec` names them.
+    /// The outcomes of the task's dependencies, in the order in which `spec` lists them.
     public var parents: [ParentOutcome?]
-    /// What an earlier attempt has left for this one: JSON; empty: nothing.
+    /// The JSON checkpoint from an earlier attempt, or empty if there is none.
     public var checkpoint: [UInt8]
-    /// An attempt of it has ended together with its process. Where its handler can, it runs in a process of its own.
+    /// Whether the process of an earlier attempt died. If the handler supports it, the task then runs in a subprocess.
     public var isSuspect: Bool
-    /// What earlier attempts of its run have waited for.
+    /// The tasks and signals that earlier attempts of this run have waited for.
     public var awaited: [Awaited] = []
-    /// A failure of this attempt is not retried. False also if the owner is too old to report it.
+    /// Whether a failure of this attempt is final. Also false if the owner runs a release that does not send this flag.
     public var isLastAttempt = false
 
     public init(
@@ -38,7 +38,7 @@ public struct Assignment: Hashable, Sendable {
     public var attempt: AttemptID { AttemptID(ledger: ledger, id: id, token: token) }
 }
 
-/// One attempt of one task.
+/// Identifies one attempt of one task.
 public struct AttemptID: Hashable, Sendable {
     public var ledger: LedgerID
     public var id: TaskID
@@ -51,34 +51,35 @@ public struct AttemptID: Hashable, Sendable {
     }
 }
 
-/// What an owner wants done.
+/// An action that `TaskOwner` requires its driver to perform.
 public enum OwnerEffect: Sendable {
     case replicate(ReplicationEffect)
-    /// Everything that was submitted with this request is committed.
+    /// All entries of this request are committed.
     case accepted(request: UInt64)
-    /// This node is no longer the owner of what was submitted with this request; it may have been accepted.
+    /// The request was not confirmed, usually because this node lost the ledger before the commit. The request may
+    /// still take effect.
     case unconfirmed(request: UInt64)
-    /// Run it in a slot of this node: one was reserved for it.
+    /// Run the task in the local slot that was reserved for it.
     case start(Assignment)
-    /// Give these to a thief; if it does not answer, tell `grantFailed`.
+    /// Send these assignments to a thief. If the thief does not respond, call `handleGrantFailure`.
     case grant([Assignment], to: NodeID)
-    /// The executor need not go on with it.
+    /// Request that the executor stop the attempt.
     case stop(AttemptID, at: NodeID)
-    /// The executor may forget these outcomes.
+    /// Notify the executor that it may drop the reports of these attempts.
     case settled([AttemptID], for: NodeID)
-    /// A task has its outcome, committed: waiters and the registry want to know.
+    /// A task's outcome is committed. Notify waiting clients and write the outcome to the registry.
     indirect case ended(TaskRecord)
-    /// A ledger that this node served has another primary: its copy, whose tail may hold what nobody else knows.
+    /// This node is no longer the ledger's primary. The copy's tail may have entries that no other node has.
     case deposed(LedgerCopy)
-    /// Idempotency keys for the ledger that is to have their shards: its primary binds them, and then `shipped` follows.
+    /// Send idempotency keys to the ledger that will own their shards, then call `handleShipmentResult`.
     case ship(KeyShipment)
-    /// The shards' keys are all bound in their new ledgers: a view may move them.
+    /// All keys of these shards are bound in their new ledgers, so a view may move the shards.
     case shardsShipped(LedgerID, Term, [ShardMove], view: UInt64)
-    /// The ledger's founder is gone and nothing is left in it: a view may delete it.
+    /// The ledger's founder is gone and the ledger is empty, so a view may delete it.
     case drained(LedgerID, Term, view: UInt64)
 }
 
-/// A ledger's length at some moment.
+/// The length of a ledger's log when its entries were passed to the journal.
 public struct DurabilityMark: Hashable, Sendable {
     public var ledger: LedgerID
     public var term: Term
@@ -91,125 +92,128 @@ public struct DurabilityMark: Hashable, Sendable {
     }
 }
 
-/// The owner's machine: every decision about the tasks of the ledgers that this node is primary of (rules R2, R5, R6).
+/// The owner's state machine, which makes every decision about the tasks in the ledgers for which this node is the
+/// primary (rules R2, R5 and R6).
 ///
-/// It takes submissions, starts the best ready task in a free slot of its own, grants tasks to thieves, takes outcomes, and
-/// decides about retries, interruptions, cancellation and expiry. Each decision is an entry of the task's ledger; what the
-/// world sees of it happens at the time that rule R5 sets:
+/// The owner accepts submissions, starts ready tasks in free local slots, and grants tasks to thieves and workers. It
+/// handles outcomes, retries, interruptions, cancellation and expiry. Each decision is an entry in the task's ledger,
+/// and its external effects wait for the commit (rule R5):
 ///
-/// | entry | what waits for its commit |
+/// | Entry | Effect that waits for the commit |
 /// | --- | --- |
-/// | accepted | the answer 202 |
+/// | accepted | the 202 response |
 /// | leased to a peer | the grant |
-/// | leased to an own slot | nothing; the start in the cases that `Starting` tells |
-/// | an outcome | releasing the executor, `?wait`, the registry |
+/// | leased to a local slot | none, or the start in the cases that `startReadyTasks` lists |
+/// | an outcome | settling the executor's report, `?wait` responses, the write to the registry |
 ///
-/// One ready queue serves all ledgers of a node, so priorities hold across them.
+/// One ready queue serves all ledgers of a node, so priorities apply across ledgers.
 ///
-/// An owner cannot be copied. The compiler would else copy all of it for some reads, and count a reference to each part.
+/// The type is noncopyable, because the compiler would otherwise copy it for some reads and retain each of its parts.
 ///
-/// The files of this folder, and of those below it, are extensions: one for each concern.
+/// The extensions in this directory and its subdirectories each implement one feature.
 public struct TaskOwner: ~Copyable, Sendable {
     /// Never read. An existential makes the compiler pass `self` by address, and its move-only checker then takes a fraction of the
     /// time that it needs for a large value in registers: this saves 9 s of every build.
     private let addressOnlyMarker: (any Sendable)? = nil
 
-    /// What happens once an entry is committed.
+    /// An action that waits until an entry is committed.
     enum Action: Sendable {
         case accepted(request: UInt64)
         case start(Assignment)
         case grant([Assignment], NodeID)
         case settle(AttemptID, NodeID)
         case ended(TaskID)
-        /// Everything that was accepted before the shards froze.
+        /// All entries from before the shards were frozen are committed.
         case shardsFrozen(view: UInt64)
-        /// Who keeps the task's result, or that nobody has to any more.
+        /// An entry that changes which nodes must store the task's result is committed.
         case resultSettled(TaskID)
-        /// All that was there when this node became the ledger's primary.
+        /// All entries that this node inherited as the new primary are committed.
         case inherited
-        /// A workflow has more to do than one step takes.
+        /// Evaluate the workflow again, because it has more work than fits in one step.
         case markDirty(TaskID)
     }
 
-    /// A ledger that this node is primary of.
+    /// The state of one ledger for which this node is the primary.
     struct OwnedLedger: Sendable {
         var primary: LedgerPrimary<Action>
-        /// It was made for this node, so new tasks go there; else it only drains.
+        /// Whether the ledger was created for this node and receives its new tasks. Other ledgers only drain.
         var isHome: Bool
         var retainsOutcomes = false
-        /// The newest task that was there already when this node became its primary.
+        /// The newest task that existed when this node became the primary.
         var inheritedUpTo: TaskID?
-        /// Nil: all of those are gone through.
+        /// The scan of the inherited tasks, or nil once the scan is complete.
         var recoveryScan: RecoveryScan?
-        /// Offered by replicas, to be adopted after that.
+        /// Tails offered by replicas, which are adopted after the recovery scan.
         var postponedTails: [[LedgerEntry]] = []
-        /// What was there then is committed.
+        /// Whether all entries that this node inherited as the new primary are committed.
         var areInheritedEntriesCommitted = false
-        /// Until then nothing of it starts (rule R3); nil: it does not rest. See `Resting`.
+        /// The end of the fencing delay, during which none of the ledger's tasks start (rule R3). Nil if the ledger is
+        /// not fenced.
         var fencedUntil: Instant?
-        /// When its tasks are to be looked at. See `Alarms`.
-        var timers = SortedChunks<TaskTimer>()  // Bound: open tasks.
-        /// Its tasks in the ready queue, whether or not it rests.
-        var readyCountByQueue: [String: Int] = [:]  // Bound: queues with open tasks.
-        /// What is to be told then.
+        /// The timers of the ledger's tasks. See `TaskOwner+Timers.swift`.
+        var timers = SortedChunks<TaskTimer>()  // Bound: one entry per unfinished task.
+        /// The number of the ledger's tasks in the ready queue, even while the ledger is fenced.
+        var readyCountByQueue: [String: Int] = [:]  // Bound: one entry per queue with unfinished tasks.
+        /// Actions that wait for the end of the fencing delay.
         var withheldActions: [Action] = []
-        /// Ended tasks that may be forgotten, oldest first, but for dead letters. See `Forgetting`.
+        /// Finished tasks that may be evicted, oldest first, excluding dead letters. See `TaskOwner+Retention.swift`.
         var evictable: Deque<TaskID> = []
-        /// Those of them whose results are kept as files.
-        var evictableFiles = SortedChunks<TaskID>()  // Bound: tasks of the ledger.
-        /// Ended tasks that a workflow still needs, by workflow.
-        var retainedSteps: [TaskID: SortedChunks<TaskID>] = [:]  // Bound: tasks of the ledger.
-        /// Those that it needs no more, and that were too many for one step.
-        var releasedSteps: [SortedChunks<TaskID>] = []  // Bound: tasks of the ledger.
-        /// Workflows that have failed, and whose tasks stay apart so that they can be mended. See `Mending`.
+        /// The evictable tasks whose results are stored as files.
+        var evictableFiles = SortedChunks<TaskID>()  // Bound: one entry per task of the ledger.
+        /// Finished tasks that a workflow still needs, by workflow.
+        var retainedSteps: [TaskID: SortedChunks<TaskID>] = [:]  // Bound: one entry per task of the ledger.
+        /// Steps that their workflows no longer need, and that become evictable in batches.
+        var releasedSteps: [SortedChunks<TaskID>] = []  // Bound: one entry per task of the ledger.
+        /// Failed workflows whose steps are retained for a retry. See `TaskOwner+WorkflowRetry.swift`.
         var retryableWorkflows = RetryableWorkflows()
-        /// When the `resultTTL` of each ended task is over.
+        /// The finished tasks, ordered by the expiry of their `resultTTL`.
         var expirations = Expirations()
-        /// See `DeadLetters`.
-        var deadLetters = SortedChunks<DeadLetter>()  // Bound: tasks of the ledger.
-        /// Those of them that may be forgotten.
-        var evictableDeadLetters = SortedChunks<DeadLetter>()  // Bound: tasks of the ledger.
-        /// Those of them whose outcome the registry lacks.
-        var unwrittenDeadLetters: Set<TaskID> = []  // Bound: tasks of the ledger.
-        /// Ended tasks whose outcome the registry still lacks, but for dead letters.
-        var unwritten = SortedChunks<TaskID>()  // Bound: tasks of the ledger.
-        /// Up to which of these was seen that it has to stay, by what goes through them for the bounds.
+        /// All dead letters, oldest first. See `TaskOwner+DeadLetters.swift`.
+        var deadLetters = SortedChunks<DeadLetter>()  // Bound: one entry per task of the ledger.
+        /// The dead letters that may be evicted.
+        var evictableDeadLetters = SortedChunks<DeadLetter>()  // Bound: one entry per task of the ledger.
+        /// The dead letters whose outcome is not in the registry yet.
+        var unwrittenDeadLetters: Set<TaskID> = []  // Bound: one entry per task of the ledger.
+        /// Finished tasks whose outcome is not in the registry yet, excluding dead letters.
+        var unwritten = SortedChunks<TaskID>()  // Bound: one entry per task of the ledger.
+        /// The last task in `unwritten` that an eviction pass had to keep. The next pass continues after this task.
         var unwrittenCursor: TaskID?
-        /// Attempts whose outcome came second, and was counted.
-        var countedDuplicates: Set<AttemptID> = []  // Bound: `Limits.forgottenTasks`.
-        /// The tasks of each workflow. See `Workflows`.
-        var workflows: [TaskID: WorkflowIndex] = [:]  // Bound: tasks of the ledger.
-        /// Those whose end the registry has.
-        var storedWorkflows: Set<TaskID> = []  // Bound: tasks of the ledger.
-        /// The key shards whose home it is, and those that another ledger is to have. See `ShardHandover`.
+        /// Attempts whose duplicate outcome was already counted.
+        var countedDuplicates: Set<AttemptID> = []  // Bound: `Limits.rememberedEvictions`.
+        /// The index of each workflow's tasks. See `TaskOwner+Workflows.swift`.
+        var workflows: [TaskID: WorkflowIndex] = [:]  // Bound: one entry per task of the ledger.
+        /// The workflows whose outcome is stored in the registry.
+        var storedWorkflows: Set<TaskID> = []  // Bound: one entry per task of the ledger.
+        /// The key shards for which this ledger is the home. `moves` lists the shards that will move (see
+        /// `ShardHandover`).
         var shards: Set<KeyShard> = []  // Bound: `Limits.keyShards`.
         var moves: [ShardMove] = []
         var handover: ShardHandover?
-        /// The view in which the voters were told that it has drained: they may delete it by the next one, so it takes nothing
-        /// more in this one.
+        /// The view in which the ledger was reported as drained. The next view may delete the ledger, so it accepts
+        /// nothing more in this view.
         var drainedInView: UInt64?
 
         var mayBeDeleted: Bool { drainedInView == primary.viewNumber }
-        /// Outcomes that the registry still lacks.
+        /// The number of outcomes that are not in the registry yet.
         var unwrittenCount: Int { unwritten.count + unwrittenDeadLetters.count }
     }
 
     public struct Settings: Sendable {
         public var slots: Int
-        /// Open tasks beyond which submissions are refused.
+        /// The number of unfinished tasks at which submissions are rejected.
         public var maxQueued: Int
-        /// About how many bytes they may take.
+        /// The approximate bytes of unfinished tasks at which submissions are rejected.
         public var maxQueuedBytes: Int
-        /// Outcomes are written to a registry: the ledger may forget them early.
+        /// Whether outcomes are written to a registry, which lets the ledger evict them early.
         public var hasRegistry: Bool
-        /// About how many bytes the idempotency keys of a ledger may take; beyond, tasks with a new one are refused.
+        /// The approximate bytes of one ledger's idempotency keys at which tasks with new keys are rejected.
         public var maxKeyBytes: Int
         public var retention = Retention()
-        /// What one step may go through, so that the node's loop answers others in time.
+        /// The maximum number of tasks that one step processes, so that the event loop stays responsive.
         public var tasksPerStep = Limits.tasksPerStep
-        /// The types of tasks that this node can run; nil: all.
-        public var taskTypes: Set<String>?  // Bound: handlers.
-        /// The queues of which it runs tasks; none: all.
+        /// The task types that this node can run. Nil means all.
+        public var taskTypes: Set<String>?  // Bound: one entry per handler.
+        /// The queues whose tasks this node runs. Empty means all.
         public var queues: [String] = []
 
         public init(slots: Int, maxQueued: Int = 1_000_000, maxQueuedBytes: Int = 1 << 30, hasRegistry: Bool = true) {
@@ -228,64 +232,65 @@ public struct TaskOwner: ~Copyable, Sendable {
         public var duplicatesDiscarded: UInt64 = 0
         public var granted: UInt64 = 0
         public var deadLettersEvicted: UInt64 = 0
-        /// Outcomes of any kind.
+        /// The number of tasks that have finished with any status.
         public var ended: UInt64 = 0
-        /// Outcomes given up for the bounds before their time, though nobody else keeps them.
+        /// The number of outcomes evicted before their `result_ttl` and not stored in the registry.
         public var outcomesEvictedEarly: UInt64 = 0
     }
 
-    /// A takeover that this node has made.
+    /// A summary of a failover in which this node became a ledger's primary.
     public struct FailoverRecord: Sendable, Hashable {
         public var ledger: LedgerID
         public var term: Term
-        /// Tasks without an outcome.
+        /// The number of unfinished tasks in the ledger.
         public var recovered: Int
-        /// Attempts that had begun at nodes that are gone.
+        /// The number of attempts that had started on nodes that are gone.
         public var interruptedAttempts = 0
     }
 
     public internal(set) var me: NodeID
     let settings: Settings
-    /// Ascending by id.
+    /// The ledgers for which this node is the primary, sorted by ID.
     var ledgers: [OwnedLedger] = []
     var ready: FilteredReadyQueue
-    /// Tasks that could start, here or elsewhere: those of queues that are blocked do not count.
+    /// The number of tasks that could start on any executor, excluding tasks of blocked queues.
     public internal(set) var readyCount = 0
-    /// Of these, about how many could start here.
+    /// The approximate number of ready tasks that could start on this node.
     public var ownReadyCount: Int {
         guard !settings.queues.isEmpty else { return max(0, readyCount - ready.nonLocalCount) }
         return ready.head == nil ? 0 : min(readyCount, settings.queues.reduce(0) { $0 + (readyCountByQueue[$1] ?? 0) })
     }
-    /// Ready tasks of each queue, blocked or not.
-    var readyCountByQueue: [String: Int] = [:]  // Bound: queues with open tasks.
+    /// The number of ready tasks in each queue, including blocked queues.
+    var readyCountByQueue: [String: Int] = [:]  // Bound: one entry per queue with unfinished tasks.
     var limits = QueueLimits()
     var meters = OwnerMeters()
     var parents = ParentTracker()
     var signals = SignalTracker()
-    /// Every member can read the entries that the retry of a workflow writes.
+    /// Whether every member can read the entries that a workflow retry writes.
     public var mayRetryWorkflows = true
-    /// Workflows to be looked at, since something has happened to them.
-    var dirtyWorkflows: Set<TaskID> = []  // Bound: workflows.
-    /// Tasks that have ended, and of whose end somebody is to be told. See `Callbacks`.
-    var pendingCallbacks: Set<TaskID> = []  // Bound: ended tasks with callbacks.
+    /// Workflows that have changed and must be evaluated again.
+    var dirtyWorkflows: Set<TaskID> = []  // Bound: one entry per workflow.
+    /// Finished tasks whose webhook delivery is not created yet. See `TaskOwner+Webhooks.swift`.
+    var pendingCallbacks: Set<TaskID> = []  // Bound: one entry per finished task with a callback.
     var slots: SlotCounter
-    /// Nothing starts or is granted: the node is draining, or fenced.
+    /// Whether the node starts and grants no tasks, because it is draining or has no permit.
     public var isPaused = false
     var gates = TypeGates()
     var leases = LeaseTracker()
     var generator: SeededGenerator
     var ids: TaskIDGenerator
-    /// Of tasks that have room, and are not submitted yet.
+    /// The capacity that is reserved for tasks that are not submitted yet.
     var reservedCapacity = (count: 0, cost: 0)
-    /// Tasks whose outcome nobody may see yet.
-    var uncommittedOutcomes: Set<TaskID> = []  // Bound: entries that are not committed.
-    /// Tasks with detached results, and how many entries that say who has to keep those are not committed. See `TaskResult`.
-    var unsettledResults: [TaskID: Int] = [:]  // Bound: entries that are not committed.
-    /// Of the nodes that keep the results of this node's tasks, its share. See `Forgetting`.
+    /// Tasks whose outcome is not visible to clients yet.
+    var uncommittedOutcomes: Set<TaskID> = []  // Bound: one entry per uncommitted ledger entry.
+    /// For each task, the number of uncommitted entries that change which nodes must store its detached result. See
+    /// `TaskResult`.
+    var unsettledResults: [TaskID: Int] = [:]  // Bound: one entry per uncommitted ledger entry.
+    /// This node's share of the storage for result files. See `TaskOwner+Retention.swift`.
     public var fileQuota = FileQuota()
-    /// How often it changed which results of this node's tasks are detached, or who keeps one.
+    /// A counter that increases whenever the detached results of this node's tasks, or their holders, may have changed.
     public internal(set) var detachedChanges = 0
-    /// Entries of ledgers that this node serves no more, which the journal does not hold yet.
+    /// Unwritten journal records of ledgers for which this node is no longer the primary.
     var recordsOfLostLedgers: [JournalRecord] = []
 
     public init(me: NodeID, settings: Settings, seed: UInt64) {
@@ -297,15 +302,16 @@ public struct TaskOwner: ~Copyable, Sendable {
         ids = TaskIDGenerator(seed: generator.next())
     }
 
-    /// A random number, which the simulator repeats.
+    /// Returns a number from the seeded generator, so that simulations are reproducible.
     public mutating func nextRandomNumber() -> UInt64 { generator.next() }
 
     func index(of ledger: LedgerID) -> Int? { ledgers.firstIndex { $0.primary.id == ledger } }
 
-    /// Which of this node's ledgers has the task.
+    /// Returns the index of the ledger that contains the task.
     func index(of id: TaskID) -> Int? { find(id) { _ in () }?.index }
 
-    /// The ledger that has the task, and what is read of its record, by one search.
+    /// Finds a task with a single lookup, and returns its ledger's index and the value that `read` extracts from its
+    /// record.
     @inline(__always)
     func find<Value>(_ id: TaskID, _ read: (TaskRecord) -> Value) -> (index: Int, value: Value)? {
         let tag = id.ledgerTag
@@ -317,7 +323,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         return nil
     }
 
-    /// Records an event, and keeps what is derived from the states of tasks: the ready queue, alarms, counters.
+    /// Appends an event to a ledger, and updates the derived state: the ready queue, timers and counters.
     mutating func record(_ event: LedgerEvent, in index: Int, then action: Action? = nil) {
         guard let id = event.task else { return ledgers[index].primary.append(event, then: action) }
         ensureRecovered(id, in: index)
@@ -357,7 +363,8 @@ public struct TaskOwner: ~Copyable, Sendable {
         }
     }
 
-    /// What stands for a pending task in the ready queue. What is being leased was taken from there.
+    /// Returns the ready queue item of a pending task. Returns nil if the task is fenced, or is being leased and so was
+    /// already removed.
     private func queuedItem(_ id: TaskID, _ event: LedgerEvent, in index: Int) -> ReadyQueue.Item? {
         if case .leased = event { return nil }
         guard leases.revoked[id] == nil, let record = ledgers[index].primary.state[id] else { return nil }
@@ -392,7 +399,8 @@ public struct TaskOwner: ~Copyable, Sendable {
             if let expires = record.expires { removeTimer(at: expires, for: record.id, in: index) }
             retainOutcome(of: record, in: index)
         }
-        // Again for one that was given back: its time may have been up while it ran, and nobody may be here who can start it.
+        // Set the timer again when a lease ends: the task may have expired while it ran, and no executor may be
+        // available to notice that.
         if before?.isFinal != false || before == .processing, !after.isFinal, let expires = record.expires {
             setTimer(at: expires, for: record.id, in: index)
         }
@@ -405,12 +413,12 @@ public struct TaskOwner: ~Copyable, Sendable {
             type: record.spec.type)
     }
 
-    /// Differs each time that a task is enqueued.
+    /// Returns a value that differs each time the task is enqueued.
     private func ticket(of record: TaskRecord) -> ReadyQueue.Ticket {
         ReadyQueue.Ticket(run: record.run, attempts: record.attempts, changes: record.changes)
     }
 
-    /// The task of an item, if that is still ready, and was not enqueued anew since.
+    /// Returns the task of a ready queue item, or nil if the task is no longer ready or was enqueued again since.
     func readyTask(for item: ReadyQueue.Item) -> (index: Int, record: TaskRecord)? {
         guard let index = index(of: item.ledger), let record = ledgers[index].primary.state[item.id],
             record.status == .pending, ticket(of: record) == item.ticket, !isFenced(item.id, in: index)
@@ -418,7 +426,8 @@ public struct TaskOwner: ~Copyable, Sendable {
         return (index, record)
     }
 
-    /// What the journal has to hold before it can be committed. To be called once a turn, before `flush`.
+    /// Removes and returns the records that must be journaled before they can commit. Call this once per turn, before
+    /// `flush`.
     public mutating func takeUnwritten() -> [JournalRecord] {
         var records = recordsOfLostLedgers
         recordsOfLostLedgers.removeAll()
@@ -431,8 +440,8 @@ public struct TaskOwner: ~Copyable, Sendable {
         return records
     }
 
-    /// How far each ledger has come that the journal does not hold whole: to be given to `madeDurable` once the journal has
-    /// all that it was handed up to now.
+    /// The log length of each ledger that has entries which are not durable yet. Pass the marks to `markDurable` once
+    /// the journal has synced all records written so far.
     public var awaitingDurability: [DurabilityMark] {
         ledgers.lazy.filter(\.primary.awaitsDurability).map { owned in
             DurabilityMark(
@@ -447,7 +456,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         }
     }
 
-    /// What has been committed takes effect. To be called after every event that was handled, together with `flush`.
+    /// Performs the actions whose entries are committed. Call this with `flush` after handling any event.
     public mutating func applyCommittedActions(into effects: inout [OwnerEffect]) {
         for index in ledgers.indices {
             for action in ledgers[index].primary.takeCommitted() {
@@ -464,7 +473,7 @@ public struct TaskOwner: ~Copyable, Sendable {
                 case .settle(let attempt, let executor): effects.append(.settled([attempt], for: executor))
                 case .ended(let id):
                     uncommittedOutcomes.remove(id)
-                    // A client may want it run again by now.
+                    // A client may have retried the task by now.
                     guard let record = ledgers[index].primary.state[id], record.status.isFinal else { continue }
                     effects.append(.ended(record))
                     parents.handleLocalOutcome(id)
@@ -477,17 +486,17 @@ public struct TaskOwner: ~Copyable, Sendable {
         }
     }
 
-    /// Whether `takeUnwritten`, `flush` or `collect` may give something.
+    /// Whether `takeUnwritten`, `flush` or `applyCommittedActions` may have work to do.
     public var hasPendingWork: Bool {
         !recordsOfLostLedgers.isEmpty || ledgers.indices.contains { ledgers[$0].primary.hasPendingWork }
     }
 
-    /// Whether another `flush` would send more of a whole copy.
+    /// Whether another `flush` would send more chunks of a full copy.
     public var hasMoreToCopy: Bool { ledgers.contains(where: \.primary.hasMoreToCopy) }
 
-    /// Sends what is new to the replicas: once a turn of the loop, after all that happened in it.
+    /// Sends new entries to the replicas. Call this once at the end of each turn of the event loop.
     ///
-    /// - Parameter copies: whether a part of a whole copy may go, too: one a turn.
+    /// - Parameter copies: Whether to also send one chunk of a full copy.
     public mutating func flush(
         isLinked: (NodeName) -> Bool, copies: Bool = true, into effects: inout [OwnerEffect]
     ) {

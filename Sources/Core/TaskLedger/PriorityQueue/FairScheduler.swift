@@ -1,19 +1,22 @@
 import ApusPrimitives
 
-/// Whose turn it is, of several that share something by weights: start-time fair queueing (Goyal, Vin, Cheng, 1996) with
-/// tasks of one size. With equal weights that is round robin, which is what deficit round robin comes to when all tasks cost
-/// the same; with others the starts are spread more evenly than in rounds.
+/// A weighted fair scheduler for participants such as queues or fairness keys, each identified by a cell index.
 ///
-/// Each has a *turn*, a virtual time; the least comes next, and its turn moves on by its cost. Who enters comes after
-/// all that are there and wait for this round: so who comes and goes gains nothing by it, and nothing needs to be kept of
-/// those that are gone. Of equal turns, who has waited for longer.
+/// The algorithm is start-time fair queueing (Goyal, Vin and Cheng, 1996) with tasks of equal size. With equal weights
+/// it is round robin, as is deficit round robin for equal task costs. With unequal weights it spreads the starts more
+/// evenly than rounds would.
 ///
-/// Those who take tasks take different types of them. So each type has a clock of its own, and what counts is how far a turn is
-/// ahead of it. Whoever takes of several types moves their clocks on together. What he cannot take is not held back by it.
+/// Each participant has a *turn*, a virtual time. The participant with the smallest turn is next, and its turn then
+/// advances by its cost. Ties go to the participant that has waited longest. A new participant comes after all that are
+/// waiting in the current round, so leaving and rejoining gains nothing, and no state is kept for absent participants.
 ///
-/// It also knows who has the oldest task, which decides between priorities.
+/// Consumers accept different task types, so each type has its own virtual clock, and turns are compared by their
+/// distance from that clock. A consumer advances the clocks of all types that it accepts, and does not affect other
+/// types.
+///
+/// The scheduler also tracks each participant's oldest task, which decides between priorities.
 struct FairScheduler: Sendable {
-    /// Of a task: when it was enqueued, and its id.
+    /// Orders tasks by enqueue time, then by ID.
     struct Age: Comparable, Sendable {
         var enqueuedAt: Instant
         var id: TaskID
@@ -26,7 +29,7 @@ struct FairScheduler: Sendable {
         static func < (a: Age, b: Age) -> Bool { (a.enqueuedAt, a.id) < (b.enqueuedAt, b.id) }
     }
 
-    /// When it is somebody's turn, by the clock of a type; or how far that is ahead of the clock.
+    /// A participant's virtual time, either on a type's clock or relative to that clock.
     struct Turn: Comparable, Sendable {
         var at: Int64
         var order: Int64
@@ -34,7 +37,7 @@ struct FairScheduler: Sendable {
         static func < (a: Turn, b: Turn) -> Bool { (a.at, a.order) < (b.at, b.order) }
     }
 
-    /// Those who have tasks of one type.
+    /// The virtual clock of one task type, and the participants that have tasks of that type.
     private struct TypeSchedule: Sendable {
         var now: Int64 = 0
         var turns = IndexedHeap<Turn>()
@@ -55,7 +58,8 @@ struct FairScheduler: Sendable {
         mutating func chargeTurn(_ cell: Int, cost: Int64, after time: Int64, order: Int64) {
             now += max(0, time)
             guard let turn = turns.key(of: cell) else { return }
-            // Whoever chooses among few may take it before its turn: that is not held against it.
+            // A consumer with a narrow filter may take a task before its turn. The participant is not penalized for
+            // that.
             turns.set(cell, to: Turn(at: min(turn.at, now) + cost, order: order))
         }
 
@@ -65,11 +69,11 @@ struct FairScheduler: Sendable {
         }
     }
 
-    private var schedules: [ReadyQueue.Kind: TypeSchedule] = [:]  // Bound: types of ready tasks.
+    private var schedules: [ReadyQueue.Kind: TypeSchedule] = [:]  // Bound: one entry per type with ready tasks.
     private var lastOrder: Int64 = 0
     private var firstOrder: Int64 = 0
 
-    /// Types of which somebody has a task.
+    /// The types of which any participant has a task.
     var kinds: [ReadyQueue.Kind] { Array(schedules.keys) }
 
     func nextCell(of kinds: [ReadyQueue.Kind]) -> Int? {
@@ -85,7 +89,7 @@ struct FairScheduler: Sendable {
         return best?.cell
     }
 
-    /// Nil: it has no task of them.
+    /// Returns the participant's earliest relative turn among these types, or nil if it has no task of them.
     func turn(of cell: Int, among kinds: [ReadyQueue.Kind]) -> Turn? {
         var best: Turn?
         for kind in kinds {
@@ -108,7 +112,7 @@ struct FairScheduler: Sendable {
         kinds.compactMap { schedules[$0]?.ages.key(of: cell) }.min()
     }
 
-    /// The oldest task that it has of a type; nil: it has none.
+    /// Sets the participant's oldest task of a type. Nil removes the participant from that type's schedule.
     mutating func updateCell(_ cell: Int, oldest: Age?, of kind: ReadyQueue.Kind, cost: Int64) {
         if let oldest {
             lastOrder += 1
@@ -119,7 +123,7 @@ struct FairScheduler: Sendable {
         }
     }
 
-    /// One of its tasks was taken by somebody who takes these types.
+    /// Advances a participant's turn after a consumer that accepts `kinds` has taken one of its tasks.
     mutating func chargeTurn(_ cell: Int, cost: Int64, among kinds: [ReadyQueue.Kind]) {
         var time = Int64.max
         for kind in kinds {
@@ -132,7 +136,7 @@ struct FairScheduler: Sendable {
         for kind in kinds { schedules[kind]?.chargeTurn(cell, cost: cost, after: time, order: lastOrder) }
     }
 
-    /// One that was taken has come back: it is its turn again, before others of that time.
+    /// Restores a participant's turn after a task was put back, ahead of other participants with the same virtual time.
     mutating func refundTurn(_ cell: Int, cost: Int64, of kind: ReadyQueue.Kind) {
         firstOrder -= 1
         schedules[kind]?.refundTurn(cell, cost: cost, order: firstOrder)

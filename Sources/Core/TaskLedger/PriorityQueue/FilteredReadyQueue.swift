@@ -1,15 +1,16 @@
 import ApusPrimitives
 
-/// The tasks that could start now, at this node or elsewhere, in one order: whoever takes some types of them gets the best of these.
+/// A `ReadyQueue` with filters for this node's slots, for thieves and for workers. All consumers share one order, and
+/// each gets the best task that it can run.
 ///
-/// What this node does not serve, or what may not start (`TypeGates`), holds up nothing.
+/// Tasks that this node cannot run, or whose type is blocked (`TypeGates`), do not delay other tasks.
 struct FilteredReadyQueue: Sendable {
     typealias Item = ReadyQueue.Item
 
-    /// What a worker takes.
+    /// The task types and queues that a worker accepts.
     struct WorkerFilter: Sendable {
         var types: Set<String>  // Bound: `Limits.workerTypes`.
-        /// None: of all.
+        /// The accepted queues. Empty means all.
         var queues: [String]
         fileprivate var cachedFilter: (ReadyQueue.Filter, at: Int)?
 
@@ -20,16 +21,16 @@ struct FilteredReadyQueue: Sendable {
     }
 
     private var all = ReadyQueue()
-    /// Nil: all.
-    private let servedTypes: Set<String>?  // Bound: handlers.
-    /// Of which this node runs tasks; nil: all.
+    /// The task types that this node runs. Nil means all.
+    private let servedTypes: Set<String>?  // Bound: one entry per handler.
+    /// The queues whose tasks this node runs. Nil means all.
     private let servedQueues: [String]?
-    /// Types of which nothing starts at the moment.
-    private var blockedTypes: Set<String> = []  // Bound: settings.
-    /// How often the types changed of which something may start.
+    /// The types that may not start at the moment.
+    private var blockedTypes: Set<String> = []  // Bound: one entry per configured task type.
+    /// A counter that increases whenever the set of startable types changes, which invalidates cached filters.
     private var typesVersion = 0
 
-    /// - Parameter queues: none: all.
+    /// Creates an empty queue for a node that runs `types` (nil means all) from `queues` (empty means all).
     init(serving types: Set<String>?, in queues: [String] = []) {
         servedTypes = types
         servedQueues = queues.isEmpty ? nil : queues
@@ -49,13 +50,13 @@ struct FilteredReadyQueue: Sendable {
         typesVersion += 1
     }
 
-    /// Queues in which tasks of a type wait, ascending.
+    /// Returns the queues in which tasks of a type wait, sorted by name.
     func queues(of type: String) -> [String] { all.queues(of: type).sorted() }
 
     func counts(in queue: String) -> [(type: String, count: Int)] { all.counts(in: queue) }
 
     var count: Int { all.count }
-    /// Those that cannot start here.
+    /// The number of tasks whose type cannot start on this node.
     var nonLocalCount: Int { all.types.reduce(0) { $0 + (isStartable($1.key) ? 0 : $1.value.count) } }
 
     private mutating func mutateQueue<Value>(_ change: (inout ReadyQueue) -> Value) -> Value {
@@ -67,7 +68,7 @@ struct FilteredReadyQueue: Sendable {
 
     mutating func insert(_ item: Item) { mutateQueue { $0.insert(item) } }
     mutating func remove(_ item: Item) { mutateQueue { $0.remove(item) } }
-    /// In the order in which they were taken.
+    /// Reinserts unused items, which must be in the order in which they were popped.
     mutating func putBack(_ items: some BidirectionalCollection<Item>) { mutateQueue { $0.putBack(items) } }
     mutating func removeAll(of ledger: LedgerID) { mutateQueue { $0.removeAll(of: ledger) } }
     mutating func setFenced(_ isFenced: Bool, _ ledger: LedgerID) { all.setFenced(isFenced, ledger) }
@@ -75,7 +76,7 @@ struct FilteredReadyQueue: Sendable {
     mutating func setBlocked(_ isBlocked: Bool, _ queue: String) { all.setBlocked(isBlocked, queue) }
     mutating func setShare(_ share: UInt16?, of queue: String) { all.setShare(share, of: queue) }
 
-    // MARK: What this node can run
+    // MARK: Tasks for this node
 
     private var localFilter: ReadyQueue.Filter { localTypesFilter(in: servedQueues) }
 
@@ -91,17 +92,17 @@ struct FilteredReadyQueue: Sendable {
         return mutateQueue { $0.popHead(filter) }
     }
 
-    // MARK: What others can run
+    // MARK: Tasks for other executors
 
-    /// The best of the types that this node serves, whichever queues it takes itself.
+    /// Removes and returns the best task of a type that this node runs, even from a queue that it does not serve.
     ///
-    /// - Parameter queues: none: all.
+    /// - Parameter queues: The queues to consider. Empty means all.
     mutating func popLocalType(in queues: [String]) -> Item? {
         let filter = localTypesFilter(in: queues.isEmpty ? nil : queues)
         return mutateQueue { $0.popHead(filter) }
     }
 
-    /// The best of the types that this node does not serve, and `serves` allows.
+    /// Removes and returns the best task of a type that this node does not run and that `serves` accepts.
     mutating func popNonLocalType(in queues: [String], where serves: (String) -> Bool) -> Item? {
         let filter = all.makeFilter(in: queues.isEmpty ? nil : queues) {
             !servesTypeLocally($0) && !blockedTypes.contains($0) && serves($0)
@@ -116,16 +117,16 @@ struct FilteredReadyQueue: Sendable {
         }
     }
 
-    /// The best for a worker.
+    /// Removes and returns the best task for a worker.
     mutating func pop(_ wanted: inout WorkerFilter) -> Item? {
         let filter = resolvedFilter(wanted)
         wanted.cachedFilter = (filter, typesVersion)
         return mutateQueue { $0.popHead(filter) }
     }
 
-    /// Takes one of them out of its turn.
+    /// Removes a specific item for a worker, out of order.
     ///
-    /// - Returns: false: it may not start, or the worker does not serve it.
+    /// - Returns: False if the task may not start, or if the worker does not accept it.
     mutating func take(_ item: Item, _ wanted: inout WorkerFilter) -> Bool {
         guard wanted.types.contains(item.type), wanted.queues.isEmpty || wanted.queues.contains(item.queue),
             !blockedTypes.contains(item.type)
@@ -140,22 +141,23 @@ struct FilteredReadyQueue: Sendable {
 
     func head(_ wanted: WorkerFilter) -> Item? { all.head(resolvedFilter(wanted)) }
 
-    /// What a worker would get next.
+    /// Returns up to `limit` items that a worker would get next, without removing them.
     func peek(_ limit: Int, _ wanted: WorkerFilter) -> [Item] { all.peek(limit, resolvedFilter(wanted)) }
 
-    /// Whether some of these types may have a task that could start.
+    /// Returns whether a task of one of these types could start.
     func hasStartableTask(_ types: Set<String>) -> Bool { all.head(resolvedFilter(WorkerFilter(types: types))) != nil }
 
-    // MARK: All
+    // MARK: All tasks
 
-    /// The priority of the best that may start, no matter which node can run it.
+    /// The highest priority among the next startable tasks of all types, including types that only other nodes can run.
     var bestPriority: Priority? {
         all.types.keys.compactMap { type in
             blockedTypes.contains(type) ? nil : all.head(all.makeFilter(of: [type]))?.priority
         }.max()
     }
 
-    /// Of what this node can run if it can run the item; else of its queue, or of its type.
+    /// Returns up to `limit` items that start before `item`. Considers all tasks that this node can run if it can run
+    /// `item`, and otherwise only the item's queue or type.
     func itemsAhead(of item: Item, limit: Int) -> [Item] {
         let alike = localTypesFilter(in: servesLocally(queue: item.queue) ? servedQueues : [item.queue])
         return all.itemsAhead(of: item, limit: limit, isStartable(item.type) ? alike : all.makeFilter(of: [item.type]))

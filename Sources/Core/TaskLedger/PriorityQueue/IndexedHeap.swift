@@ -1,6 +1,6 @@
-/// A heap of small numbers, each with a key that may change: the least first; O(log n) for every change.
+/// A binary min-heap of integer cell indices, each with a key that can change. Every operation takes O(log n).
 ///
-/// It takes room for what is in it only, however large the numbers are.
+/// Memory use depends only on the number of entries, not on the size of the indices.
 struct IndexedHeap<Key: Comparable & Sendable>: Sendable {
     private struct Entry: Sendable {
         var key: Key
@@ -8,19 +8,19 @@ struct IndexedHeap<Key: Comparable & Sendable>: Sendable {
     }
 
     private var heap: [Entry] = []
-    /// Where in `heap` each cell stands.
-    private var positions: [Int32: Int32] = [:]  // Bound: `heap`.
+    /// The position of each cell in `heap`.
+    private var positions: [Int32: Int32] = [:]  // Bound: the size of `heap`.
 
-    /// The cell with the least key.
+    /// The cell with the smallest key.
     var first: Int? { heap.first.map { Int($0.cell) } }
     var minimumKey: Key? { heap.first?.key }
     var isEmpty: Bool { heap.isEmpty }
     var count: Int { heap.count }
 
-    /// Nil: it is not in the heap.
+    /// Returns the cell's key, or nil if the cell is not in the heap.
     func key(of cell: Int) -> Key? { positions[Int32(cell)].map { heap[Int($0)].key } }
 
-    /// Puts it in, or changes its key.
+    /// Inserts the cell, or changes its key.
     mutating func set(_ cell: Int, to key: Key) {
         let entry = Entry(key: key, cell: Int32(cell))
         guard let position = positions[entry.cell] else {
@@ -70,7 +70,7 @@ struct IndexedHeap<Key: Comparable & Sendable>: Sendable {
     }
 }
 
-/// Things with small numbers, which are given away and used again.
+/// Stores values under small integer indices (*cells*), and reuses the indices of removed values.
 struct Slab<Value: Sendable>: Sendable {
     private var values: [Value?] = []
     private var free: [Int] = []
@@ -89,10 +89,10 @@ struct Slab<Value: Sendable>: Sendable {
         free.append(cell)
     }
 
-    /// In place, and nothing where there is nothing.
+    /// Mutates a value in place. Returns nil if the cell is empty.
     mutating func update<Result>(_ cell: Int, _ change: (inout Value) -> Result) -> Result? {
         guard values[cell] != nil else { return nil }
-        // Taken out meanwhile: a second reference would copy it.
+        // Take the value out, because a second reference would trigger copy-on-write.
         guard var value = values[cell].take() else { return nil }
         defer { values[cell] = value }
         return change(&value)

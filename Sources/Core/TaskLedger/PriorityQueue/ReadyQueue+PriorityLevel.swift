@@ -1,31 +1,33 @@
 import ApusPrimitives
 
 extension ReadyQueue {
-    /// What is to be known of a queue where its tasks are ordered.
+    /// The state of a queue that affects the scheduling of its tasks.
     struct QueueState {
         var isBlocked: Bool
-        /// The ledger of the task rests.
+        /// Whether the task's ledger is in a fencing delay.
         var isFenced = false
-        /// Of one start, in virtual time.
+        /// The virtual time that one start costs the queue.
         var cost: Int64
     }
 
-    /// What stands for a task in its flow.
+    /// The compact form of a task within its flow.
     struct Entry: Ordered {
         let key: FairScheduler.Age
         let ticket: Ticket
     }
 
-    /// The tasks of one fairness key, in one queue and of one priority: those of each type by themselves, so that they are found, and
-    /// those of each ledger, since it may leave with all that it has.
+    /// The tasks of one fairness key, in one queue and at one priority.
+    ///
+    /// The tasks are partitioned by type, so that a filter finds them quickly, and by ledger, so that a whole ledger
+    /// can be removed.
     struct Flow: Sendable {
         private struct Part: Sendable {
             let kind: Kind
             let ledger: LedgerID
-            /// These neither start nor count: the ledger rests.
+            /// Whether the ledger is in a fencing delay, so that these tasks neither start nor count.
             var isFenced: Bool
-            /// Never empty.
-            var entries = SortedChunks<Entry>()  // Bound: ready tasks.
+            /// The tasks, oldest first. Never empty.
+            var entries = SortedChunks<Entry>()  // Bound: one entry per ready task.
         }
 
         let key: String
@@ -74,7 +76,7 @@ extension ReadyQueue {
             return (kind, ledger, entry)
         }
 
-        /// - Returns: whether it was there.
+        /// Removes an item, and returns whether it was present.
         mutating func remove(_ item: Item, _ kind: Kind) -> Bool {
             guard let index = index(kind, item.ledger),
                 let position = parts[index].entries.position(of: FairScheduler.Age(item)),
@@ -89,7 +91,7 @@ extension ReadyQueue {
             for index in parts.indices where parts[index].ledger == ledger { parts[index].isFenced = isFenced }
         }
 
-        /// - Returns: how many they were, by type.
+        /// Removes all tasks of a ledger, and returns their number by type.
         mutating func removeAll(of ledger: LedgerID) -> [(kind: Kind, count: Int)] {
             let removed = parts.filter { $0.ledger == ledger }.map { ($0.kind, $0.entries.count) }
             if !removed.isEmpty { parts.removeAll { $0.ledger == ledger } }
@@ -97,16 +99,16 @@ extension ReadyQueue {
         }
     }
 
-    /// The tasks of one queue and one priority.
+    /// The tasks of one queue at one priority, scheduled fairly across fairness keys.
     struct Lane: Sendable {
         let queue: String
         let priority: Priority
         var cost: Int64
         private var flows = Slab<Flow>()
-        private var cells: [String: Int] = [:]  // Bound: keys of ready tasks.
+        private var cells: [String: Int] = [:]  // Bound: one entry per fairness key with ready tasks.
         private(set) var scheduler = FairScheduler()
-        /// How many tasks there are of each type.
-        private(set) var counts: [Kind: Int] = [:]  // Bound: types of ready tasks.
+        /// The number of tasks of each type.
+        private(set) var counts: [Kind: Int] = [:]  // Bound: one entry per type with ready tasks.
 
         init(queue: String, priority: Priority, cost: Int64) {
             self.queue = queue
@@ -158,7 +160,10 @@ extension ReadyQueue {
             return (item(head.ledger, head.entry, key), head.kind)
         }
 
-        /// - Parameter takers: the types that somebody takes who takes the item, out of its turn; nil: nobody does.
+        /// Removes an item, and returns whether it was present.
+        ///
+        /// - Parameter consumerKinds: If a consumer takes the item out of order, the types that it accepts; the item's
+        ///   key is then charged a turn. Otherwise nil.
         mutating func remove(_ item: Item, _ kind: Kind, for consumerKinds: [Kind]?) -> Bool {
             guard let cell = cells[item.fairnessKey] else { return false }
             let wasPresent = flows.update(cell) { $0.remove(item, kind) } ?? false
@@ -195,7 +200,7 @@ extension ReadyQueue {
             }
         }
 
-        /// - Parameter counts: how many they were, by type.
+        /// Removes all tasks of a ledger, and adds their number by type to `counts`.
         mutating func removeAll(of ledger: LedgerID, _ counts: inout [Kind: Int]) {
             for cell in cells.values.sorted() {
                 let removed = flows.update(cell) { $0.removeAll(of: ledger) } ?? []
@@ -208,18 +213,18 @@ extension ReadyQueue {
         }
     }
 
-    /// The tasks of one priority.
+    /// The tasks of one priority, scheduled across queues by weight.
     struct PriorityLevel: Sendable {
         let priority: Priority
         private var lanes = Slab<Lane>()
-        private var cells: [String: Int] = [:]  // Bound: keys of ready tasks.
+        private var cells: [String: Int] = [:]  // Bound: one entry per queue with ready tasks.
         private var scheduler = FairScheduler()
 
         init(priority: Priority) { self.priority = priority }
 
         var isEmpty: Bool { cells.isEmpty }
 
-        /// The oldest task of those that may start.
+        /// Returns the age of the oldest task that matches the filter and may start.
         func oldest(_ filter: Filter) -> FairScheduler.Age? {
             guard let queues = filter.queues else { return scheduler.oldest(of: filter.kinds) }
             return queues.compactMap { cells[$0].flatMap { scheduler.oldest(of: filter.kinds, at: $0) } }.min()
@@ -298,7 +303,9 @@ extension ReadyQueue {
             updateScheduler(cell, nil, state.isBlocked)
         }
 
-        /// - Parameter changed: types; nil: any may have changed.
+        /// Updates a lane's entries in the scheduler, and removes the lane if it is empty.
+        ///
+        /// - Parameter changed: The types whose tasks have changed. Nil means all types.
         private mutating func updateScheduler(_ cell: Int, _ changed: [Kind]?, _ isBlocked: Bool) {
             guard let (queue, cost, isEmpty) = lanes[cell].map({ ($0.queue, $0.cost, $0.isEmpty) }) else { return }
             let kinds = changed ?? Set((lanes[cell]?.scheduler.kinds ?? []) + scheduler.kinds).sorted()
@@ -318,7 +325,7 @@ extension ReadyQueue {
             }
         }
 
-        /// - Parameter counts: how many they were, by type.
+        /// Removes all tasks of a ledger, and adds their number by type to `counts`.
         mutating func removeAll(of ledger: LedgerID, _ blocked: Set<String>, _ counts: inout [Kind: Int]) {
             for (queue, cell) in cells.sorted(by: { $0.value < $1.value }) {
                 lanes.update(cell) { $0.removeAll(of: ledger, &counts) }
@@ -329,7 +336,7 @@ extension ReadyQueue {
 }
 
 extension [ReadyQueue.Kind] {
-    /// They are in ascending order.
+    /// Returns whether the array contains `kind`, using binary search. The array must be sorted.
     fileprivate func sortedContains(_ kind: ReadyQueue.Kind) -> Bool {
         var (low, high) = (0, count)
         while low < high {

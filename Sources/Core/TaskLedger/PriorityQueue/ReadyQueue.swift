@@ -1,24 +1,27 @@
 public import ApusPrimitives
 
-/// The tasks that could start now, the best one first.
+/// The priority queue of the tasks that could start now.
 ///
-/// Between priorities the static key `enqueuedAt - weight x (priority - 1)` of a priority's oldest task decides, smaller
-/// first: priorities age linearly without ever being sorted anew. A priority is served before another one only by tasks
-/// that came at most `weight` per level of difference later, so at most 9 x weight, and nothing starves.
+/// Between priorities, the oldest task of each priority competes with the static sort key `enqueuedAt - weight x
+/// (priority - 1)`, and the smallest key wins. Tasks therefore age linearly without any re-sorting. A task overtakes
+/// one of lower priority only if it was enqueued at most `weight` later per level of difference, so at most 9 x weight
+/// later, and no task starves.
 ///
-/// Within one priority the queues take turns by their weights, and within a queue its fairness keys (tasks without one are
-/// one of them), each as `Rota` says: a key that floods holds nobody back but itself. Within a key tasks start as they came,
-/// and those that come back by the time that they always had.
+/// Within a priority, `FairScheduler` alternates between queues by their weights, and within a queue between fairness
+/// keys. Tasks without a key share one key. A key that floods the queue therefore delays only its own tasks. Within a
+/// key, tasks start in submission order, and a requeued task keeps its original time.
 ///
-/// A queue that is *blocked* (paused, or at one of its limits) keeps its tasks, and neither its turns nor their age count.
+/// A *blocked* queue (paused, or at one of its limits) keeps its tasks, but gets no turns, and the age of its tasks is
+/// ignored.
 ///
-/// An item whose task is not ready any more, though nobody took it, has to be removed: what is here has turns and an age.
+/// The caller must remove the item of a task that is no longer ready, because every item affects turns and ages.
 ///
-/// Whoever takes tasks may take some types and queues only (`Choice`). Nothing else is looked at then.
+/// A consumer can restrict the types and queues that it takes (`Filter`). Other tasks are then not examined.
 ///
-/// Every step takes O(log n) of the queues, keys and tasks, times the types that are taken. But the leaving of a ledger looks at all keys.
+/// Each operation takes O(log n) in the number of queues, keys and tasks, times the number of types in the filter.
+/// Removing a ledger visits all keys.
 struct ReadyQueue: Sendable {
-    /// Tells the times apart that one task was enqueued.
+    /// Distinguishes the different times that one task was enqueued.
     struct Ticket: Sendable, Hashable {
         var run: UInt32
         var attempts: UInt32
@@ -32,38 +35,40 @@ struct ReadyQueue: Sendable {
         var enqueuedAt: Instant
         var ticket: Ticket
         var queue = "default"
-        /// Of fairness; empty: none.
+        /// The task's fairness key, or empty if it has none.
         var fairnessKey = ""
-        /// Of the task.
+        /// The task type.
         var type = ""
 
         static func < (a: Item, b: Item) -> Bool { (a.enqueuedAt, a.id) < (b.enqueuedAt, b.id) }
     }
 
-    /// A type of tasks. A number is never used again.
+    /// An interned task type. Numbers are never reused.
     typealias Kind = Int
 
-    /// What somebody takes.
+    /// The task types and queues that a consumer accepts.
     struct Filter: Sendable {
-        /// Ascending.
+        /// The accepted types, in ascending order.
         fileprivate(set) var kinds: [Kind]
-        /// Nil: all.
+        /// The accepted queues. Nil means all.
         var queues: [String]?
     }
 
     private var levels = (1...10).compactMap { Priority($0) }.map { PriorityLevel(priority: $0) }
     private let weight: Duration
-    private var blocked: Set<String> = []  // Bound: settings.
-    private var fencedLedgers: Set<LedgerID> = []  // Bound: ledgers of the view.
-    private var shares: [String: UInt16] = [:]  // Bound: settings.
-    /// Tasks that are ready, those of blocked queues and of ledgers that rest too.
+    private var blocked: Set<String> = []  // Bound: one entry per configured queue.
+    private var fencedLedgers: Set<LedgerID> = []  // Bound: one entry per ledger in the view.
+    private var shares: [String: UInt16] = [:]  // Bound: one entry per configured queue.
+    /// The number of items, including those of blocked queues and fenced ledgers.
     private(set) var count = 0
-    /// Types of ready tasks, and how many there are.
-    private(set) var types: [String: (kind: Kind, count: Int)] = [:]  // Bound: types of ready tasks.
-    private var names: [Kind: String] = [:]  // Bound: `types`.
+    /// The interned number and the task count of each type that has ready tasks.
+    private(set) var types: [String: (kind: Kind, count: Int)] = [:]  // Bound: one per type with ready tasks.
+    private var names: [Kind: String] = [:]  // Bound: the size of `types`.
     private var lastKind = 0
 
-    /// - Parameter weight: how much waiting outweighs one level of priority.
+    /// Creates an empty queue.
+    ///
+    /// - Parameter weight: The waiting time that outweighs one priority level.
     init(weight: Duration = Limits.agingWeight) {
         self.weight = weight
     }
@@ -90,12 +95,13 @@ struct ReadyQueue: Sendable {
         return item
     }
 
-    /// Holds until a type has its first or its last task.
+    /// Returns a filter for the types that satisfy `isIncluded`. The filter is valid until a type gains its first task
+    /// or loses its last.
     func makeFilter(in queues: [String]? = nil, where isIncluded: (String) -> Bool) -> Filter {
         Filter(kinds: names.filter { isIncluded($0.value) }.keys.sorted(), queues: queues)
     }
 
-    /// The same, of a few types.
+    /// Returns a filter for the given types that satisfy `isIncluded`, without examining all types.
     func makeFilter(
         of typeNames: Set<String>, in queues: [String]? = nil, where isIncluded: (String) -> Bool = { _ in true }
     )
@@ -116,8 +122,8 @@ struct ReadyQueue: Sendable {
         levels[Int(item.priority.rawValue) - 1].insert(item, kind, queueState(of: item.queue, in: item.ledger))
     }
 
-    /// Puts back what was taken and not used: these come before all others of their keys, in the order given, and it is their
-    /// keys' and queues' turn again.
+    /// Reinserts items that were popped but not used, in their original order, and refunds the turns of their keys and
+    /// queues.
     mutating func putBack(_ items: some BidirectionalCollection<Item>) {
         for item in items.reversed() {
             let kind = adjustCount(1, of: item.type)
@@ -125,14 +131,14 @@ struct ReadyQueue: Sendable {
         }
     }
 
-    /// The task of an item that is in the queue is not ready any more.
+    /// Removes the item of a task that is no longer ready, without charging a turn.
     mutating func remove(_ item: Item) {
         _ = remove(item, for: nil)
     }
 
-    /// Takes an item out of its turn, which is used up all the same.
+    /// Removes an item out of order, and charges a turn to its key and queue.
     ///
-    /// - Returns: false: it is not there, or its queue is blocked.
+    /// - Returns: False if the item is not present or its queue is blocked.
     mutating func take(_ item: Item, _ filter: Filter) -> Bool {
         !blocked.contains(item.queue) && remove(item, for: filter.kinds)
     }
@@ -152,7 +158,8 @@ struct ReadyQueue: Sendable {
         fencedLedgers.remove(ledger)
     }
 
-    /// The tasks of a ledger that rests are here, and neither start nor count.
+    /// Sets whether a ledger is in a fencing delay. Its tasks then stay in the queue, but neither start nor affect the
+    /// order.
     mutating func setFenced(_ isFenced: Bool, _ ledger: LedgerID) {
         if isFenced { fencedLedgers.insert(ledger) } else { fencedLedgers.remove(ledger) }
         for level in levels.indices { levels[level].setFenced(isFenced, ledger, blocked) }
@@ -168,13 +175,13 @@ struct ReadyQueue: Sendable {
 
     // MARK: Queues
 
-    /// The tasks of a queue, ascending by type.
+    /// Returns the number of a queue's tasks by type, sorted by type.
     func counts(in queue: String) -> [(type: String, count: Int)] {
         let counts = levels.reduce(into: [Kind: Int]()) { $0.merge($1.counts(in: queue), uniquingKeysWith: +) }
         return counts.compactMap { kind, count in names[kind].map { ($0, count) } }.sorted { $0.type < $1.type }
     }
 
-    /// Those with tasks of a type that may start but for what blocks the queue.
+    /// Returns the queues that have unfenced tasks of a type, including blocked queues.
     func queues(of type: String) -> Set<String> {
         guard let kind = types[type]?.kind else { return [] }
         return levels.reduce(into: []) { $0.formUnion($1.queues(of: kind)) }
@@ -188,14 +195,14 @@ struct ReadyQueue: Sendable {
         for level in levels.indices { levels[level].setQueueState(queueState(of: queue), queue) }
     }
 
-    /// Its share of the starts, compared with those of other queues; nil: 1.
+    /// Sets a queue's share of the starts relative to other queues. Nil means 1.
     mutating func setShare(_ share: UInt16?, of queue: String) {
         guard shares[queue] != share else { return }
         shares[queue] = share
         for level in levels.indices { levels[level].setQueueState(queueState(of: queue), queue) }
     }
 
-    // MARK: The best item
+    // MARK: Selecting the next item
 
     private func sortKey(_ age: FairScheduler.Age, _ level: Int) -> Instant { age.enqueuedAt - weight * level }
 
@@ -210,10 +217,10 @@ struct ReadyQueue: Sendable {
         return best?.level
     }
 
-    /// By which a task is compared with those of other priorities, smaller first.
+    /// Returns the key by which a task is compared with tasks of other priorities. Smaller keys come first.
     func sortKey(of item: Item) -> Instant { item.enqueuedAt - weight * Int(item.priority.rawValue - 1) }
 
-    /// The key of the task whose age counts. Another one may be the next, whose turn it is.
+    /// The smallest sort key of any task. Fair scheduling may still start another task of the same priority first.
     var headSortKey: Instant? {
         let filter = allTypesFilter
         return bestLevel(filter).flatMap { level in levels[level].oldest(filter).map { sortKey($0, level) } }
@@ -223,23 +230,24 @@ struct ReadyQueue: Sendable {
 
     func head(_ filter: Filter) -> Item? { itemWithType(bestLevel(filter).flatMap { levels[$0].head(filter) }) }
 
-    /// The first of the same type, priority, queue and key, whoever's turn it is.
+    /// Returns the first item with the same type, priority, queue and fairness key, regardless of turns.
     func head(like other: Item) -> Item? {
         itemWithType(types[other.type].flatMap { levels[Int(other.priority.rawValue) - 1].head(like: other, $0.kind) })
     }
 
-    /// - Parameter choice: nil: all.
+    /// Removes and returns the next item that matches `filter`. A nil filter matches all items.
     mutating func popHead(_ filter: Filter? = nil) -> Item? {
         let filter = filter ?? allTypesFilter
         guard let level = bestLevel(filter) else { return nil }
-        // Not in one expression: that would copy all that is here.
+        // Keep these as two statements, because a single expression would copy the whole queue.
         let found = levels[level].popHead(filter)
         guard let item = itemWithType(found) else { return nil }
         _ = adjustCount(-1, of: item.type)
         return item
     }
 
-    /// The next ones, in the order in which they are taken if nothing comes any more. It copies what it looks at.
+    /// Returns up to `limit` items in the order in which they would be popped if no more were added. Works on a copy of
+    /// the queue.
     func peek(_ limit: Int, _ filter: Filter? = nil, until isLast: (Item) -> Bool = { _ in false }) -> [Item] {
         var remaining = self
         var items: [Item] = []
@@ -247,21 +255,21 @@ struct ReadyQueue: Sendable {
         return items
     }
 
-    /// Items that start before `item` would if nothing came any more, at most `limit`.
+    /// Returns up to `limit` items that would start before `item` if no more were added.
     func itemsAhead(of item: Item, limit: Int, _ filter: Filter? = nil) -> [Item] {
         peek(limit, filter) { $0.id == item.id && $0.ticket == item.ticket }
     }
 
-    /// When the oldest item of a queue was enqueued.
+    /// Returns when the queue's oldest item was enqueued.
     func oldest(of queue: String) -> Instant? { levels.lazy.compactMap { $0.oldest(of: queue) }.min() }
 }
 
 extension FairScheduler {
-    /// What a task costs a queue of weight 1.
+    /// The virtual time that one task costs a queue of weight 1.
     static let unitCost: Int64 = 1_000_000
 }
 
 extension Limits {
-    /// Waiting this long outweighs one level of priority.
+    /// The waiting time that outweighs one priority level.
     public static let agingWeight = Duration.seconds(30)
 }

@@ -1,8 +1,8 @@
 public import ApusPrimitives
 
-/// What the owner of tasks tells the home of their queue: what it holds, and what it would start now.
+/// An owner's request to a queue's home, which reports the owner's leases and requests credits to start more tasks.
 public struct CreditRequest: Hashable, Sendable {
-    /// Tasks of the queue that have a lease, in one ledger that the owner serves.
+    /// The number of the queue's leased tasks in one of the owner's ledgers.
     public struct LeaseCount: Hashable, Sendable {
         public var ledger: LedgerID
         public var count: UInt32
@@ -14,16 +14,16 @@ public struct CreditRequest: Hashable, Sendable {
     }
 
     public var queue: String
-    /// Void in any other view.
+    /// The view in which the request is valid.
     public var view: UInt64
-    /// Rises with every claim of an owner's process about the queue. Of two the later one counts, whichever arrives first, and
-    /// what was lent for the earlier one is void.
+    /// A number that increases with each request from the owner's process. The later request wins regardless of arrival
+    /// order, and invalidates the credits granted for earlier requests.
     public var number: UInt64
-    /// Starts that the owner would make at once. 0: it only tells.
+    /// The number of tasks that the owner could start now. Zero if the request only reports leases.
     public var wanted: UInt32
-    /// Credits of an earlier loan that were not used, and will not be.
+    /// The number of credits from an earlier grant that the owner returns unused.
     public var unused: UInt32
-    /// Of a queue with a limit on concurrency: every ledger that the owner serves.
+    /// The lease counts of all the owner's ledgers. Empty unless the queue has a concurrency limit.
     public var leaseCounts: [LeaseCount]
 
     public init(queue: String, view: UInt64, number: UInt64, wanted: UInt32, unused: UInt32, leaseCounts: [LeaseCount])
@@ -37,25 +37,25 @@ public struct CreditRequest: Hashable, Sendable {
     }
 }
 
-/// Why there is no credit.
+/// The reason why no credit is available.
 public enum CreditShortage: UInt8, Hashable, Sendable, CaseIterable {
-    /// As many have started as may in this time.
+    /// The queue has reached its rate limit.
     case rate = 1
-    /// As many run as may.
+    /// The queue has reached its concurrency limit.
     case concurrency = 2
-    /// The home does not know yet what others hold.
+    /// The home has not received the lease counts of all owners yet.
     case learning = 3
-    /// There is no home: nobody serves its ledger, or it does not answer, or has another view.
+    /// The home is unavailable: its ledger has no primary, it does not respond, or it has a different view.
     case noHome = 4
 }
 
-/// The home's answer.
+/// The home's response to a `CreditRequest`.
 public struct CreditGrant: Hashable, Sendable {
-    /// Of the claim.
+    /// The `number` of the request.
     public var number: UInt64
-    /// So many tasks may be started or granted, within `Limits.creditLife` after the claim was sent.
+    /// The number of tasks that the owner may start or grant, within `Limits.creditLifetime` of sending the request.
     public var credits: UInt32
-    /// Why there are none though some were wanted.
+    /// The reason why no credits were granted, if some were requested.
     public var shortage: CreditShortage?
 
     public init(number: UInt64, credits: UInt32, shortage: CreditShortage? = nil) {
@@ -66,10 +66,10 @@ public struct CreditGrant: Hashable, Sendable {
 }
 
 extension Limits {
-    /// How long a credit may be used after it was asked for.
+    /// How long a credit is valid after its request was sent.
     public static let creditLifetime = Duration.seconds(1)
-    /// How long a home lets an owner wait before it says that there is no credit.
+    /// How long a home holds a request before responding that no credit is available.
     public static let creditWaitTimeout = Duration.seconds(1)
-    /// Credits of one loan.
+    /// The maximum number of credits in one grant.
     public static let creditsPerGrant: UInt32 = 10_000
 }

@@ -1,24 +1,24 @@
 public import ApusPrimitives
 
-/// The home of queues: lends the credits without which nothing of a queue with a rate or a limit on concurrency starts.
+/// Grants the credits that owners need to start tasks of queues with a rate or concurrency limit.
 ///
-/// The home of a queue is the primary of the ledger that its key shard belongs to. It keeps nothing on disk; what it has to
-/// know it learns from the owners' claims, and it counts only what they say in the present view.
+/// A queue's home is the primary of the ledger that holds the queue's key shard. The home stores nothing on disk. It
+/// learns its state from the owners' requests, and counts only requests from the current view.
 ///
-/// - **Rate.** A token bucket (as the generic cell rate algorithm of ITU-T I.371: one time instead of a level) whose depth is
-///   `Limits.burst` of the rate. A token is taken when it is lent; what comes back unused is put back. A new home begins with
-///   an empty bucket, so in any time T at most rate x T + burst credits are lent. What is lent is used within
-///   `Limits.creditLife`, so there may be as many more starts as had been lent in that time before, and, at a change of homes,
-///   those whose credits the old one had lent and that were not used yet: at most another burst.
-/// - **Concurrency.** Counted are the leases that each ledger's owner has told of, and the credits that are lent. A claim says
-///   all that its owner has, so it replaces what was known of it. Nothing is lent until every ledger that is served has told
-///   in its present term: so a new home, or a new limit, begins with the truth, and what a dead owner had started still counts
-///   until its successor tells. A ledger that nobody serves counts as it was told last; it is not waited for.
-/// - **Turns.** Owners that wait are served in the order in which they came, each with its share of what is there.
+/// - **Rate.** A token bucket with a depth of `Limits.burst`, stored as a time instead of a level (the generic cell
+///   rate algorithm of ITU-T I.371). Granting a credit takes a token, and unused credits are put back. A new home
+///   starts with an empty bucket, so at most rate x T + burst credits are granted in any period T. A credit is valid
+///   for `Limits.creditLifetime`, so the starts in a period can also include credits that were granted that long before
+///   it. When the home changes, unused credits from the old home can add at most one more burst.
+/// - **Concurrency.** The home counts the leases that each ledger's owner has reported, plus the granted credits. Each
+///   request replaces the owner's previous report. No credit is granted until every ledger with a primary has reported
+///   in its current term. A new home or a new limit therefore starts with correct counts, and a dead owner's leases
+///   count until its successor reports. A ledger without a primary counts as last reported, and is not waited for.
+/// - **Fairness.** Waiting owners are served in arrival order, each with an equal share of the available credits.
 public struct QueueHome: Sendable {
     /// The limits of one queue.
     public struct Rules: Hashable, Sendable {
-        /// Thousandths of a start in a second.
+        /// The rate limit, in thousandths of a start per second.
         public var rate: UInt32?
         public var concurrency: UInt32?
 
@@ -28,7 +28,7 @@ public struct QueueHome: Sendable {
         }
     }
 
-    /// What is to be told to an owner.
+    /// A credit grant to send to an owner.
     public struct Response: Hashable, Sendable {
         public var queue: String
         public var owner: NodeID
@@ -45,28 +45,27 @@ public struct QueueHome: Sendable {
     private struct Queue: Sendable {
         var rules: Rules
         var bucket: TokenBucket?
-        var held: [LedgerID: UInt32] = [:]  // Bound: ledgers of the view.
-        /// In which term each ledger's owner has told.
-        var reportedTerms: [LedgerID: Term] = [:]  // Bound: ledgers of the view.
-        var granted: [NodeID: UInt32] = [:]  // Bound: members.
-        var lastRequestNumbers: [NodeID: UInt64] = [:]  // Bound: members.
+        var held: [LedgerID: UInt32] = [:]  // Bound: one entry per ledger in the view.
+        /// The term in which each ledger's owner last reported its leases.
+        var reportedTerms: [LedgerID: Term] = [:]  // Bound: one entry per ledger in the view.
+        var granted: [NodeID: UInt32] = [:]  // Bound: one entry per member.
+        var lastRequestNumbers: [NodeID: UInt64] = [:]  // Bound: one entry per member.
         var waiting: [Waiter] = []
     }
 
-    private var queues: [String: Queue] = [:]  // Bound: settings.
-    /// Those that owners wait for.
-    private var queuesWithWaiters: Set<String> = []  // Bound: `queues`.
-    /// That are served, and in which terms.
-    private var ledgers: [LedgerID: Term] = [:]  // Bound: ledgers of the view.
+    private var queues: [String: Queue] = [:]  // Bound: one entry per configured queue.
+    private var queuesWithWaiters: Set<String> = []  // Bound: the size of `queues`.
+    /// The current term of each ledger that has a primary.
+    private var ledgers: [LedgerID: Term] = [:]  // Bound: one entry per ledger in the view.
 
     public init() {}
 
-    /// A view: which queues are at home here, and who has to tell.
+    /// Installs a view, which determines the queues that have their home here and the ledgers that must report.
     ///
     /// - Parameters:
-    ///   - ledgers: those whose primary is a member.
-    ///   - listed: all that the view lists.
-    ///   - members: a node that has left them holds no credit.
+    ///   - ledgers: The terms of the ledgers whose primary is a member.
+    ///   - listed: All ledgers in the view.
+    ///   - members: The current members. The credits of any other node are dropped.
     public mutating func install(
         _ rules: [String: Rules], ledgers: [LedgerID: Term], listed: Set<LedgerID>, members: Set<NodeID>,
         at now: Instant, into responses: inout [Response]
@@ -81,7 +80,8 @@ public struct QueueHome: Sendable {
         for (name, rules) in rules {
             var queue = queues[name] ?? Queue(rules: Rules())
             if queue.rules.rate != rules.rate { queue.bucket = rules.rate.map { TokenBucket(rate: $0, at: now) } }
-            // A node that did not know of a limit has started without asking.
+            // Discard reports from before the concurrency limit existed, because owners have started tasks without
+            // credits.
             if queue.rules.concurrency == nil { queue.reportedTerms = [:] }
             queue.rules = rules
             queue.held = queue.held.filter { listed.contains($0.key) }
@@ -93,7 +93,7 @@ public struct QueueHome: Sendable {
         serveAllWaiters(at: now, into: &responses)
     }
 
-    /// The node serves nothing any more.
+    /// Discards all state, when the node no longer owns any ledger.
     public mutating func clear() { self = QueueHome() }
 
     public mutating func receive(
@@ -127,7 +127,7 @@ public struct QueueHome: Sendable {
         serveWaiters(request.queue, at: now, into: &responses)
     }
 
-    /// When an owner has waited for long enough, or there is another token.
+    /// When a waiting request times out or the next token becomes available, or nil if no owner is waiting.
     public var nextDeadline: Instant? {
         queuesWithWaiters.lazy.compactMap { name -> Instant? in
             guard let queue = queues[name], let end = queue.waiting.lazy.map(\.until).min() else { return nil }
@@ -174,7 +174,7 @@ public struct QueueHome: Sendable {
         ledgers.allSatisfy { queue.reportedTerms[$0.key] == $0.value }
     }
 
-    /// What the limit on concurrency leaves.
+    /// Returns the number of additional tasks that the concurrency limit allows.
     private func spareConcurrency(_ queue: Queue) -> UInt64 {
         guard let limit = queue.rules.concurrency else { return .max }
         guard hasAllLeaseReports(queue) else { return 0 }
@@ -184,22 +184,24 @@ public struct QueueHome: Sendable {
     }
 }
 
-/// Tokens that come at a steady rate, and are kept for a burst.
+/// A token bucket that fills at a constant rate, up to a burst size.
 struct TokenBucket: Sendable {
-    /// Between two tokens, in nanoseconds.
+    /// Nanoseconds between two tokens.
     private let interval: Int64
     private let burst: Int64
-    /// When the last token that was taken had come: those that have come since are there.
+    /// The arrival time of the last token that was taken. All tokens that have arrived since are available.
     private var lastTakenAt: Instant
 
-    /// - Parameter rate: thousandths of a token in a second. It begins empty.
+    /// Creates an empty bucket.
+    ///
+    /// - Parameter rate: Thousandths of a token per second.
     init(rate: UInt32, at now: Instant) {
         interval = 1_000_000_000_000 / Int64(max(1, rate))
         burst = Int64(Limits.burst(of: rate))
         lastTakenAt = now
     }
 
-    /// When there is one more than there was at the last look.
+    /// When the next token arrives, as of the last call to `available(at:)`.
     private(set) var nextTokenAt = Instant.zero
 
     mutating func available(at now: Instant) -> UInt64 {
@@ -218,7 +220,7 @@ struct TokenBucket: Sendable {
 }
 
 extension Limits {
-    /// Starts that a queue with a rate, in thousandths of a second, may make at once after a rest: a tenth of a second's, at
-    /// least one.
+    /// Returns how many tasks an idle queue may start at once: a tenth of a second's worth, and at least one. `rate` is
+    /// in thousandths of a start per second.
     public static func burst(of rate: UInt32) -> UInt32 { max(1, (rate + 9999) / 10_000) }
 }

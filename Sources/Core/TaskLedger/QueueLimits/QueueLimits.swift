@@ -1,43 +1,43 @@
 import ApusPrimitives
 
-/// The rules of queues, and the credits that an owner has of their homes. See `Credits`.
+/// The rules of queues, and the credits that an owner holds for them. See `TaskOwner+Credits.swift`.
 ///
-/// It knows no tasks: the owner blocks or frees a queue whose credits have changed (`TaskOwner.reconsider`).
+/// This type knows no tasks. The owner blocks or unblocks a queue whose credits have changed
+/// (`TaskOwner.updateBlockedState`).
 struct QueueLimits: Sendable {
     private struct Credits: Sendable {
         var count = 0
         var until = Instant.zero
-        /// Of the last claim.
+        /// The number of the last request.
         var number: UInt64 = 0
         var isRequestInFlight = false
         var unused: UInt32 = 0
         var shortage: CreditShortage?
-        /// No claim before: the last one has failed.
+        /// The earliest time for the next request, after a request has failed.
         var retryAt = Instant.zero
 
-        /// The next claim gives back what is left.
+        /// Marks the remaining credits as unused, so that the next request returns them.
         mutating func markUnused() {
             unused += UInt32(count)
             count = 0
         }
     }
 
-    /// The rules of queues that have any. `voidCredits` follows each change.
-    var rules: [String: QueueRules] = [:]  // Bound: settings.
-    /// Of queues with a rate or a limit on concurrency.
-    private var credits: [String: Credits] = [:]  // Bound: settings.
-    /// Those of them that have ready tasks and no credits.
-    private var starved: Set<String> = []  // Bound: settings.
-    /// Those whose homes have to be told what is held here.
-    private var pendingReports: Set<String> = []  // Bound: settings.
-    /// Those with credits.
-    private var queuesWithCredits: Set<String> = []  // Bound: settings.
+    /// The rules of the queues that have any. Call `invalidateCredits` after each change.
+    var rules: [String: QueueRules] = [:]  // Bound: one entry per configured queue.
+    /// The credits of each queue that has a rate or concurrency limit.
+    private var credits: [String: Credits] = [:]  // Bound: one entry per configured queue.
+    /// The limited queues that have ready tasks but no credits.
+    private var starved: Set<String> = []  // Bound: one entry per configured queue.
+    /// The queues whose homes need a report of this owner's leases or unused credits.
+    private var pendingReports: Set<String> = []  // Bound: one entry per configured queue.
+    private var queuesWithCredits: Set<String> = []  // Bound: one entry per configured queue.
     private var lastRequestNumber: UInt64 = 0
 
     var needsCredits: Bool { !credits.isEmpty }
     var hasPendingReports: Bool { !pendingReports.isEmpty }
     var mayRequestCredits: Bool { needsCredits && (!starved.isEmpty || hasPendingReports) }
-    /// Queues that may have something to ask or to tell, ascending.
+    /// The queues that may need to send a request or a report, sorted by name.
     var requestingQueues: [String] { starved.union(pendingReports).sorted() }
 
     func isPaused(_ queue: String) -> Bool { rules[queue]?.isPaused == true }
@@ -54,12 +54,12 @@ struct QueueLimits: Sendable {
         }
     }
 
-    /// Why the ready tasks of a queue wait for credits; nil: they do not.
+    /// Returns why the queue's ready tasks wait for credits, or nil if they do not.
     func shortage(of queue: String) -> CreditShortage? {
         starved.contains(queue) ? credits[queue]?.shortage ?? .learning : nil
     }
 
-    /// - Returns: the queues that need credits, ascending.
+    /// Discards all credits and requests in flight, and returns the limited queues, sorted by name.
     mutating func invalidateCredits() -> [String] {
         for queue in credits.keys.sorted() where rules[queue]?.isLimited != true { credits[queue] = nil }
         pendingReports = []
@@ -76,7 +76,7 @@ struct QueueLimits: Sendable {
         return credits.keys.sorted()
     }
 
-    /// - Returns: whether it was the last one.
+    /// Uses one credit, and returns whether it was the queue's last one.
     mutating func useCredit(_ queue: String) -> Bool {
         guard let count = credits[queue]?.count else { return false }
         credits[queue]?.count = max(0, count - 1)
@@ -84,12 +84,12 @@ struct QueueLimits: Sendable {
         return count <= 1
     }
 
-    /// A lease has ended.
+    /// Schedules a report to the home after a lease has ended, if the queue has a concurrency limit.
     mutating func handleLeaseEnd(of queue: String) {
         if needsCredits, rules[queue]?.hasConcurrency == true { pendingReports.insert(queue) }
     }
 
-    /// - Returns: the queues whose credits were too old, ascending.
+    /// Discards expired credits, and returns their queues, sorted by name.
     mutating func expireCredits(at now: Instant) -> [String] {
         guard !queuesWithCredits.isEmpty else { return [] }
         let old = queuesWithCredits.sorted().filter { credits[$0].map { $0.until <= now } ?? false }
@@ -99,12 +99,13 @@ struct QueueLimits: Sendable {
         return old
     }
 
-    /// The next claim, without what is held; nil: nothing is to be said now.
+    /// Returns the queue's next request without lease counts, or nil if no request is needed now.
     mutating func makeRequest(_ wanted: Int, of queue: String, at now: Instant) -> CreditRequest? {
         guard var entry = credits[queue], entry.retryAt <= now,
             pendingReports.contains(queue) || wanted > 0 && !entry.isRequestInFlight
         else { return nil }
-        // Credits that are still good would be void by this claim: it says what is held without them.
+        // Return any remaining credits, because the new request invalidates them and its lease counts do not include
+        // them.
         entry.markUnused()
         queuesWithCredits.remove(queue)
         pendingReports.remove(queue)
@@ -119,7 +120,7 @@ struct QueueLimits: Sendable {
         return request
     }
 
-    /// - Returns: whether it answers the claim that is under way.
+    /// Applies the home's response, and returns whether it belongs to the request in flight.
     mutating func acceptGrant(_ grant: CreditGrant?, of queue: String, number: UInt64, sent: Instant, at now: Instant)
         -> Bool
     {
@@ -127,12 +128,12 @@ struct QueueLimits: Sendable {
         entry.isRequestInFlight = false
         entry.shortage = grant.map(\.shortage) ?? .noHome
         if entry.shortage == .noHome {
-            // What it was told is not known to have arrived.
+            // The report may not have arrived, so send it again after a delay.
             entry.retryAt = now + Limits.creditRetryDelay
             if rules[queue]?.hasConcurrency == true { pendingReports.insert(queue) }
         }
         if let grant, grant.credits > 0 {
-            // Once these are used, it waits for the next.
+            // Record the reason for which the queue will wait once these credits are used.
             entry.shortage = rules[queue]?.hasRate == true ? .rate : .concurrency
             entry.count = Int(grant.credits)
             entry.until = sent + Limits.creditLifetime

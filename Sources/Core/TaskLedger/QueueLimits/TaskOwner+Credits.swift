@@ -1,32 +1,33 @@
 public import ApusPrimitives
 
-/// Starting tasks of queues that have a rate or a limit on concurrency: only with credits of the queue's home (`QueueHome`).
+/// Enforces the rate and concurrency limits of queues. A task of a limited queue starts only with a credit from the
+/// queue's home (`QueueHome`).
 ///
-/// | a limited queue | is |
+/// | Limited queue | Behavior |
 /// | --- | --- |
-/// | without credits | blocked in the ready queue; if it has ready tasks, the home is asked for as many as could start now |
-/// | with credits | in the order like others; each start or grant uses one, the last one blocks it again |
-/// | whose credits are too old | without credits; the next claim gives them back |
+/// | without credits | blocked in the ready queue; if it has ready tasks, the owner requests credits for as many as could start now |
+/// | with credits | scheduled like any queue; each start or grant uses a credit, and the last one blocks the queue again |
+/// | with expired credits | treated as without credits; the next request returns them |
 ///
-/// Every view voids all credits and all claims that are under way; and after every view, and whenever a lease of a queue with a
-/// limit on concurrency ends, the home is told what this owner holds. A home that cannot be asked lends nothing, so nothing of
-/// the queue starts.
+/// Every view invalidates all credits and all requests in flight. For a queue with a concurrency limit, the owner
+/// reports its lease counts to the home after every view and whenever a lease ends. An unreachable home grants no
+/// credits, so none of the queue's tasks start.
 ///
 /// A credit allows one start, and expires 1 s after it was requested.
 extension TaskOwner {
-    /// A task of the queue was leased.
+    /// Uses one credit for a leased task, and blocks the queue if that was the last credit.
     mutating func useCredit(_ queue: String) {
         if limits.useCredit(queue) { updateBlockedState(of: queue) }
     }
 
-    /// What was lent too long ago is not used any more.
+    /// Discards expired credits, and blocks their queues.
     mutating func expireCredits(at now: Instant) {
         for queue in limits.expireCredits(at: now) { updateBlockedState(of: queue) }
     }
 
-    /// What is to be asked of homes, and told to them, now.
+    /// Returns the credit requests and lease reports that must be sent to queue homes now.
     ///
-    /// - Parameter spare: tasks that could start now, here or at thieves that wait.
+    /// - Parameter spare: The number of tasks that could start now, on this node or on waiting thieves.
     public mutating func takeCreditRequests(spare: Int, at now: Instant) -> [CreditRequest] {
         guard limits.mayRequestCredits else { return [] }
         expireCredits(at: now)
@@ -50,7 +51,7 @@ extension TaskOwner {
         }
     }
 
-    /// The home's answer to the claim that was sent at `sent`; nil: none came.
+    /// Handles the home's response to the request that was sent at `sent`. `grant` is nil if no response arrived.
     public mutating func receive(
         _ grant: CreditGrant?, of queue: String, number: UInt64, sent: Instant, at now: Instant
     ) {
@@ -61,6 +62,6 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// How long after a claim that had no answer another one is made.
+    /// How long an owner waits before repeating a credit request that failed.
     static let creditRetryDelay = Duration.milliseconds(100)
 }

@@ -1,18 +1,19 @@
 import ApusPrimitives
 
-/// What an owner has to know of the settings of one queue.
+/// The settings of one queue that an owner enforces.
 public struct QueueRules: Hashable, Sendable {
-    /// Nothing of it starts or is granted.
+    /// Whether the queue is paused, so that none of its tasks start or are granted.
     public var isPaused: Bool
-    /// Its share of the starts while several queues have ready tasks of the same priority: 1 as without a setting.
+    /// The queue's share of the starts while several queues have ready tasks of the same priority. The default is 1.
     public var weight: UInt16
-    /// Open tasks of it that this node takes; nil: there is no bound of its own.
+    /// The maximum number of the queue's unfinished tasks on this node, or nil if the queue has no limit.
     public var maxLength: Int?
-    /// Bytes of them (`TaskSpec.cost`); nil likewise.
+    /// The maximum bytes (`TaskSpec.cost`) of the queue's unfinished tasks on this node, or nil if the queue has no
+    /// limit.
     public var maxBytes: Int?
-    /// Only so many start in a second, in the whole cluster.
+    /// Whether the queue has a cluster-wide limit on starts per second.
     public var hasRate: Bool
-    /// Only so many run at the same time, in the whole cluster.
+    /// Whether the queue has a cluster-wide limit on running tasks.
     public var hasConcurrency: Bool
 
     public init(
@@ -27,13 +28,13 @@ public struct QueueRules: Hashable, Sendable {
         self.hasConcurrency = hasConcurrency
     }
 
-    /// Each start needs a credit of the queue's home.
+    /// Whether each start needs a credit from the queue's home.
     var isLimited: Bool { hasRate || hasConcurrency }
 }
 
-/// Settings of queues, as they bind an owner.
+/// Enforces queue settings: pauses, weights and length limits.
 extension TaskOwner {
-    /// A view: the settings of queues that have any; all others are as without.
+    /// Applies the queue settings of a new view. Queues that are not listed use the defaults.
     public mutating func setQueueRules(_ new: [String: QueueRules]) {
         let old = limits.rules
         limits.rules = new
@@ -44,7 +45,7 @@ extension TaskOwner {
         for queue in limits.invalidateCredits() { updateBlockedState(of: queue) }
     }
 
-    /// Takes the queue out of the order of the ready tasks, or back into it.
+    /// Blocks or unblocks a queue in the ready queue, depending on whether it is paused or lacks credits.
     mutating func updateBlockedState(of queue: String) {
         let isPaused = limits.isPaused(queue)
         let isBlocked = isPaused || limits.lacksCredits(queue)
@@ -54,9 +55,9 @@ extension TaskOwner {
         ready.setBlocked(isBlocked, queue)
     }
 
-    // MARK: Length
+    // MARK: Length limits
 
-    /// Open tasks of a queue that this node owns.
+    /// Returns the number of the queue's unfinished tasks that this node owns.
     public func length(of queue: String) -> Int {
         ledgers.reduce(0) { total, owned in
             guard let counts = owned.primary.state.statusCountsByQueue[queue] else { return total }
@@ -64,16 +65,16 @@ extension TaskOwner {
         }
     }
 
-    /// About how many bytes the open tasks of a queue take that this node owns.
+    /// Returns the approximate bytes of the queue's unfinished tasks that this node owns.
     public func bytes(of queue: String) -> Int {
         ledgers.reduce(0) { $0 + ($1.primary.state.unfinishedCostByQueue[queue] ?? 0) }
     }
 
-    /// What more of a queue this node takes.
+    /// The remaining capacity of one queue on this node.
     private struct QueueCapacity {
         var tasks: Int
         var bytes: Int
-        /// One task is taken in any case, however large.
+        /// Whether the queue is empty, in which case it accepts one task of any size.
         var isEmpty: Bool
 
         mutating func reserve(_ cost: Int) -> Bool {
@@ -85,7 +86,7 @@ extension TaskOwner {
         }
     }
 
-    /// Nil: the queue has no bound of its own.
+    /// Returns the queue's remaining capacity, or nil if the queue has no limit.
     private func queueCapacity(of queue: String) -> QueueCapacity? {
         guard let rules = limits.rules[queue], rules.maxLength != nil || rules.maxBytes != nil else { return nil }
         let length = length(of: queue)
@@ -95,7 +96,7 @@ extension TaskOwner {
             isEmpty: length == 0 && rules.maxBytes != 0)
     }
 
-    /// The first queue that has not room for all that is submitted to it, and how many of its tasks it has room for.
+    /// Returns the first queue that lacks capacity for its tasks in `specs`, and how many of those tasks fit.
     func firstFullQueue(_ specs: [TaskSpec]) -> (queue: String, capacity: Int)? {
         let count = countWithinQueueLimits(specs)
         guard count < specs.count else { return nil }
@@ -103,7 +104,7 @@ extension TaskOwner {
         return (queue, specs.prefix(count).count { $0.queue == queue })
     }
 
-    /// How many of these tasks, from the first on, their queues have room for.
+    /// Returns the length of the longest prefix of `specs` that fits the limits of their queues.
     public func countWithinQueueLimits(_ specs: [TaskSpec]) -> Int {
         guard !limits.rules.isEmpty else { return specs.count }
         var capacities: [String: QueueCapacity?] = [:]
@@ -114,7 +115,7 @@ extension TaskOwner {
         return specs.count
     }
 
-    // MARK: What is ready
+    // MARK: Ready counts
 
     mutating func adjustReadyCount(_ change: Int, of queue: String, in index: Int) {
         let count = (ledgers[index].readyCountByQueue[queue] ?? 0) + change

@@ -1,42 +1,45 @@
 public import ApusPrimitives
 
-/// A replica as its primary sees it: what was sent to it and what it has acknowledged.
+/// The primary's record of one replica: which entries were sent to it, and which it has acknowledged.
 ///
-/// `locating` -> `streaming` once it says where it is; `streaming` or `locating` -> `copying` if its history is not a
-/// beginning of the primary's; back to `locating` whenever the link breaks. One request is under way while locating;
-/// later up to `Limits.replicationWindow`.
+/// A follower starts in `probing`, and moves to `streaming` once it reports its log position. It moves to `copying` if
+/// its log is not a prefix of the primary's, and back to `probing` whenever the link fails. One request is in flight
+/// while probing, and up to `Limits.replicationWindow` afterwards.
 struct Follower: Sendable {
     enum Progress: Sendable {
-        /// Its place is not known. `isAsked`: a request is under way.
+        /// The replica's log position is unknown.
         case probing(isProbeInFlight: Bool)
-        /// Everything up to `sent` is on its way.
+        /// All entries up to `sent` have been sent.
         case streaming(sent: LogPosition)
-        /// Its ledger is being replaced: the rest of the walk is still to be sent, and entries after `sent`. Nil: all is.
+        /// The replica's ledger is being replaced by a full copy. The rest of the scan and the entries after `sent`
+        /// remain to be sent. A nil scan means that no chunk has been sent yet.
         case copying(LedgerScan?, sent: LogPosition)
     }
 
     let holder: StoreHolder
-    /// Listed by the view; else a learner.
+    /// Whether the view lists the replica as a backup replica. Otherwise it is a learner.
     var isBackup: Bool
     var progress = Progress.probing(isProbeInFlight: false)
-    /// Of the copy that is sent to it, if any.
+    /// The number of the full copy that is being sent to the replica, if any.
     var copyNumber: UInt64 = 0
-    /// It holds everything up to this sequence number, in the current term.
+    /// The sequence number up to which the replica has acknowledged entries in the current term.
     var acknowledged: UInt64 = 0
     var requestsInFlight = 0
-    /// Requests of earlier links are answered no more: a reply names the epoch of its request.
+    /// Increases whenever the requests in flight are abandoned, so that their late replies are ignored.
     var epoch: UInt32 = 0
-    /// Since when its link is down, or it does not acknowledge what it was sent.
+    /// When the link went down or a request first failed. Nil if the replica is healthy.
     var failingSince: Instant?
-    /// Since when requests are under way and none was answered, and how often that was looked at since.
+    /// Since when requests have been in flight without a response, and how many checks have observed that.
     var pendingResponse: (since: Instant, looks: Int)?
-    /// How much longer its answers may take by the way to it and back.
+    /// The extra time that a response may take because of the network round trip.
     var roundTripAllowance = Duration.zero
-    /// It had more than it has now: a view is to release it until it holds everything again.
+    /// Whether the replica has lost acknowledged entries. A view must remove it until it has caught up again.
     var hasLostEntries = false
 
-    /// Whether it has kept requests waiting for longer than `patience`. A process that was stopped finds old requests, and the
-    /// answers to them right afterwards: so it has to have looked several times.
+    /// Counts one check, and returns whether requests have been waiting for longer than `timeout`.
+    ///
+    /// Several checks are required, because a process that resumes after a pause sees its old requests just before
+    /// their responses.
     mutating func checkUnresponsive(at now: Instant, longerThan timeout: Duration) -> Bool {
         guard requestsInFlight > 0 else {
             pendingResponse = nil
@@ -55,6 +58,6 @@ struct Follower: Sendable {
 }
 
 extension Limits {
-    /// Append and copy requests under way to one replica.
+    /// The maximum number of append and copy requests in flight to one replica.
     public static let replicationWindow = 8
 }

@@ -1,65 +1,68 @@
 public import ApusPrimitives
 import DequeModule
 
-/// What a primary wants done for its replication.
+/// A message that a primary needs to send to a replica or to the voters.
 public enum ReplicationEffect: Sendable {
-    /// The reply goes to `handle(_:from:epoch:)`; a request that fails, to `requestFailed`.
+    /// Send an append request. Pass the reply to `handle`, or report a failure to `handleRequestFailure`.
     case append(AppendRequest, to: StoreHolder, epoch: UInt32)
     case copy(CopyRequest, to: StoreHolder, epoch: UInt32)
-    /// Rule R2: void in any view but `view`.
+    /// Request that the voters list the learner as a backup replica. The request is valid only in `view` (rule R2).
     case requestPromotion(LedgerID, Term, learner: StoreHolder, view: UInt64)
-    /// The learner that was asked for has failed: a view is needed even if nothing else changes.
+    /// The learner failed while its promotion was pending, so a new view is needed even if nothing else changes.
     case promotionFailed(LedgerID, Term, learner: StoreHolder, view: UInt64)
-    /// The backup is no good: its link is down, or it lags.
+    /// Request that the voters remove a backup replica that is disconnected or lags behind.
     case unreachable(LedgerID, Term, backup: StoreHolder, view: UInt64)
 }
 
-/// The primary's side of one ledger's replication (rules R2 and R5): which entries are committed.
+/// The primary's side of one ledger's replication, which decides when entries are committed (rules R2 and R5).
 ///
-/// An entry is committed when it is durable here (`madeDurable`), and has been acknowledged by every backup that the view
-/// lists, by a learner that lacks little (`awaited`), and by every learner that the voters have been asked to list (`joint`):
-/// by that until a later view is installed, whatever that says. Then what hangs on it happens: `Action`s come back from
-/// `takeCommitted` in the order of their entries.
+/// An entry is committed when it is durable on this node (`markDurable`) and is acknowledged by:
+/// - every backup replica that the view lists;
+/// - a learner that has nearly caught up (`nearlyCaughtUpLearner`);
+/// - a learner whose promotion was requested (`promotionCandidate`), until any later view is installed.
 ///
-/// A learner is asked for only once it holds all entries of earlier terms (some may be committed, and this primary cannot
-/// tell which) and all that is committed. One at a time; the request names the view, and is void in any other.
+/// `takeCommitted` then returns the `Action`s that waited for the entry, in log order.
 ///
-/// A backup whose link has been down or silent for `Limits.backupPatience` is reported, so that a view releases it. A lag by
-/// bytes shows as silence too, since the window to it is bounded. One that answers, but slowly, is changed for another if
-/// there is one: see `SlowBackups`.
+/// The primary requests a learner's promotion only when the learner has all committed entries and all entries of
+/// earlier terms, because the primary cannot know which of the latter are committed. One promotion is pending at a
+/// time, and the request is valid only in the view that it names.
+///
+/// A backup replica that is disconnected or unresponsive for `Limits.replicaTimeout` is reported, so that a view
+/// removes it. A replica that lags far behind also appears unresponsive, because the send window is bounded. A replica
+/// that responds slowly is replaced if another node is available (see `SlowBackups`).
 ///
 /// Commits wait for a learner that has nearly caught up, because it would otherwise never finish under constant load.
-/// If a learner fails after the voters were asked to list it, a new view is created even if nothing else changes,
-/// because only a new view lets commits stop waiting for that learner.
+/// If a learner fails while its promotion is pending, a new view is created even if nothing else changes, because only
+/// a new view lets commits stop waiting for that learner.
 public struct LedgerPrimary<Action: Sendable>: Sendable {
     public private(set) var copy: LedgerCopy
     public let term: Term
     public private(set) var viewNumber: UInt64
     public private(set) var committed: UInt64
     private(set) var followers: [Follower] = []
-    /// The learner that the voters were asked to list, in this view.
+    /// The learner whose promotion was requested from the voters in this view.
     private var promotionCandidate: StoreHolder?
     private var hasPromotionFailed = false
-    /// A learner that lacks little. Under load without pauses it would always lack what has just been committed, so commits
-    /// wait for it. Nobody was asked to list it: it is let go as soon as it is out of reach.
+    /// A learner that commits wait for, because under constant load it would always lack the latest commit. No
+    /// promotion is pending, so commits stop waiting as soon as the learner is unreachable.
     private var nearlyCaughtUpLearner: StoreHolder?
-    /// Up to here the entries are of earlier terms.
+    /// The sequence number of the last entry from an earlier term.
     private let lastInheritedSequence: UInt64
-    /// Up to here this node's own journal holds the entries.
+    /// The sequence number up to which entries are durable in this node's journal.
     private var durable: UInt64 = 0
-    /// Up to here the entries were handed to the journal.
+    /// The sequence number up to which entries were passed to the journal.
     private var written: UInt64
     private var actions: Deque<(sequence: UInt64, action: Action)> = []
     private var uncommittedCost = 0
-    /// Whole copies that it has begun to send.
+    /// The number of full copies that this primary has started to send.
     private var copiesStarted: UInt64 = 0
     private var uncommittedSizes: Deque<Int> = []
-    /// More of a whole copy could be sent at once: that is for another turn.
+    /// Whether more chunks of a full copy are ready to be sent in the next turn.
     public private(set) var hasMoreToCopy = false
-    /// Tasks of one part of a whole copy.
+    /// The maximum number of tasks in one chunk of a full copy.
     private let tasksPerPart: Int
 
-    /// Serves `copy` in `term`, which the view of `viewNumber` gave it.
+    /// Creates the primary of `copy` for `term`, which the view `viewNumber` assigned to this node.
     public init(_ copy: LedgerCopy, term: Term, viewNumber: UInt64, tasksPerPart: Int = Limits.tasksPerStep) {
         precondition(term > copy.last.term, "a term is served once")
         self.copy = copy
@@ -68,13 +71,13 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         self.viewNumber = viewNumber
         self.tasksPerPart = tasksPerPart
         lastInheritedSequence = copy.last.sequence
-        // They came with a copy that is in the journal; how much of it is durable by now, the caller will tell.
+        // The inherited entries were already passed to the journal. The caller reports when they are durable.
         written = copy.last.sequence
-        // What the copy knows to be committed stays so; the rest is when today's backups hold it.
+        // Inherited entries beyond this point commit once the current backup replicas have them.
         committed = copy.committed
     }
 
-    /// What stays here when it steps down.
+    /// The replica that this node keeps when it steps down.
     var copyAfterStepDown: LedgerCopy {
         var copyAfterStepDown = copy
         copyAfterStepDown.recordPrimaryTerm(in: term)
@@ -82,25 +85,25 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     }
 
     public var id: LedgerID { copy.id }
-    /// Looked at in place: a copy that is kept while the ledger changes costs a copy of what changes.
+    /// The ledger's state, borrowed in place. A retained copy would trigger copy-on-write when the ledger changes.
     public var state: LedgerState { _read { yield copy.state } }
 
-    /// Backups that hold everything that is committed.
+    /// The backup replicas that the view lists, which hold every committed entry.
     public var backups: [StoreHolder] { followers.lazy.filter(\.isBackup).map(\.holder) }
 
-    /// The backups and the learner in transit: without their acknowledgement nothing is committed.
+    /// Returns whether commits need the follower's acknowledgement.
     private func isRequired(_ follower: Follower) -> Bool {
         follower.isBackup || follower.holder == promotionCandidate || follower.holder == nearlyCaughtUpLearner
     }
 
-    /// Too much is on its way to the backups: take no more.
+    /// Whether too many entries or bytes are uncommitted to accept new work.
     public var isCongested: Bool {
         copy.last.sequence - committed > UInt64(Limits.uncommittedEntries) || uncommittedCost > Limits.uncommittedBytes
     }
 
     // MARK: Writing
 
-    /// Appends an event; `action` comes back once it is committed.
+    /// Appends an event. `takeCommitted` returns `action` once the entry is committed.
     public mutating func append(_ event: LedgerEvent, then action: Action? = nil) {
         let position = copy.append(event, in: term)
         uncommittedCost += event.cost
@@ -108,31 +111,31 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         if let action { actions.append((position.sequence, action)) }
     }
 
-    /// What was appended and not handed to the journal yet; it is regarded as handed over.
+    /// Returns the entries that were not passed to the journal yet, and marks them as written.
     public mutating func takeUnwritten() -> [LedgerEntry] {
         guard written < copy.last.sequence else { return [] }
         defer { written = copy.last.sequence }
-        // Nothing that is not durable is committed, and nothing that is not committed is dropped.
+        // The entries are still in memory: only committed entries are trimmed, and only durable entries are committed.
         return copy.entries(after: written) ?? []
     }
 
-    /// Whether the journal has still to say that it holds everything.
+    /// Whether some entries are not yet known to be durable in this node's journal.
     public var awaitsDurability: Bool { durable < copy.last.sequence }
 
-    /// The journal holds everything up to here.
+    /// Records that the local journal holds all entries up to `sequence`.
     public mutating func markDurable(upTo sequence: UInt64) { durable = max(durable, min(sequence, written)) }
 
-    /// `action` comes back once all that was appended up to now is committed.
+    /// Queues `action` until all entries appended so far are committed.
     public mutating func whenCommitted(_ action: Action) { actions.append((copy.last.sequence, action)) }
 
     public mutating func markDue(_ id: TaskID) { copy.markDue(id) }
 
     mutating func pruneKeys(at now: Instant, upTo limit: Int) { copy.pruneKeys(at: now, upTo: limit) }
 
-    /// As new primary.
+    /// Corrects whether an inherited task is blocked by its ordering key. See `LedgerState.repairLaneOrder`.
     mutating func repairLaneOrder(of id: TaskID) { copy.repairLaneOrder(of: id) }
 
-    /// What is committed by now and was not taken before, in order.
+    /// Advances the commit index, then removes and returns the actions of committed entries, in order.
     public mutating func takeCommitted() -> [Action] {
         advanceCommitIndex()
         var ready: [Action] = []
@@ -143,20 +146,20 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         return ready
     }
 
-    /// What hangs on entries that this primary can no longer commit.
+    /// Removes and returns all pending actions, whose entries this primary can no longer commit.
     public mutating func takeUncommitted() -> [Action] {
         defer { actions.removeAll() }
         return actions.map(\.action)
     }
 
-    /// Whether there is something to write, to send, or to commit. Most answers of disks and backups change nothing of that.
+    /// Whether there is anything to write, send or commit. Most disk and replica acknowledgements leave nothing to do.
     var hasPendingWork: Bool {
         written < copy.last.sequence || replicatedUpTo > committed
             || actions.first.map { $0.sequence <= committed } == true
             || followers.contains { if case .streaming(copy.last) = $0.progress { false } else { true } }
     }
 
-    /// Up to where all have the entries that have to.
+    /// The sequence number up to which this node and all required followers hold the entries.
     private var replicatedUpTo: UInt64 {
         var replicatedUpTo = min(copy.last.sequence, durable)
         for follower in followers where isRequired(follower) {
@@ -178,11 +181,12 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     // MARK: Replicas
 
-    /// Installs a view that still gives this ledger to this primary in this term: any request for an older one is void.
+    /// Installs a view in which this node remains the primary in the same term. Pending requests to the voters become
+    /// invalid.
     public mutating func install(viewNumber: UInt64, backups: [StoreHolder]) {
         self.viewNumber = viewNumber
-        // Who was released, or asked for and not listed (it may drain), has to be chosen anew: else it would be asked for in
-        // every view again.
+        // Drop removed backup replicas and a learner that was not promoted (it may be draining). Otherwise their
+        // promotion would be requested again in every view.
         let previousCandidate = promotionCandidate
         let removed = followers.filter { $0.isBackup && !backups.contains($0.holder) }.map(\.holder)
         removedBackups = (removedBackups + removed).filter { !backups.contains($0) }.suffix(Limits.replicas)
@@ -199,7 +203,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     public func isFollower(_ name: NodeName) -> Bool { followers.contains { $0.holder.name == name } }
 
-    /// Starts to send everything to `learner`, unless there is one already.
+    /// Starts replicating to `learner`, unless that node is already a follower.
     public mutating func addLearner(_ learner: StoreHolder) {
         guard !followers.contains(where: { $0.holder.name == learner.name }) else { return }
         followers.append(Follower(holder: learner, isBackup: false))
@@ -207,15 +211,16 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     public var learner: StoreHolder? { followers.first { !$0.isBackup }?.holder }
 
-    /// Learners that failed, the last one at the end: their disks may be full, so others are tried first.
+    /// Learners that have failed, most recent last. Their disks may be full, so other nodes are tried first.
     private(set) var failedLearners: [NodeName] = []
     var slowBackups = SlowBackups()
-    /// Backups that views have released in this term, and not listed again since.
+    /// Backup replicas that a view removed in this term and has not listed again.
     private(set) var removedBackups: [StoreHolder] = []
 
-    /// Backups and learners whose links are up get what is new: at most a window of requests each.
+    /// Sends new entries to every connected follower, up to its request window.
     ///
-    /// - Parameter parts: of whole copies that may be sent, to all of them together; what is left of it afterwards.
+    /// - Parameter parts: The number of full-copy chunks that may be sent to all followers together. Decremented for
+    ///   each chunk.
     public mutating func flush(
         isLinked: (NodeName) -> Bool, parts: inout Int, into effects: inout [ReplicationEffect]
     ) {
@@ -268,9 +273,12 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         fillWindow(index, &parts, &effects)
     }
 
-    /// - Parameter begun: how far the copy has come; nil: this is its first part.
+    /// Builds the next chunk of a full copy for a follower.
+    ///
+    /// - Parameter scanInProgress: The progress of the copy, or nil for its first chunk.
     private mutating func nextCopyChunk(_ index: Int, _ scanInProgress: LedgerScan?) -> CopyRequest {
-        // Tasks that came since the copy was decided on are in its first chunk's place, so they belong to it too.
+        // Start the scan only now: the first chunk's position covers the tasks that arrived since the copy was
+        // scheduled.
         var scan = scanInProgress ?? LedgerScan(copy.state)
         let part = scan.nextPart(of: copy.state, within: Bound.copy.limited(to: tasksPerPart))
         let position = copy.last
@@ -294,14 +302,14 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             ledger: id, term: term, previous: position, entries: entries, committed: committed, offerAfter: offerAfter)
     }
 
-    // MARK: Answers
+    // MARK: Replies
 
-    /// What a reply calls for beside what is committed by it.
+    /// The action that a replica's reply requires from the owner, in addition to any commit.
     public enum ReplyAction: Sendable {
         case none
-        /// A replica offers entries that this primary may not know: adopt them.
+        /// Adopt the entries that a diverged replica offers, which this primary may lack.
         case adopt([LedgerEntry])
-        /// A higher term exists: this primary is deposed, whatever its view says.
+        /// Step down: a higher term exists, so this primary is deposed regardless of its view.
         case sealed(Term)
     }
 
@@ -322,7 +330,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         followers[index].pendingResponse = nil
         switch reply {
         case .held(let position):
-            // A place that this log does not have would be a replica's error: it counts for nothing.
+            // Ignore a position beyond this log, which only a faulty replica would report.
             guard position.sequence <= copy.last.sequence else { return .none }
             if case .probing = followers[index].progress {
                 startStreaming(index, at: position, &effects)
@@ -335,7 +343,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             return .none
         case .sealed(let term):
             guard term > self.term else {
-                // It is still in an earlier view, in which it has the ledger itself.
+                // The replica is still in an earlier view, in which it is the ledger's primary itself.
                 followers[index].resetProgress()
                 followers[index].failingSince = now
                 return .none
@@ -361,15 +369,18 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         }
     }
 
-    /// Its history is a beginning of this one, up to `place`.
+    /// Starts streaming to a follower whose log is a prefix of this log, ending at `position`.
     private mutating func startStreaming(_ index: Int, at position: LogPosition, _ effects: inout [ReplicationEffect]) {
         checkForLostEntries(index, upTo: position.sequence, &effects)
         followers[index].acknowledged = max(followers[index].acknowledged, position.sequence)
         followers[index].progress = .streaming(sent: position)
     }
 
-    /// A backup that lacks what it had acknowledged is no full copy: its disk was set back, or has lost what was not synced.
-    /// The next view releases it, so that nobody takes over with it before it holds everything again.
+    /// Detects a follower that lacks entries which it had acknowledged, because its disk was rolled back or lost
+    /// unsynced writes.
+    ///
+    /// Such a backup replica is reported, so that the next view removes it and it cannot become the primary before it
+    /// has caught up.
     private mutating func checkForLostEntries(
         _ index: Int, upTo replicatedUpTo: UInt64, _ effects: inout [ReplicationEffect]
     ) {
@@ -381,7 +392,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         reportUnreachable(index, &effects)
     }
 
-    /// The learner holds enough: the voters may list it.
+    /// Requests the promotion of a learner that has caught up, or makes commits wait for a learner that nearly has.
     private mutating func requestPromotionIfReady(_ index: Int, _ effects: inout [ReplicationEffect]) {
         let follower = followers[index]
         guard !follower.isBackup, promotionCandidate == nil, case .streaming = follower.progress else { return }
@@ -396,7 +407,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         effects.append(.requestPromotion(id, term, learner: follower.holder, view: viewNumber))
     }
 
-    /// The link broke, or the deadline passed: nobody knows what of it arrived.
+    /// Handles a request that failed because the link broke or timed out. The replica may or may not have received it.
     public mutating func handleRequestFailure(to name: NodeName, epoch: UInt32, at now: Instant) {
         guard let index = followers.firstIndex(where: { $0.holder.name == name }), followers[index].epoch == epoch
         else {
@@ -415,7 +426,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         if followers[index].holder == nearlyCaughtUpLearner { nearlyCaughtUpLearner = nil }
     }
 
-    /// Follower of a member that the view has replaced by another store, or that gossip calls gone.
+    /// Handles a follower whose node has a different store in the view, or that gossip reports as dead.
     public mutating func removeFollower(_ name: NodeName, at now: Instant, into effects: inout [ReplicationEffect]) {
         guard let index = followers.firstIndex(where: { $0.holder.name == name }) else { return }
         if followers[index].isBackup {
@@ -425,9 +436,11 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         }
     }
 
-    /// Replicas that have been no good for too long are given up. Also repeats what was asked: a voter may have missed it.
+    /// Gives up on followers that have been failing for too long, and repeats a pending promotion request, which a
+    /// voter may have missed.
     ///
-    /// - Parameter distance: how much longer an answer may take, by the way to that node and back.
+    /// - Parameter roundTripAllowance: The extra time that a node's response may take because of the network round
+    ///   trip.
     public mutating func checkFollowers(
         at now: Instant, isLinked: (NodeName) -> Bool, roundTripAllowance: (NodeName) -> Duration = { _ in .zero },
         into effects: inout [ReplicationEffect]
@@ -440,9 +453,10 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             let follower = followers[index]
             if !isLinked(follower.holder.name), follower.failingSince == nil { followers[index].failingSince = now }
             let isFailing = followers[index].failingSince.map { now - $0 > timeout } ?? false
-            // A learner may take longer: nobody waits for it.
+            // A learner that commits do not wait for may take longer.
             let isUnresponsive = followers[index].checkUnresponsive(at: now, longerThan: timeout)
-            // A complaint is void in a later view, which may have been decided before it came.
+            // Report lost entries repeatedly: a report is invalid in a later view, which may have been decided before
+            // the report arrived.
             let hasLostEntries = follower.hasLostEntries && follower.acknowledged < committed
             if isFailing || isUnresponsive && isRequired(follower) || hasLostEntries {
                 if follower.isBackup { reportUnreachable(index, &effects) } else { failLearner(index, &effects) }
@@ -455,7 +469,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
                 : .requestPromotion(id, term, learner: promotionCandidate, view: viewNumber))
     }
 
-    /// Whether `sweep` has nothing to look for until something else happens: everybody is linked and has everything.
+    /// Returns whether every follower is a connected, up-to-date backup replica, so that `checkFollowers` has nothing
+    /// to do.
     public func isIdle(isLinked: (NodeName) -> Bool) -> Bool {
         let last = copy.last.sequence
         return committed == last && written == last && actions.isEmpty && promotionCandidate == nil
@@ -466,7 +481,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             }
     }
 
-    /// There are enough copies without this one, which keeps the others waiting.
+    /// Requests that the voters remove a slow backup replica, once there are enough other replicas.
     mutating func requestRemoval(_ backup: StoreHolder, into effects: inout [ReplicationEffect]) {
         guard let index = followers.firstIndex(where: { $0.holder == backup && $0.isBackup }) else { return }
         reportUnreachable(index, &effects)
@@ -476,7 +491,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         effects.append(.unreachable(id, term, backup: followers[index].holder, view: viewNumber))
     }
 
-    /// A learner that is asked for stays required until a later view, whatever that says.
+    /// Drops a failed learner. If its promotion is pending, commits still require it until the next view is installed.
     private mutating func failLearner(_ index: Int, _ effects: inout [ReplicationEffect]) {
         let name = followers[index].holder.name
         failedLearners.removeAll { $0 == name }
@@ -490,15 +505,16 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         }
     }
 
-    /// A learner whose request became void with a view, or that acknowledged before: ask now if it may be asked.
+    /// Requests the promotion of a learner that has caught up, after a new view invalidated the previous request.
     public mutating func retryPromotions(into effects: inout [ReplicationEffect]) {
         for index in followers.indices { requestPromotionIfReady(index, &effects) }
     }
 }
 
 extension Limits {
-    /// A backup whose link is down, or that acknowledges nothing for so long, is replaced.
+    /// How long a backup replica may be disconnected or unresponsive before it is replaced.
     public static let replicaTimeout = Duration.seconds(1)
-    /// What a learner may lack for commits to wait for it: they do so for some milliseconds.
+    /// The maximum number of entries that a learner may lag when commits start to wait for it. Commits then wait a few
+    /// milliseconds.
     static let learnerCatchUpEntries: UInt64 = 4096
 }

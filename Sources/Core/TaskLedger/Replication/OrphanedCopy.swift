@@ -13,17 +13,17 @@ public import ApusPrimitives
 ///   unfinished task whose idempotency key now belongs to another task.
 /// - An outcome moves together with the task that delivers its webhook, because the new owner would otherwise create a
 ///   second delivery.
-/// - A task with a key is left out if this process accepted it but could not commit it. Its client was told to retry,
-///   so the key may belong to another task by now.
+/// - A task with a key is left out if this process accepted it but could not commit it. Its client was instructed to
+///   retry, so the key may belong to another task by now.
 /// - The groups of a workflow are adopted in parts. A placeholder step (a *gate*) keeps the workflow open until the
 ///   last part arrives.
 /// - Checkpoints and waits are not adopted, so a task that had them starts from the beginning.
 ///
 /// Lookups return 503 instead of 404 for 15 s after a ledger is abandoned, and while a member is offering the task.
 public struct OrphanedCopy: Sendable {
-    /// What is adopted together.
+    /// Events that one ledger must adopt together.
     public struct Item: Sendable {
-        /// Of the task, or of the workflow that it is about.
+        /// The ID of the task or workflow to which the events belong.
         public var id: TaskID
         public var spec: TaskSpec
         public var events: [LedgerEvent]
@@ -31,46 +31,49 @@ public struct OrphanedCopy: Sendable {
         fileprivate var cost: Int { events.reduce(0) { $0 + $1.cost } }
     }
 
-    /// Accepted here, and nobody was told.
-    private var unconfirmed: Set<TaskID> = []  // Bound: tasks of the ledger.
+    /// Tasks that this process accepted but never confirmed to a client.
+    private var unconfirmed: Set<TaskID> = []  // Bound: one entry per task of the ledger.
     private var areUnconfirmedKnown = false
-    /// Up to which entry they were looked for.
+    /// The sequence number up to which entries were scanned for unconfirmed tasks.
     private var scannedSequence: UInt64 = 0
-    /// The steps of each workflow that is open.
-    private var steps: [TaskID: [TaskID]] = [:]  // Bound: tasks of the ledger.
+    /// The steps of each workflow, collected in the first pass over the tasks.
+    private var steps: [TaskID: [TaskID]] = [:]  // Bound: one entry per task of the ledger.
     private var areStepsKnown = false
     private var last: TaskID?
     private var isScanComplete = false
-    /// What did not fit any more, the next one last.
+    /// Items that did not fit in the previous batch, in reverse order.
     private var pendingItems: [Item] = []
 
     public var isDone: Bool { isScanComplete && pendingItems.isEmpty }
 
     public init() {}
 
-    /// The part of the cluster's keys whose home is to have a task when the task's own ledger is none any more: all nodes choose the
-    /// same one.
+    /// Returns the key shard whose home receives a task that has lost its ledger. All nodes choose the same shard.
     public static func shard(of id: TaskID, _ spec: TaskSpec) -> KeyShard {
         spec.homeShard ?? KeyShard(of: "\(id)", in: .idempotency)
     }
 
-    /// An idempotency key that stands for a task which was taken in from another ledger: a second copy of that ledger may come
-    /// long after, when the task is forgotten. It belongs to the shard by which the task was taken in, and moves with that.
+    /// Returns the reserved key that records that a task was adopted from another ledger.
+    ///
+    /// A second replica of that ledger may appear long after the task was evicted. The key belongs to the shard through
+    /// which the task was adopted, and moves with that shard.
     public static func adoptionMarker(of id: TaskID, in shard: KeyShard) -> KeyName {
         KeyName(key: "\(markerPrefix)\(id)", orderingKey: lanes[Int(shard.rawValue)])
     }
 
-    /// Of what the copy of a ledger may have missed (`TaskOwner.markMissed`).
+    /// Returns the reserved key that records which tasks a forced primary may have missed
+    /// (`TaskOwner.recordMissedRange`).
     static func missedRangeMarker(of ledger: LedgerID) -> KeyName { KeyName(key: "\(markerPrefix)missed/\(ledger)") }
 
-    /// Of a ledger that waits for more of a backup (`TaskOwner.awaitsRestoredParents`).
+    /// Returns the reserved key that records that a ledger expects more of a backup
+    /// (`TaskOwner.awaitsRestoredParents`).
     static func restoreMarker(of ledger: LedgerID) -> KeyName { KeyName(key: "\(markerPrefix)restoring/\(ledger)") }
 
     static func isMarker(_ name: KeyName) -> Bool { name.key.hasPrefix(markerPrefix) }
 
     private static let markerPrefix = TaskSpec.reservedKeyPrefix + "bequest/"
 
-    /// An ordering key of each shard, which no client may use.
+    /// One reserved ordering key for each shard, indexed by shard.
     private static let lanes: [String] = {
         var lanes: [KeyShard: String] = [:]
         var number = 0
@@ -83,7 +86,8 @@ public struct OrphanedCopy: Sendable {
         return lanes.sorted { $0.key < $1.key }.map(\.value)
     }()
 
-    /// What comes next, as one part: perhaps nothing, though more follows. Goes through so many tasks at most.
+    /// Returns the next batch of items, after examining at most `limit` tasks. The batch may be empty although more
+    /// items follow.
     public mutating func nextItems(
         of copy: LedgerCopy, tasks limit: Int, within bound: Bound = .offer, at now: Timestamp
     ) -> [Item] {
@@ -107,7 +111,7 @@ public struct OrphanedCopy: Sendable {
         return items
     }
 
-    /// Returns how many entries it went through.
+    /// Collects the unconfirmed tasks of up to `limit` entries, and returns the number of entries examined.
     private mutating func collectUnconfirmed(in copy: LedgerCopy, limit: Int) -> Int {
         let start = scannedSequence
         guard let entries = copy.unconfirmedEntries(after: &scannedSequence, limit: limit) else {
@@ -143,7 +147,8 @@ public struct OrphanedCopy: Sendable {
         }
     }
 
-    /// Whether it tells of the end of a task that is bequeathed as well.
+    /// Returns whether the record is a webhook delivery that is offered together with the task whose outcome it
+    /// delivers.
     private static func isOfferedWithSourceTask(_ record: TaskRecord, in copy: LedgerCopy) -> Bool {
         guard record.spec.isDelivery,
             let label = record.spec.metadata.first(where: { $0.key == TaskSpec.deliveryLabel }),
@@ -154,8 +159,10 @@ public struct OrphanedCopy: Sendable {
         return part.isStep && copy.state[part.workflow]?.status.isFinal == false
     }
 
-    /// Its end, and the delivery that tells of it with what became of that. Of a task that is open: how many nodes were lost with it,
-    /// since it may have been the cause.
+    /// Returns the events for a task's outcome, its webhook delivery and that delivery's outcome.
+    ///
+    /// For an unfinished task, returns one interruption for each node that was lost while running it, because the task
+    /// may have been the cause.
     private static func outcomeEvents(of record: TaskRecord, in copy: LedgerCopy, _ now: Timestamp) -> [LedgerEvent] {
         guard let end = finalEvent(of: record, at: now) else {
             let losses = Int(record.interruptionsSinceProgress) + (record.lease?.isStarted == true ? 1 : 0)
@@ -170,12 +177,15 @@ public struct OrphanedCopy: Sendable {
             + [Self.finalEvent(of: delivery, at: now)].compactMap(\.self)
     }
 
-    /// The workflow with its steps and what has failed of them; then each success by itself, since results may be large.
+    /// Returns the items for an unfinished workflow: first the workflow with its steps and their failures, then one
+    /// item for each success, because results may be large.
     ///
-    /// A step that may start only once would start again before its success arrives, so that comes with the workflow. Where it would
-    /// make the part too large for a request, its end is told without the result. What has failed beyond that comes by itself, too.
+    /// The success of an at-most-once step is part of the first item, because the step would otherwise start again
+    /// before its success arrives. If its result would make the item too large, the step is failed instead. Other
+    /// failures that do not fit follow as separate items.
     ///
-    /// Steps of groups follow in parts of their own. Until the last one a gate keeps the workflow from deciding without them.
+    /// The steps of groups follow in further items. Until the last item, a gate step keeps the workflow from deciding
+    /// without them.
     private func workflowItems(of root: TaskRecord, in copy: LedgerCopy, _ now: Timestamp) -> [Item] {
         guard root.spec.isWorkflow, !root.status.isFinal else { return [] }
         let steps = (steps[root.id] ?? []).compactMap { copy.state[$0] }
@@ -196,7 +206,7 @@ public struct OrphanedCopy: Sendable {
         return parts.map { Item(id: root.id, spec: root.spec, events: $0) }
     }
 
-    /// Every copy makes the same one.
+    /// Returns the gate step of a workflow. Every replica generates the same step.
     private static func gateStep(of root: TaskRecord) -> Acceptance {
         var spec = TaskSpec(type: TaskSpec.waitType)
         spec.workflow = WorkflowPart(workflow: root.id, ref: TaskSpec.gateRef + " rescued", role: .step)
@@ -230,7 +240,8 @@ public struct OrphanedCopy: Sendable {
         return parts
     }
 
-    /// As that of a first run, which it is to those who adopt it.
+    /// Returns the event that finishes the task, or nil if it may still run. The event belongs to run 1, because the
+    /// task is new to the adopting ledger.
     private static func finalEvent(of record: TaskRecord, at now: Timestamp) -> LedgerEvent? {
         let end = record.finishedAt ?? now
         let token = FencingToken(
@@ -261,7 +272,7 @@ public struct OrphanedCopy: Sendable {
 }
 
 extension Acceptance {
-    /// As it was accepted, or as a client has changed it since.
+    /// Creates an acceptance from a record, including any changes that a client has made since the submission.
     fileprivate init(_ record: TaskRecord) {
         self.init(
             id: record.id, spec: record.spec, enqueuedAt: record.enqueuedAt,
@@ -270,13 +281,13 @@ extension Acceptance {
 }
 
 extension FencingToken {
-    /// Of attempts in a ledger that is none any more: they count, and decide nothing.
+    /// The token for attempts in a lost ledger. Such attempts are counted, but match no lease.
     static let inLostLedger = FencingToken(run: 1, term: Term(0), attempt: 0)
 }
 
 extension Bound {
-    /// Events of a workflow that are adopted together: they are one message. A thousand steps may need one more each.
+    /// The limit on a workflow's events that are adopted in one message. Each of 1,000 steps may need one more event.
     fileprivate static let workflowAdoption = Bound(count: 1024, bytes: Limits.frameBytes * 3 / 4)
-    /// Steps of groups that come together: each may need three events more.
+    /// The limit on group steps that are adopted together. Each step may need three more events.
     fileprivate static let groupAdoption = Bound(count: 250, bytes: Limits.frameBytes / 4)
 }

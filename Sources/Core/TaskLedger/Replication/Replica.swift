@@ -1,38 +1,40 @@
 public import ApusPrimitives
 
-/// A ledger that this node backs up, or is about to (rule R2).
+/// The receiving side of one ledger's replication, on a backup replica or a learner (rule R2).
 ///
-/// - `append` from a term at least as high as any seen, whose `previous` is `last`: takes the entries, answers `held`.
-///   Entries that it holds already (sent again after a broken link) are skipped.
-/// - `append` that does not fit: answers `mismatch` with the tail that may not be committed; the primary either knows
-///   `last` and continues from there, or adopts the tail and sends a whole copy.
-/// - `copy`: gathers a new copy beside the old one, which stays what counts until the last chunk has come; then the new
-///   one replaces it at once. So a listed replica never holds less than it has acknowledged. What an earlier link still
-///   delivers after a later one is no part of it: a chunk of another copy, or one of this term that ends before `last`.
-/// - `seal`: a view was installed that gives the ledger a higher term. Never at a promise: a ballot may fail.
+/// - An append request with a current term whose `previous` matches the log appends its entries, and the reply is
+///   `held`. Entries that are resent after a broken link are skipped.
+/// - An append request that does not match gets the reply `mismatch`, with the possibly uncommitted tail. The primary
+///   then either continues from `last`, or adopts the tail and sends a full copy.
+/// - Copy requests build a new copy alongside the current one, and the last chunk replaces the current copy atomically.
+///   A listed replica therefore never holds less than it has acknowledged. Delayed chunks from an earlier link are
+///   rejected: a chunk of another copy, or a chunk of this term that ends before `last`.
+/// - `seal` is called when an installed view gives the ledger a higher term. A Paxos promise never seals, because the
+///   ballot may fail.
 ///
-/// Durability is the caller's: what has to be written down comes as `JournalRecord`s, and an answer may be sent once they
-/// are as durable as the settings demand.
+/// The caller is responsible for durability. It writes the resulting `JournalRecord`s, and sends the reply only once
+/// they are as durable as the settings require.
 public struct Replica: Sendable {
     public private(set) var copy: LedgerCopy
     private var incoming: LedgerCopy?
-    /// What a whole copy has replaced: to give back a million tasks takes long, and nobody has to wait for it.
+    /// The copy that a full copy has replaced. The caller releases it later, because deallocating a million tasks is
+    /// slow.
     private var superseded: LedgerCopy?
-    /// Of the copy that is `incoming`.
+    /// The `CopyRequest.number` of `incoming`.
     private var incomingNumber: UInt64 = 0
-    /// A primary is sending a whole copy.
+    /// Whether a primary is sending a full copy.
     public var isReceiving: Bool { incoming != nil }
-    /// The term of the last primary that it answered. That primary may count on what it was told, listed or not: such a
-    /// copy is not dropped as long as the ledger is in this term.
+    /// The term of the last primary to which this replica replied. That primary may rely on the reply even if no view
+    /// lists the replica, so the replica must not be deleted during this term.
     public private(set) var followedTerm = Term(0)
 
     public init(id: LedgerID) { copy = LedgerCopy(id: id) }
 
-    /// What an old primary keeps when it steps down.
+    /// Creates a replica from the copy that a primary keeps when it steps down.
     public init(_ copy: LedgerCopy) { self.copy = copy }
 
-    /// What was read from the disk. Who was told what is not known any more: it may have been the primary of the highest
-    /// term that was seen.
+    /// Creates a replica from a copy read from disk. The replica may have replied to the primary of the highest
+    /// observed term before the restart, and so assumes that it did.
     public init(recovered copy: LedgerCopy) {
         self.copy = copy
         followedTerm = copy.highestTerm
@@ -48,10 +50,11 @@ public struct Replica: Sendable {
         guard request.term >= copy.highestTerm else { return .sealed(copy.highestTerm) }
         seal(request.term, into: &records)
         followedTerm = request.term
-        // A request without entries asks what counts; the rest of a copy that was on its way may be lost.
+        // An empty request is a probe for the current copy. The remaining chunks of an incoming copy may have been
+        // lost.
         if request.entries.isEmpty { incoming = nil }
         if var partialCopy = incoming, partialCopy.highestTerm == request.term, request.previous == partialCopy.last {
-            incoming = nil  // One reference: else every change would copy all of it.
+            incoming = nil  // Keep the reference unique to avoid copy-on-write.
             var appended: [LedgerEntry] = []
             for entry in request.entries where isNextEntry(entry, partialCopy.last, request.term) {
                 partialCopy.apply(entry)
@@ -76,7 +79,7 @@ public struct Replica: Sendable {
                 return mismatchReply(request)
             }
         }
-        // Entries of its own after the last one sent are another history, unless nothing was said about them yet.
+        // Local entries of an earlier term beyond the last one sent belong to a diverged history.
         if let end = request.entries.last?.position, end != copy.last, copy.last.term < request.term {
             return mismatchReply(request)
         }
@@ -121,23 +124,25 @@ public struct Replica: Sendable {
         return .held(copy.last)
     }
 
-    /// The primary has given up sending a whole copy.
+    /// Discards the incoming copy after the primary has stopped sending it.
     public mutating func abandonIncoming() { incoming = nil }
 
     public var hasSuperseded: Bool { superseded != nil }
 
     public mutating func takeSuperseded() -> LedgerCopy? { superseded.take() }
 
-    /// What is held and not known to be committed, after `sequence`: of at most one frame.
+    /// Returns up to one message of entries after `sequence` that are not known to be committed, and whether they reach
+    /// the end of the log.
     public func tail(after sequence: UInt64) -> (entries: [LedgerEntry], isWhole: Bool) {
         let start = max(sequence, copy.committed)
-        // After a whole copy, what came before it is not held as entries.
+        // After a full copy, the entries before the copy's position are not in memory.
         let first = copy.recentEntries.first.map { $0.position.sequence - 1 } ?? start
         let entries = copy.entries(after: max(start, first), within: .offer) ?? []
         return (entries, (entries.last?.position ?? copy.last) >= copy.last)
     }
 
-    /// A primary's log only grows: a copy that ends before what is held from the same term was sent before that.
+    /// Returns whether a chunk is stale. A primary's log only grows, so a chunk that ends before this replica's entries
+    /// of the same term was sent before them.
     private func isOutdated(_ request: CopyRequest) -> Bool {
         return copy.last.term == request.term && request.position < copy.last
     }
@@ -153,10 +158,10 @@ public struct Replica: Sendable {
 }
 
 extension Bound {
-    /// Entries of one offered tail.
+    /// The limit on the entries of one offered tail.
     public static let offer = Bound(bytes: 128 << 10)
-    /// Entries of one append request.
+    /// The limit on the entries of one append request.
     public static let append = Bound(bytes: 64 << 10)
-    /// Records and keys of one chunk of a copy.
+    /// The limit on the records and keys of one chunk of a full copy.
     public static let copy = Bound(bytes: 128 << 10)
 }

@@ -1,15 +1,16 @@
 public import ApusPrimitives
 
-/// From a primary to a replica: what comes after `previous`. Empty, it only asks where the replica is.
+/// A primary's request to append the entries after `previous`. An empty request probes the replica's position.
 public struct AppendRequest: Hashable, Sendable {
     public var ledger: LedgerID
     public var term: Term
-    /// The place of the entry before the first one.
+    /// The position of the entry before the first one in `entries`.
     public var previous: LogPosition
     public var entries: [LedgerEntry]
-    /// Up to here the primary knows its entries to be committed.
+    /// The sequence number up to which the primary knows entries to be committed.
     public var committed: UInt64
-    /// If the histories differ: offer the tail after this sequence number (a long tail takes several rounds).
+    /// If the logs have diverged, the replica offers its tail after this sequence number. A long tail takes several
+    /// requests.
     public var offerAfter: UInt64
 
     public init(
@@ -25,24 +26,27 @@ public struct AppendRequest: Hashable, Sendable {
     }
 }
 
-/// From a primary to a replica whose history is not a beginning of its own: some of its tasks, as they are now. Chunks
-/// and appended entries come in the order in which they were sent; the last chunk replaces what the replica held, at once.
+/// One chunk of a full copy, which a primary sends to a replica whose log is not a prefix of its own.
+///
+/// Chunks and appended entries arrive in the order in which they were sent. The last chunk atomically replaces the
+/// replica's state.
 public struct CopyRequest: Hashable, Sendable {
     public var ledger: LedgerID
     public var term: Term
-    /// Counts the copies that the primary has begun to send in this term: chunks of different ones make no whole.
+    /// Identifies the copy within the term, so that chunks of different copies are never combined.
     public var number: UInt64
     public var isFirst: Bool
     public var isLast: Bool
-    /// Where the primary was when it sent this: every earlier entry is in a chunk, or was sent before.
+    /// The primary's log position when it sent the chunk. Every earlier entry is reflected in a chunk or was already
+    /// sent.
     public var position: LogPosition
     public var records: [TaskRecord]
-    /// Some of its idempotency keys.
+    /// A part of the ledger's idempotency keys.
     public var keys: [KeyBinding]
     public var committed: UInt64
-    /// Tasks up to this one may have been in the ledger, and been forgotten.
+    /// Tasks up to this ID may have been evicted from the ledger.
     public var evictedUpTo: TaskID?
-    /// How the forgotten ones had ended.
+    /// The final statuses of the evicted tasks.
     public var evictedCounts: TaskCounts
 
     public init(
@@ -65,24 +69,25 @@ public struct CopyRequest: Hashable, Sendable {
     }
 }
 
-/// What a replica answers to both.
+/// A replica's reply to an `AppendRequest` or a `CopyRequest`.
 public enum ReplicaReply: Hashable, Sendable {
-    /// It holds everything up to this place.
+    /// The replica holds all entries up to this position.
     case held(LogPosition)
-    /// It receives a copy and holds nothing that counts yet.
+    /// The replica is receiving a full copy, and acknowledges no entries yet.
     case copying
-    /// It has seen a higher term: the sender is sealed.
+    /// The replica has observed this term and rejects the sender's requests.
     case sealed(Term)
-    /// The entry at `previous` is not its own. `tail` is what it holds and does not know to be committed, after the
-    /// sequence number asked for; `isWhole` if that is all of it.
+    /// The replica's log does not match at `previous`. `tail` has its possibly uncommitted entries after `offerAfter`,
+    /// and `isComplete` is true if no more follow.
     case mismatch(last: LogPosition, tail: [LedgerEntry], isComplete: Bool)
 }
 
-/// From a replica that no view lists any more: what only it may hold, for the primary to adopt.
+/// Entries that only an unlisted replica may have, offered to a primary for adoption.
 public struct OfferRequest: Hashable, Sendable {
     public var ledger: LedgerID
     public var tail: [LedgerEntry]
-    /// In which ledger it was committed, if that is none any more or has another history: see `OrphanedCopy`.
+    /// The ledger in which the entries were committed, if that ledger was lost or has a different history. See
+    /// `OrphanedCopy`.
     public var sourceLedger: LedgerID?
 
     public init(ledger: LedgerID, tail: [LedgerEntry], sourceLedger: LedgerID? = nil) {

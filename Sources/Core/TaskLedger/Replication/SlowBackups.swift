@@ -1,17 +1,22 @@
 import ApusPrimitives
 
-/// Backups that keep every commit waiting by their disks, while this node's own disk does not. Others are tried in their place.
+/// Detects backup replicas whose slow disks delay every commit while the primary's disk is fast, so that they can be
+/// replaced.
 ///
-/// A backup is slow if most of its last answers have taken longer than `Limits.slowAnswer` beyond the way to it and back.
-/// One that is slow is not chosen again for a while: the next one may be no better, and then all stay where they are.
+/// A replica is slow if most of its recent responses took longer than `Limits.slowResponseThreshold` plus the network
+/// round trip. A slow replica is not chosen again for a while, so the placement stops changing if the replacement is no
+/// better.
 struct SlowBackups: Sendable {
-    private var counts: [NodeName: Int] = [:]  // Bound: followers, see `forget`.
+    private var counts: [NodeName: Int] = [:]  // Bound: one entry per follower.
     private var slowReplicas: [(name: NodeName, until: Instant)] = []
-    /// What the own journal has not made durable yet: up to where it was, and since when.
+    /// While the local journal has unsynced entries: its durable sequence number, and since when that number is
+    /// unchanged.
     private var localSync: (durable: UInt64, since: Instant)?
     private var localDiskSlowUntil = Instant.zero
 
-    /// - Parameter waited: how long nothing had come from it when it answered.
+    /// Records a response, and marks the replica as slow after too many late responses.
+    ///
+    /// - Parameter waited: How long requests had been waiting without a response.
     mutating func recordResponse(
         _ name: NodeName, after waited: Duration, roundTripAllowance: Duration, at now: Instant
     ) {
@@ -25,7 +30,7 @@ struct SlowBackups: Sendable {
         if slowReplicas.count > Limits.replicas { slowReplicas.removeFirst() }
     }
 
-    /// Where the own disk is no better, nothing is gained by another backup.
+    /// Suspends the detection while the local disk is slow too, because another replica would then not help.
     mutating func checkLocalDisk(durable: UInt64, isWaiting: Bool, at now: Instant) {
         guard isWaiting else { return localSync = nil }
         guard let localSync, localSync.durable == durable else { return self.localSync = (durable, now) }
@@ -42,12 +47,12 @@ struct SlowBackups: Sendable {
 }
 
 extension Limits {
-    /// Beyond this a backup's answer is late: a good disk takes a hundredth of it.
+    /// The response time above which a replica's response is late. A healthy disk needs a hundredth of this time.
     static let slowResponseThreshold = Duration.milliseconds(300)
-    /// So many late answers more than good ones make a backup slow.
+    /// The excess of late over timely responses at which a replica is considered slow.
     static let slowResponseCount = 5
-    /// For how long others are preferred to a slow backup.
+    /// How long other nodes are preferred to a slow replica.
     static let slowBackupCooldown = Duration.seconds(600)
-    /// For how long after a slow sync of its own a primary does not judge others.
+    /// How long after a slow local sync the primary marks no replica as slow.
     static let slowLocalDiskCooldown = Duration.seconds(10)
 }

@@ -1,10 +1,10 @@
 public import ApusPrimitives
 
-/// What an owner changes of a task that no executor has. Nil stays as it is.
+/// A change to a task that has no lease. A nil field leaves its value unchanged.
 public struct Amendment: Hashable, Sendable {
     public enum Payload: Hashable, Sendable {
         case replaced([UInt8])
-        /// More elements for an array that has some.
+        /// JSON elements to append to a payload that is a non-empty array.
         case appended([UInt8])
 
         public var bytes: [UInt8] {
@@ -21,7 +21,7 @@ public struct Amendment: Hashable, Sendable {
 
     public struct Expiry: Hashable, Sendable {
         public var at: Instant
-        /// The same in milliseconds from its submission, as its spec tells it.
+        /// The expiry time in milliseconds after the task's submission, as stored in `TaskSpec.expiry`.
         public var afterSubmission: UInt64
 
         public init(at: Instant, afterSubmission: UInt64) {
@@ -33,9 +33,9 @@ public struct Amendment: Hashable, Sendable {
     public var payload: Payload?
     public var start: Start?
     public var expiry: Expiry?
-    /// Of a task that has ended: parents whose ends do not hold any more.
+    /// For a finished task, the parents whose recorded outcomes are no longer valid.
     public var staleParents: [TaskID]
-    /// By which the request that it comes from is known again.
+    /// The binding by which a repeat of the originating request is recognized.
     public var binding: KeyBinding?
     public var removesExpiry = false
     /// For a signal: the lifetime that its sender has chosen, in milliseconds.
@@ -61,7 +61,7 @@ public struct Amendment: Hashable, Sendable {
 }
 
 extension TaskRecord {
-    /// It expires so many milliseconds from now.
+    /// Returns the expiry for a task that expires `milliseconds` after `now`.
     func expiry(after milliseconds: UInt64, at now: Instant) -> Amendment.Expiry {
         // A later run is enqueued later, but clients see the expiry relative to the submission.
         let retriedAt = history.steps.last { $0.kind == .retried }?.at ?? id.createdAt
@@ -107,7 +107,7 @@ extension TaskRecord {
 }
 
 extension TaskOwner {
-    /// Records it, and moves the task's alarms.
+    /// Records an amendment, and updates the task's timers.
     mutating func amend(_ id: TaskID, _ change: Amendment, in index: Int) {
         let before = ledgers[index].primary.state[id]?.expires
         record(.amended(id, change), in: index)

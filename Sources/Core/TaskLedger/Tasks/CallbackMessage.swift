@@ -1,17 +1,17 @@
 import ApusPrimitives
 
-/// What a receiver is told of the end of a task, in the words of the HTTP API: the body of a Standard Webhooks message
-/// (https://www.standardwebhooks.com), as the payload of its delivery keeps it:
+/// The payload of a webhook delivery: the URL and the body of a Standard Webhooks message
+/// (https://www.standardwebhooks.com), which describes a task's outcome with the field names of the HTTP API:
 ///
 ///     {"url": "https://...", "message": {"type": "task.completed", "timestamp": "...", "data": {"id": "...", ...}}}
 ///
-/// `message` is sent byte for byte, however often it has to be.
+/// Every attempt sends `message` byte for byte.
 struct CallbackMessage {
     private var bytes: [UInt8] = []
 
     var payload: [UInt8] { bytes }
 
-    /// - Parameter record: of a task that has ended.
+    /// Encodes the message for a finished task.
     init(of record: TaskRecord, to url: String) {
         let spec = record.spec
         bytes += "{\"url\":".utf8

@@ -1,33 +1,31 @@
 public import ApusPrimitives
 
-/// The state of a task at an earlier time, rebuilt from its record: what its history tells is gone through again up to
-/// that time.
+/// The state of a task at an earlier time, rebuilt by replaying its history up to that time.
 ///
-/// Times are those that the owners of that time told, each by its own clock; what came later is never told to have been before
-/// what came first. What the record does not tell: who owned the
-/// task then, and the expiry that a run had which was run again.
+/// Each timestamp comes from the clock of the owner at that time, and is adjusted so that events never appear out of
+/// order. The record does not show who owned the task, nor the expiry time of an earlier run.
 public struct HistoricalTaskState: Hashable, Sendable {
     public var status: TaskStatus
     public var priority: Priority
     public var run: UInt32 = 1
-    /// Attempts of the run that had begun.
+    /// The number of attempts of the run that had started.
     public var attempt: UInt32 = 0
     public var interruptions: UInt32 = 0
     public var startedAt: Timestamp?
     public var worker: NodeName?
     public var finishedAt: Timestamp?
-    /// When it was to be due.
+    /// When the task was scheduled to start.
     public var due: Timestamp?
     public var failure: TaskFailure?
     public var isCancelRequested = false
-    /// Runs that began by waiting for other tasks.
-    var blockedRuns: Set<UInt32> = []  // Bound: runs of a task.
+    /// The runs that started in the `blocked` status.
+    var blockedRuns: Set<UInt32> = []  // Bound: one entry per run of the task.
 
     public enum Lookup: Hashable, Sendable {
         case found(HistoricalTaskState)
-        /// The task was accepted later.
+        /// The task was accepted after the requested time.
         case notAccepted
-        /// What happened then is not kept any more; the history begins at this time.
+        /// The history for the requested time was truncated, and now starts at `since`.
         case notRetained(since: Timestamp)
     }
 
@@ -36,19 +34,21 @@ public struct HistoricalTaskState: Hashable, Sendable {
         case started(at: Timestamp)
         case step(TaskHistory.Step)
 
-        /// It can come at any time of an attempt.
+        /// Whether the change is a cancellation request, which can occur at any point during an attempt.
         var isCancelRequest: Bool { if case .step(let step) = self { step.kind == .cancelRequested } else { false } }
     }
 }
 
 extension TaskRecord {
-    /// - Parameter wallClock: what time it is, or was, when an instant of this node's clock is.
+    /// Returns the task's state at `time`.
+    ///
+    /// - Parameter wallClock: Converts an instant of this node's monotonic clock to wall clock time.
     public func state(at time: Timestamp, wallClock: (Instant) -> Timestamp) -> HistoricalTaskState.Lookup {
         guard time >= id.createdAt else { return .notAccepted }
         let events = self.timeline()
         if history.truncatedCount > 0, let first = events.first?.at, time < first { return .notRetained(since: first) }
         var state = HistoricalTaskState(status: .pending, priority: spec.priority)
-        // The first change that a client made tells what was before it.
+        // The first change records the original priority.
         for case .changed(_, from: let before) in history.steps.lazy.map(\.kind) {
             state.priority = before
             break
@@ -73,13 +73,14 @@ extension TaskRecord {
         return .found(state)
     }
 
-    /// In the order in which it happened, and so by time: what an owner has noted whose clock is behind that of the one before
-    /// counts as noted at the time of what came before it.
+    /// Returns the task's changes in the order in which they happened. If an owner's clock was behind its
+    /// predecessor's, a change gets the time of the change before it.
     private func timeline() -> [(at: Timestamp, change: HistoricalTaskState.Change)] {
         var all: [(at: Timestamp, change: HistoricalTaskState.Change)] = []
         func addAttempt(_ node: NodeName?, _ leasedAt: Timestamp?, _ startedAt: Timestamp?) {
             guard let leasedAt else { return }
-            // The history tells of an attempt when it has ended: what a client has asked for meanwhile stands before it.
+            // The history records an attempt only when it ends, so cancellation requests made during the attempt
+            // precede it.
             let requests = all.reversed().prefix { $0.change.isCancelRequest }.count
             var segment = Array(all.suffix(requests))
             all.removeLast(requests)
@@ -107,7 +108,8 @@ extension TaskRecord {
         return all
     }
 
-    /// What the run of the oldest step that is kept had counted before it: the whole less what is told since.
+    /// Sets the run and its counters to their values before the oldest retained step: the current totals minus the
+    /// retained steps.
     private func restoreCountsBeforeTruncation(_ state: inout HistoricalTaskState) {
         guard let first = history.steps.first else { return }
         state.run = first.run
@@ -177,7 +179,7 @@ extension HistoricalTaskState {
         }
     }
 
-    /// One that has come to an end has begun, though its owner may not have heard of that before.
+    /// Counts an attempt that has ended as started, even if its start was never reported to the owner.
     private mutating func endAttempt() {
         if status == .processing, startedAt == nil { attempt += 1 }
     }

@@ -1,16 +1,16 @@
 public import ApusPrimitives
 
-/// The start time and deadline of a new run. This is everything in which the routes to a retry differ.
+/// The start time and deadline of a new run, which are the only differences between the ways to retry a task.
 ///
-/// | | a task retried alone | a step retried with its workflow |
+/// | | A task retried alone | A step retried with its workflow |
 /// | --- | --- | --- |
-/// | id, spec, checkpoint, history, results of completed parents | kept | kept, except results that were undone |
+/// | ID, spec, checkpoint, history, results of completed parents | kept | kept, except results that were undone |
 /// | attempts, failures, interruptions, result, error, cancel request | reset | reset |
 /// | parents that did not complete, and signals | looked up again | looked up again |
-/// | place in the queue | as if submitted now | as if submitted now |
+/// | position in the queue | as if submitted now | as if submitted now |
 /// | start time | now | kept if the step never started |
 /// | deadline | none | kept if the step never started and has not expired |
-/// | `expires_in` of an approval | none | counts again from the step's turn |
+/// | `expires_in` of an approval | none | counts again from when its dependencies finish |
 public struct RunTiming: Hashable, Sendable {
     public var due: Instant?
     public var expires: Instant?
@@ -25,7 +25,7 @@ public struct RunTiming: Hashable, Sendable {
 }
 
 extension TaskRecord {
-    /// The timing of this step's next run when its workflow is retried.
+    /// Returns the timing of this step's next run when its workflow is retried.
     func timingInWorkflow(at now: Instant) -> RunTiming {
         guard !spec.isExternalWait else { return RunTiming(expiry: responseWindow ?? spec.expiry) }
         guard attempts == 0 else { return RunTiming() }

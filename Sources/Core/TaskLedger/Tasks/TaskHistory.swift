@@ -1,40 +1,40 @@
 public import ApusPrimitives
 
-/// What has happened to a task before its present attempt: how earlier attempts and runs ended, and what clients
-/// changed.
+/// The events of a task before its current attempt: the outcomes of earlier attempts and runs, and changes by clients.
 ///
-/// A task that completes at its first attempt has none: what happened last is in the record itself. Only the newest
-/// `Limits.historySteps` are kept; older ones are counted.
+/// The latest attempt is stored in the record itself, so a task that completes on its first attempt has an empty
+/// history. Only the newest `Limits.historySteps` steps are kept, and older steps are counted.
 public struct TaskHistory: Hashable, Sendable {
     public struct Step: Hashable, Sendable {
         public enum Kind: Hashable, Sendable {
             /// The attempt failed, and another one is due later.
             case attemptFailed(TaskFailure)
-            /// The attempt was cut off, or never begun. `isBlamed` if it counts against the task.
+            /// The attempt was interrupted or never started. `isBlamed` is true if the interruption counts against the
+            /// task.
             case interrupted(isBlamed: Bool)
-            /// The end of an earlier run.
+            /// An earlier run finished with this status.
             case ended(TaskStatus, TaskFailure?)
-            /// A client began a new run.
+            /// A client started a new run.
             case retried
-            /// A client changed the priority, or when the task may start.
+            /// A client changed the task's priority or start time.
             case changed(Priority, from: Priority)
             case cancelRequested
-            /// The tasks that it waited for have ended.
+            /// The task stopped waiting for other tasks.
             case released
-            /// The attempt has ended by waiting: for other tasks, or only for a time.
+            /// The attempt suspended the task, to wait for other tasks (`isBlocked`) or only for a time.
             case suspended(isBlocked: Bool)
         }
 
         public var kind: Kind
         public var at: Timestamp
         public var run: UInt32
-        /// Of the attempt; nil if it is of none.
+        /// The attempt's token, or nil if the step belongs to no attempt.
         public var token: FencingToken?
-        /// Who had the attempt.
+        /// The attempt's executor.
         public var node: NodeName?
         public var leasedAt: Timestamp?
         public var startedAt: Timestamp?
-        /// After a failed attempt or a change: when it was to be due; nil: at once.
+        /// The task's next start time after this step, or nil if it could start immediately.
         public var due: Instant?
 
         public init(
@@ -60,9 +60,9 @@ public struct TaskHistory: Hashable, Sendable {
         }
     }
 
-    /// Ascending by time.
+    /// The retained steps, oldest first.
     public private(set) var steps: [Step]
-    /// How many older ones are not kept.
+    /// The number of older steps that were dropped.
     public private(set) var truncatedCount: UInt32
 
     public init(steps: [Step] = [], truncatedCount: UInt32 = 0) {
@@ -88,7 +88,7 @@ public struct TaskHistory: Hashable, Sendable {
 }
 
 extension TaskFailure {
-    /// As a history keeps it.
+    /// A copy whose message is limited to `Limits.historyErrorBytes`, as stored in a history.
     var truncated: TaskFailure {
         guard message.utf8.count > Limits.historyErrorBytes else { return self }
         var copy = self
@@ -99,26 +99,26 @@ extension TaskFailure {
     }
 }
 
-/// One thing that happened to a task, as clients see it.
+/// One event in a task's history, as clients see it.
 public struct TaskTransition: Hashable, Sendable {
     public enum Kind: String, Sendable, CaseIterable {
         case accepted
-        /// An executor was given it.
+        /// The task was leased to an executor.
         case leased
-        /// The executor began the attempt.
+        /// The executor started the attempt.
         case started
-        /// Another attempt is due later.
+        /// The attempt failed, and another one is due later.
         case attemptFailed = "attempt_failed"
-        /// The attempt was cut off, or given back.
+        /// The attempt was interrupted, or the executor returned the task.
         case interrupted
         case cancelRequested = "cancel_requested"
-        /// Priority, or when it may start.
+        /// A client changed the task's priority or start time.
         case changed
-        /// A new run.
+        /// A client started a new run.
         case retried
-        /// The tasks that it waited for have ended.
+        /// The task stopped waiting for other tasks.
         case released
-        /// The attempt has ended by waiting.
+        /// The attempt suspended the task.
         case suspended
         case completed
         case failed
@@ -128,17 +128,17 @@ public struct TaskTransition: Hashable, Sendable {
 
     public var kind: Kind
     public var at: Timestamp
-    /// Where; nil if the owner of that time decided it by itself.
+    /// The node or worker on which the event happened, or nil if the owner decided it alone.
     public var node: NodeName?
     public var run: UInt32
-    /// Nil if it is of no attempt.
+    /// The attempt's number, or nil if the event belongs to no attempt.
     public var attempt: UInt32?
     /// The term of the ledger in which the attempt was granted.
     public var term: Term?
     public var failure: TaskFailure?
-    /// What a change has set.
+    /// The new priority, for a `changed` event.
     public var priority: Priority?
-    /// An interruption that counts towards poison.
+    /// Whether an interruption counts toward the poison limit.
     public var isBlamed: Bool
 
     public init(
@@ -158,9 +158,9 @@ public struct TaskTransition: Hashable, Sendable {
 }
 
 extension TaskRecord {
-    /// All that is known to have happened to the task, in order.
+    /// Returns all known events of the task, in order.
     ///
-    /// - Parameter accepter: the node that the ledger was made for: it alone accepts.
+    /// - Parameter accepter: The ledger's founder, which is the node that accepted the task.
     public func transitions(acceptedBy accepter: NodeName?) -> [TaskTransition] {
         var all = [TaskTransition(kind: .accepted, at: id.createdAt, node: accepter, run: 1)]
         for step in history.steps { all += Self.transitions(of: step) }
@@ -224,8 +224,8 @@ extension TaskRecord {
 }
 
 extension Limits {
-    /// Of one task's history; an attempt is one of them.
+    /// The maximum number of steps in a task's history. An attempt is one step.
     public static let historySteps = 32
-    /// The message of an earlier attempt's error; a longer one is cut.
+    /// The maximum bytes of an error message in a history. Longer messages are truncated.
     public static let historyErrorBytes = 1024
 }

@@ -1,6 +1,7 @@
 public import ApusPrimitives
 
-/// What has come of a task. One that waits has nothing of it, and there may be a million of those.
+/// The fields of a task that change as it runs. They are boxed, because a waiting task needs none of them and there may
+/// be a million such tasks.
 struct ExecutionState: Boxable {
     var lease: Lease?
     var attempts: UInt32 = 0
@@ -23,7 +24,7 @@ struct ExecutionState: Boxable {
     var rareFields = Boxed<RareFields>()
 }
 
-/// What has come of few tasks.
+/// The execution fields that few tasks use, boxed separately.
 struct RareFields: Boxable {
     var awaited: [Awaited] = []
     var awaitsAny = false
@@ -45,29 +46,29 @@ extension TaskRecord {
         executionState.set(isDefault: isDefault) { $0.rareFields.set(isDefault: isDefault) { $0 = value } }
     }
 
-    /// Whether any field of `Seldom` is set.
+    /// Whether any field of `RareFields` is set.
     package var hasRareFields: Bool { rareFields != nil }
-    /// What the attempts of this run have waited for. See `Suspending`.
+    /// The tasks and signals that the attempts of this run have waited for. See `TaskOwner+Suspension.swift`.
     public package(set) var awaited: [Awaited] {
         get { rareFields?.awaited ?? [] }
         set { updateRareFields { $0.awaited = newValue } }
     }
-    /// The first of those that are open is enough.
+    /// Whether the current wait ends as soon as any one awaited task finishes.
     public package(set) var awaitsAny: Bool {
         get { rareFields?.awaitsAny ?? false }
         set { updateRareFields { $0.awaitsAny = newValue } }
     }
-    /// Of a step that waits for a group: that is over. See `Groups`.
+    /// Whether a step has stopped waiting for its group. See `TaskOwner+StepGroups.swift`.
     public package(set) var hasGroupWaitEnded: Bool {
         get { rareFields?.hasGroupWaitEnded ?? false }
         set { updateRareFields { $0.hasGroupWaitEnded = newValue } }
     }
-    /// Of a workflow: its steps are being run again. See `Mending`.
+    /// Whether a retried workflow is still restarting its steps. See `TaskOwner+WorkflowRetry.swift`.
     public package(set) var isRestartingSteps: Bool {
         get { rareFields?.isRestartingSteps ?? false }
         set { updateRareFields { $0.isRestartingSteps = newValue } }
     }
-    /// Of a workflow that has failed: how many steps it had; 0: that is not known.
+    /// The number of steps that a failed workflow had, or 0 if unknown.
     public package(set) var stepCount: UInt32 {
         get { rareFields?.stepCount ?? 0 }
         set { updateRareFields { $0.stepCount = newValue } }
@@ -78,13 +79,14 @@ extension TaskRecord {
         set { updateRareFields { $0.responseWindow = newValue } }
     }
 
-    /// This run has looked up its signals by name. See `Signals`.
+    /// Whether this run has looked up its signals by name. See `TaskOwner+Signals.swift`.
     public package(set) var hasResolvedSignals: Bool {
         get { rareFields?.hasResolvedSignals ?? false }
         set { updateRareFields { $0.hasResolvedSignals = newValue } }
     }
 
-    /// Of a workflow, ascending by name. No event says it: the owner adds it to what it tells (`TaskOwner.workflow`).
+    /// The counts of a workflow's step groups, sorted by name. The ledger does not store them;
+    /// `TaskOwner.workflowRecords` fills them in.
     public package(set) var groups: [GroupCounts] {
         get { rareFields?.groups ?? [] }
         set { updateRareFields { $0.groups = newValue } }
@@ -92,32 +94,33 @@ extension TaskRecord {
 }
 
 extension TaskRecord {
-    /// Of the current attempt, while `processing`.
+    /// The lease of the current attempt. Nil unless the task is `processing`.
     public package(set) var lease: Lease? {
         get { executionState.get { $0.lease } }
         set { executionState.set(isDefault: newValue == nil) { $0.lease = newValue } }
     }
-    /// Leases of this run.
+    /// The number of leases in this run.
     public package(set) var attempts: UInt32 {
         get { executionState.get { $0.attempts } ?? 0 }
         set { executionState.set(isDefault: newValue == 0) { $0.attempts = newValue } }
     }
-    /// Leases of this run that ended before their attempt had begun: the grant never arrived, or was given back.
+    /// The number of leases in this run that ended before their attempt started, because the grant never arrived or was
+    /// returned.
     public package(set) var unstartedLeases: UInt32 {
         get { executionState.get { $0.unstartedLeases } ?? 0 }
         set { executionState.set(isDefault: newValue == 0) { $0.unstartedLeases = newValue } }
     }
-    /// Attempts of this run that failed.
+    /// The number of failed attempts in this run.
     public package(set) var failures: UInt32 {
         get { executionState.get { $0.failures } ?? 0 }
         set { executionState.set(isDefault: newValue == 0) { $0.failures = newValue } }
     }
-    /// Attempts of this run that were cut off after they had begun.
+    /// The number of interruptions in this run that count against the task.
     public package(set) var interruptions: UInt32 {
         get { executionState.get { $0.interruptions } ?? 0 }
         set { executionState.set(isDefault: newValue == 0) { $0.interruptions = newValue } }
     }
-    /// How many of the interruptions came before the last new checkpoint.
+    /// The number of interruptions before the last new checkpoint or suspension.
     public package(set) var interruptionsBeforeProgress: UInt32 {
         get { executionState.get { $0.interruptionsBeforeProgress } ?? 0 }
         set { executionState.set(isDefault: newValue == 0) { $0.interruptionsBeforeProgress = newValue } }
@@ -126,12 +129,12 @@ extension TaskRecord {
         get { executionState.get { $0.duplicatesDiscarded } ?? 0 }
         set { executionState.set(isDefault: newValue == 0) { $0.duplicatesDiscarded = newValue } }
     }
-    /// Of the last attempt.
+    /// When the last attempt started.
     public package(set) var startedAt: Timestamp? {
         get { executionState.get { $0.startedAt } }
         set { executionState.set(isDefault: newValue == nil) { $0.startedAt = newValue } }
     }
-    /// Who had the last attempt.
+    /// The executor of the last attempt.
     public package(set) var worker: NodeName? {
         get { executionState.get { $0.worker } }
         set { executionState.set(isDefault: newValue == nil) { $0.worker = newValue } }
@@ -149,27 +152,27 @@ extension TaskRecord {
         get { executionState.get { $0.result } }
         set { executionState.set(isDefault: newValue == nil) { $0.result = newValue } }
     }
-    /// Of the last failed attempt.
+    /// The error of the last failed attempt.
     public package(set) var failure: TaskFailure? {
         get { executionState.get { $0.failure } }
         set { executionState.set(isDefault: newValue == nil) { $0.failure = newValue } }
     }
-    /// The token under which the last outcome was reached, of this run or of the one before.
+    /// The token of the attempt that produced the last outcome, in this run or the previous one.
     public package(set) var finalToken: FencingToken? {
         get { executionState.get { $0.finalToken } }
         set { executionState.set(isDefault: newValue == nil) { $0.finalToken = newValue } }
     }
-    /// Of a workflow: the step by which it fails, once that is decided.
+    /// The step that caused a workflow to fail, once that is decided.
     public package(set) var failedBy: TaskID? {
         get { executionState.get { $0.failedBy } }
         set { executionState.set(isDefault: newValue == nil) { $0.failedBy = newValue } }
     }
-    /// What an attempt has left for the next one, and for a later run: JSON; empty: nothing.
+    /// The JSON checkpoint for the next attempt or run, or empty if there is none.
     public package(set) var checkpoint: [UInt8] {
         get { executionState.get { $0.checkpoint } ?? [] }
         set { executionState.set(isDefault: newValue.isEmpty) { $0.checkpoint = newValue } }
     }
-    /// Of the attempt that runs. No event says it: the owner adds it to what it tells (`TaskOwner.withProgress`).
+    /// The progress of the running attempt. The ledger does not store it; `TaskOwner.withProgress` fills it in.
     public package(set) var progress: TaskProgress? {
         get { executionState.get { $0.progress } }
         set { executionState.set(isDefault: newValue == nil) { $0.progress = newValue } }

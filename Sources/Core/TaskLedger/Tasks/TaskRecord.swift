@@ -1,35 +1,36 @@
 public import ApusPrimitives
 
-/// What a ledger knows of one task: the fold of its events.
+/// The state of one task in a ledger, which results from applying the task's events.
 ///
-/// States: `blocked` -> `scheduled` -> `pending` -> `processing` -> `completed` or `failed`; a failed attempt goes back to `scheduled`
-/// until its retry is due, an interruption to `pending`; `cancelled` and `expired` end a task that was not started.
-/// A final state is left only by a manual retry, which begins a new run.
+/// States: `blocked` -> `scheduled` -> `pending` -> `processing` -> `completed` or `failed`. A failed attempt returns
+/// the task to `scheduled` until its retry is due, and an interruption returns it to `pending`. `cancelled` and
+/// `expired` finish a task without a result. Only a manual retry leaves a final state, and starts a new run.
 public struct TaskRecord: Hashable, Sendable {
     public let id: TaskID
     public internal(set) var spec: TaskSpec
     public internal(set) var status: TaskStatus
-    /// Orders it among the ready ones; kept over retries, interruptions and takeovers. A new run has its own, or old
-    /// dead letters would pass all that is new.
+    /// The time that orders the task in the ready queue, which survives retries, interruptions and failovers. A new run
+    /// gets a new time, or old dead letters would overtake all new tasks.
     public internal(set) var enqueuedAt: Instant
     /// When a `scheduled` task may start.
     public package(set) var due: Instant?
-    /// Nil: never, or a client wants it run again.
+    /// The latest time at which the task may start. Nil if it has no deadline, which is also the default after a manual
+    /// retry.
     public package(set) var expires: Instant?
-    /// A manual retry begins a new run.
+    /// The number of the current run. A manual retry starts a new run.
     public package(set) var run: UInt32 = 1
-    /// How often a client has changed its priority, or when it may start.
+    /// The number of times that the task's priority or start time was changed.
     public package(set) var changes: UInt32 = 0
     public package(set) var isCancelRequested = false
-    /// Tasks with the same ordering key come first.
+    /// Whether the task waits behind other tasks with the same ordering key.
     public package(set) var isBlockedByOrderingKey = false
-    /// There is a task that tells of the end of this run. See `Callbacks`.
+    /// Whether a webhook delivery exists for this run's outcome. See `TaskOwner+Webhooks.swift`.
     public package(set) var hasCallbackDelivery = false
-    /// It is a workflow from a backup, and not all of its tasks have come. See `Restoring`.
+    /// Whether this is a workflow from a backup whose steps have not all arrived. See `TaskOwner+Restore.swift`.
     public package(set) var isBeingRestored = false
-    /// Its place among the tasks with the same ordering key; 0: it has none.
+    /// The task's position among the tasks with the same ordering key, or 0 if it has no ordering key.
     public package(set) var ordinal: UInt64 = 0
-    /// How the tasks ended that it depends on, in the order of `spec.dependencies.parents`; nil: not known yet.
+    /// The outcomes of the task's dependencies, in the order of `spec.dependencies.parents`. Nil means not known yet.
     public package(set) var parents: [ParentOutcome?] = []
     var executionState = Boxed<ExecutionState>()
 
@@ -43,7 +44,7 @@ public struct TaskRecord: Hashable, Sendable {
         status = !parents.isEmpty || spec.startsBlocked ? .blocked : acceptance.due == nil ? .pending : .scheduled
     }
 
-    /// A record as a node has written it down: the other fields are set after this.
+    /// Creates a record for a decoder, which then sets the remaining fields.
     package init(id: TaskID, spec: TaskSpec, status: TaskStatus, enqueuedAt: Instant) {
         self.id = id
         self.spec = spec
@@ -51,10 +52,10 @@ public struct TaskRecord: Hashable, Sendable {
         self.enqueuedAt = enqueuedAt
     }
 
-    /// An earlier version accepted tasks that name a parent twice, and wait for it for ever.
+    /// Removes repeated parents. An earlier release accepted tasks that list a parent twice, which would wait forever.
     package mutating func removeDuplicateParents() { spec.dependencies.removeDuplicateParents(&parents) }
 
-    /// Without payload, result and history, for listings: a page of them could be a gigabyte.
+    /// A copy without payload, result and history, for listings. A page of full records could be a gigabyte.
     public var summary: TaskRecord {
         var copy = self
         copy.spec.payload = []
@@ -71,7 +72,7 @@ public struct TaskRecord: Hashable, Sendable {
         return copy
     }
 
-    /// What a picture of its workflow shows, where a thousand of them have to fit a message.
+    /// A smaller summary for displaying a workflow's graph, where 1,000 records must fit in one message.
     public var graphSummary: TaskRecord {
         var copy = summary
         copy.parents = parents.map { _ in nil }
@@ -82,14 +83,14 @@ public struct TaskRecord: Hashable, Sendable {
         return copy
     }
 
-    /// Without payload and result: neither tells why a task waits, or what has happened to it.
+    /// A summary that includes the history, which is enough to explain why the task waits and what has happened to it.
     public var summaryWithHistory: TaskRecord {
         var copy = summary
         copy.history = history
         return copy
     }
 
-    /// As it was, about, before its outcome, which may not be told yet.
+    /// An approximation of the record before its outcome, for use while the outcome is not visible yet.
     public var withoutOutcome: TaskRecord {
         var copy = self
         copy.status = spec.isWorkflow || spec.isExternalWait ? .blocked : .pending
@@ -101,26 +102,28 @@ public struct TaskRecord: Hashable, Sendable {
         return copy
     }
 
-    /// Attempts of this run that have begun, as far as is known.
+    /// The number of attempts in this run that are known to have started.
     public var startedAttempts: UInt32 {
         let idle = unstartedLeases + (lease?.isStarted == false ? 1 : 0)
         return attempts > idle ? attempts - idle : 0
     }
 
-    /// Has failed for good, and can be looked at and run again.
+    /// Whether the task has failed permanently, and can be inspected and retried.
     var isDeadLetter: Bool { status == .failed && !spec.isWorkflow }
 
-    /// A signal or file with its value.
+    /// Whether the task is a signal or file that has its value.
     var isStoredValue: Bool { status == .completed && spec.storesValue }
 
-    /// Two interruptions may have had one cause, the task itself: from then on it runs alone on a node.
+    /// Whether the task was interrupted so often that it may be the cause, and must run in isolation.
     public var isSuspectedPoison: Bool { interruptionsSinceProgress >= Limits.interruptionsBeforeIsolation }
-    /// Since an attempt came further than those before it: what gets on is long, and no poison.
+    /// The number of interruptions since the task last made progress. A task that makes progress is long-running, not
+    /// poison.
     public var interruptionsSinceProgress: UInt32 {
         interruptions > interruptionsBeforeProgress ? interruptions - interruptionsBeforeProgress : 0
     }
 
-    /// Who had the newest attempt, if nobody reported its end: that process may not even have begun it yet.
+    /// The holder of the latest lease, if that attempt may have ended without a report. That executor may still start
+    /// the task.
     var lastRevokedHolder: NodeName? {
         if status == .cancelled || status == .failed, finalToken != nil { return worker }
         guard lease == nil, let step = history.steps.last(where: { $0.token != nil }) else { return nil }
@@ -130,20 +133,20 @@ public struct TaskRecord: Hashable, Sendable {
         }
     }
 
-    /// About how many bytes it takes.
+    /// The approximate size in bytes.
     public var cost: Int {
         400 + spec.cost + (result?.cost ?? 0) + (failure?.message.utf8.count ?? 0) + history.cost + checkpoint.count
             + parents.reduce(0) { $0 + ($1?.cost ?? 0) } + (rareFields?.awaited.reduce(0) { $0 + $1.cost } ?? 0)
     }
 
-    /// Under which the registry keeps the outcome: a later run has a greater one.
+    /// The token under which the registry stores the outcome. A later run has a greater token.
     public var resultToken: FencingToken {
         guard let finalToken, finalToken.run == run else { return FencingToken(run: run, term: Term(0), attempt: 0) }
         return finalToken
     }
 
-    /// Applies an event of this task. Total: an event that does not fit the state changes nothing, since it may come from
-    /// a peer; its owner decides so that this does not happen.
+    /// Applies an event of this task. An event that is invalid in the current state is ignored, because it may come
+    /// from a peer. A correct owner never records such an event.
     mutating func apply(_ event: LedgerEvent) {
         if case .duplicateDiscarded = event { duplicatesDiscarded &+= 1 }
         guard !status.isFinal else {
@@ -270,7 +273,7 @@ public struct TaskRecord: Hashable, Sendable {
         isBlockedByOrderingKey = false
     }
 
-    /// The present attempt becomes one of the past.
+    /// Appends the current attempt to the history.
     private mutating func moveAttemptToHistory(
         _ kind: TaskHistory.Step.Kind, _ token: FencingToken?, _ at: Timestamp, due: Instant? = nil
     ) {
@@ -281,7 +284,7 @@ public struct TaskRecord: Hashable, Sendable {
         leasedAt = nil
     }
 
-    /// An attempt that was given up has come to an end after all: the present one is not needed any more.
+    /// Records the current attempt as interrupted if an earlier, abandoned attempt has finished the task after all.
     private mutating func supersedeCurrentAttempt(by token: FencingToken?, _ at: Timestamp) {
         guard let current = lease?.token, current != token else { return }
         moveAttemptToHistory(.interrupted(isBlamed: false), current, at)
@@ -321,13 +324,13 @@ public struct TaskRecord: Hashable, Sendable {
         resetUnsuccessfulParents()
     }
 
-    /// Others come first.
+    /// Blocks the task behind earlier tasks with the same ordering key.
     mutating func block() {
         isBlockedByOrderingKey = true
         status = .blocked
     }
 
-    /// Nothing comes first any more.
+    /// Marks the task as the first of its ordering lane, and unblocks it unless it waits for something else.
     mutating func unblock() {
         isBlockedByOrderingKey = false
         guard status == .blocked, dependencyState != .waiting, !staysBlocked else { return }
@@ -342,8 +345,8 @@ public struct TaskRecord: Hashable, Sendable {
 }
 
 extension Limits {
-    /// Interruptions after which a task runs alone on a node.
+    /// The number of interruptions after which a task runs alone on a node.
     public static let interruptionsBeforeIsolation: UInt32 = 2
-    /// Interruptions without a new checkpoint, the first two included, after which a task is given up as poison.
+    /// The number of interruptions without progress, including the first two, after which a task fails as poison.
     public static let poisonInterruptions: UInt32 = 5
 }

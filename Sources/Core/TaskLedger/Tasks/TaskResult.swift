@@ -1,17 +1,17 @@
 public import ApusPrimitives
 
-/// What a successful attempt has returned: JSON.
+/// The JSON result of a successful attempt.
 ///
-/// A ledger is written by each of its replicas, again by each of their snapshots, and is held in memory. A large result would
-/// be all of that many times over. So it is detached: some nodes keep it as a file, as many as there are to be copies of a
-/// task, and the ledger says which. An outcome with such a result is reported only when those nodes have it on their disks.
+/// A ledger is held in memory, and is written by each replica and again by each snapshot. A large result is therefore
+/// *detached*: as many nodes as the ledger has replicas store it as a file, and the ledger lists those nodes. The
+/// executor reports such an outcome only when the nodes have the result on disk.
 public enum TaskResult: Hashable, Sendable, ExpressibleByArrayLiteral {
     case inline([UInt8])
     case detached(DetachedResult)
 
     public init(arrayLiteral elements: UInt8...) { self = .inline(elements) }
 
-    /// Nil: it is not in the ledger.
+    /// The result's bytes, or nil if the result is detached.
     public var inline: [UInt8]? {
         if case .inline(let bytes) = self { bytes } else { nil }
     }
@@ -20,7 +20,7 @@ public enum TaskResult: Hashable, Sendable, ExpressibleByArrayLiteral {
         if case .detached(let result) = self { result } else { nil }
     }
 
-    /// Of the result, wherever it is.
+    /// The size of the result in bytes, whether inline or detached.
     public var byteCount: Int {
         switch self {
         case .inline(let bytes): bytes.count
@@ -28,7 +28,7 @@ public enum TaskResult: Hashable, Sendable, ExpressibleByArrayLiteral {
         }
     }
 
-    /// About how many bytes it takes in a ledger.
+    /// The approximate bytes that the result uses in a ledger.
     var cost: Int {
         switch self {
         case .inline(let bytes): bytes.count
@@ -37,12 +37,12 @@ public enum TaskResult: Hashable, Sendable, ExpressibleByArrayLiteral {
     }
 }
 
-/// A result that is not in the ledger.
+/// A reference to a result that is stored as a file outside the ledger.
 public struct DetachedResult: Hashable, Sendable {
     public var byteCount: UInt32
-    /// CRC-32C: what a holder hands over is compared with it.
+    /// The CRC-32C of the result, used to verify the bytes that a holder returns.
     public var checksum: UInt32
-    /// Who keeps it, on which disk; at most `Limits.copies`.
+    /// The nodes and disks that store the result, at most `Limits.copies`.
     public var holders: [StoreHolder]
 
     public init(byteCount: UInt32, checksum: UInt32, holders: [StoreHolder]) {
@@ -52,7 +52,7 @@ public struct DetachedResult: Hashable, Sendable {
     }
 }
 
-/// Names a detached result: each attempt may have returned another one.
+/// Identifies a detached result. The token is included, because each attempt may return a different result.
 public struct ResultID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var task: TaskID
     public var token: FencingToken
@@ -67,22 +67,22 @@ public struct ResultID: Hashable, Comparable, Sendable, CustomStringConvertible 
     public var description: String { "\(task)-\(token)" }
 }
 
-/// What the owner of a task says of a detached result that somebody keeps.
+/// An owner's response about whether a node must keep a detached result.
 public enum ResultNeed: UInt8, Hashable, Sendable, CaseIterable {
-    /// It is the task's result, or may become that: it has to stay.
+    /// The file is the task's result, or may become its result, and must be kept.
     case needed = 1
-    /// It is not, and never will be.
+    /// The file is not needed and never will be.
     case obsolete = 2
-    /// There is no such task here.
+    /// This node does not know the task.
     case unknown = 3
 }
 
-/// What a node found that has read its copy of a detached result again.
+/// The result of verifying a node's copy of a detached result.
 public enum CopyState: UInt8, Hashable, Sendable, CaseIterable {
     case intact = 1
-    /// It is not what it was, or not there: the node keeps nothing of it any more.
+    /// The file was corrupt or missing, and the node no longer stores it.
     case lost = 2
-    /// The disk does not give it: that may pass.
+    /// The file could not be read, which may be temporary.
     case unreadable = 3
 }
 
@@ -93,31 +93,33 @@ extension TaskRecord {
         return (ResultID(task: id, token: finalToken), detached)
     }
 
-    /// Whether `holder` has to go on keeping a result of this task.
+    /// Returns whether `holder` must keep the result of the attempt with this token.
     ///
-    /// - Parameter isSettled: an outcome that the record has is committed.
+    /// - Parameter isSettled: Whether the record's outcome, if any, is committed.
     public func resultNeed(of token: FencingToken, by holder: StoreHolder, isSettled: Bool) -> ResultNeed {
         if let (id, detached) = detachedResult, id.token == token {
             return detached.holders.contains(holder) || !isSettled ? .needed : .obsolete
         }
-        // An outcome of an earlier run does not count any more; of this run only the first one does.
+        // An outcome of an earlier run no longer counts, and only the first outcome of the current run counts.
         if token.run < run || status.isFinal && isSettled && token.run == run { return .obsolete }
         return .needed
     }
 }
 
-/// A node that keeps a result asks whether it is still needed, and removes it if it is not. So nothing is said to be obsolete
-/// by an entry that is not committed: a takeover may undo that, and the task would have its old holders again, or be there
-/// again.
+/// Tracks which detached results are still needed.
+///
+/// A node that stores a result checks with the owner whether the result is needed, and deletes it otherwise. An
+/// uncommitted entry must therefore never make a result obsolete: a failover could undo the entry, which would restore
+/// the task or its former holders.
 extension TaskOwner {
-    /// Completed tasks whose results are detached, ascending by ledger and id: who keeps them is looked after.
+    /// The detached results of this node's completed tasks, sorted by ledger and task ID, for checking their holders.
     public var detachedResults: [(id: ResultID, result: DetachedResult)] {
         ledgers.flatMap { owned in
             owned.primary.state.detached.sorted().compactMap { owned.primary.state[$0]?.detachedResult }
         }
     }
 
-    /// Other nodes keep a result now: some that kept it are gone, or have lost their disks.
+    /// Records a result's new holders, after some former holders have left or lost their disks.
     public mutating func updateResultHolders(_ id: ResultID, to holders: [StoreHolder]) {
         guard !holders.isEmpty, let index = index(of: id.task),
             let (known, detached) = ledgers[index].primary.state[id.task]?.detachedResult, known == id,
@@ -126,7 +128,7 @@ extension TaskOwner {
         record(.resultMoved(id.task, id.token, to: Array(holders.prefix(Limits.copies))), in: index)
     }
 
-    /// What `holder` is told of a result that it keeps.
+    /// Returns whether `holder` must keep a result that it stores.
     public func resultNeed(of id: ResultID, by holder: StoreHolder) -> ResultNeed {
         guard unsettledResults[id.task] == nil, ledgers.allSatisfy(\.areInheritedEntriesCommitted) else {
             return .needed
@@ -137,7 +139,7 @@ extension TaskOwner {
         return hasEvicted(id.task) ? .obsolete : .unknown
     }
 
-    /// Whether somebody may stop to keep a result by this event.
+    /// Returns whether the event may allow a node to delete a result.
     func releasesResultHolders(_ event: LedgerEvent, wasDetached: Bool) -> Bool {
         switch event {
         case .resultMoved: true

@@ -1,21 +1,21 @@
 public import ApusPrimitives
 
-/// What a task says that nodes of Apus 1.1 cannot read. It is written only when the vocabulary of the view allows it.
+/// Task fields that Apus 1.1 nodes cannot read. They are written only when the view's feature level allows it.
 extension TaskSpec {
-    /// A signal among the dependencies, as long as no task stands for it. No ledger has this.
+    /// A dependency on a signal that is not resolved to a task yet. Never stored in a ledger.
     public struct Signal: Hashable, Sendable {
         public var name: String
-        /// Its place among the parents.
+        /// The signal's index in `dependencies.parents`.
         public var position: Int
     }
 
-    /// How a step waits for all steps of a group.
+    /// A step's dependency on all steps of a group.
     public struct Join: Hashable, Sendable {
-        /// Nil: of a callback, whose parents are all last steps.
+        /// The group's name. Nil for a callback, which depends on all final steps of the workflow.
         public var group: String?
-        /// What it does when one of them does not complete.
+        /// The policy for a step of the group that does not complete.
         public var onFailure: TaskDependencies.FailurePolicy
-        /// Milliseconds from its acceptance after which it begins with what is there; nil: it does not.
+        /// Milliseconds after acceptance at which the step starts with the outcomes available. Nil means no timeout.
         public var timeoutMilliseconds: UInt64?
 
         public init(
@@ -27,7 +27,8 @@ extension TaskSpec {
         }
     }
 
-    /// Its ordering key is then the lane of its unique key. See `TakingIn`.
+    /// The deduplication settings. If set, `orderingKey` is derived from the unique key. See
+    /// `TaskOwner+Deduplication.swift`.
     public var unique: Uniqueness? {
         get { extendedFields?.unique }
         set { updateExtendedFields { $0.unique = newValue } }
@@ -36,7 +37,7 @@ extension TaskSpec {
         get { extendedFields?.signals ?? [] }
         set { updateExtendedFields { $0.signals = newValue } }
     }
-    /// Of a step: 1...`Limits.nameBytes` bytes. See `Groups`.
+    /// The name of the step's group, 1...`Limits.nameBytes` bytes long. See `TaskOwner+StepGroups.swift`.
     public var group: String? {
         get { extendedFields?.group }
         set { updateExtendedFields { $0.group = newValue } }
@@ -45,27 +46,28 @@ extension TaskSpec {
         get { extendedFields?.join }
         set { updateExtendedFields { $0.join = newValue } }
     }
-    /// Of a compensation or a callback: how often its workflow had been run again. See `Mending`.
+    /// For a compensation or callback, the number of times that its workflow had been retried when the task was
+    /// created.
     public var round: UInt32 {
         get { extendedFields?.round ?? 0 }
         set { updateExtendedFields { $0.round = newValue } }
     }
 
-    /// Whether it has a field that `novelties` keeps.
+    /// Whether any field of `ExtendedFields` is set.
     public var hasExtendedFields: Bool { extendedFields != nil }
 
-    /// Whether every member has to be newer than Apus 1.1 for it.
+    /// Whether the task requires every member to run a release newer than Apus 1.1.
     public var needsNewFeatureLevel: Bool {
         hasExtendedFields || isExternalWait || type == Self.nestedType || plan?.pausesOnFailure == true
     }
 
-    /// It is blocked when it is accepted, also without dependencies.
+    /// Whether the task is accepted as `blocked` even without dependencies.
     public var startsBlocked: Bool { isExternalWait || isWorkflow || join?.group != nil }
 
-    /// Of a workflow.
+    /// The workflow's plan, or nil if the task is not a workflow.
     public var plan: WorkflowPlan? { if case .root(let plan)? = workflow?.role { plan } else { nil } }
 
-    /// Whether not all of its parents may be handed to it: they are asked for in pages.
+    /// Whether the task may have too many parents to receive with its assignment, and must fetch them in pages.
     public var hasPagedParents: Bool {
         if join != nil { return true }
         guard dependencies.parents.count == Limits.dependencies, case .callback? = workflow?.role else { return false }
@@ -74,23 +76,23 @@ extension TaskSpec {
 
     // MARK: Tasks that a client completes
 
-    /// The type of tasks that nobody runs. See `Answering`.
+    /// The type of tasks that a client completes and no handler runs. See `TaskOwner+ExternalCompletion.swift`.
     public static let waitType = "apus.wait"
     /// The type of tasks whose payload is a workflow.
     public static let nestedType = "apus.workflow"
-    /// Those of the cluster's own types that clients may submit.
+    /// The reserved task types that clients may submit.
     public static let submittableTypes = [waitType, nestedType]
     public static let signalQueue = "signals"
     public static let fileQueue = "files"
 
     public var isExternalWait: Bool { type == Self.waitType }
     public var isSignal: Bool { isExternalWait && unique != nil }
-    /// It is a signal or an uploaded file, whose value the ledger keeps for the whole `resultTTL`.
+    /// Whether the task is a signal or an uploaded file, whose value the ledger keeps for the whole `resultTTL`.
     public var storesValue: Bool { isExternalWait && (unique != nil || queue == Self.fileQueue && workflow == nil) }
 
-    /// The task that stands for a signal: who waits for it, or who sends it, makes it.
+    /// Returns the spec of the task that represents a signal. The first waiter or the sender creates that task.
     ///
-    /// - Parameter milliseconds: for how long it is waited for; nil: for as long as may be.
+    /// - Parameter milliseconds: How long the caller waits for the signal. Nil means the maximum.
     public static func signal(_ name: String, awaitedFor milliseconds: UInt64?) -> TaskSpec {
         let horizon = Limits.horizonMilliseconds
         var spec = TaskSpec(
@@ -102,13 +104,15 @@ extension TaskSpec {
         return spec
     }
 
-    /// Adds a signal to its dependencies.
+    /// Adds an unresolved signal to the task's dependencies.
     public mutating func depend(onSignal name: String) {
         signals.append(Signal(name: name, position: dependencies.parents.count))
         dependencies.parents.append(TaskID(high: 0, low: 0))
     }
 
-    /// - Parameter tasks: which stand for its signals, in their order.
+    /// Replaces the unresolved signals with the tasks that represent them.
+    ///
+    /// - Parameter tasks: One task for each element of `signals`, in the same order.
     public mutating func resolveSignals(_ tasks: some Sequence<TaskID>) {
         for (signal, task) in zip(signals, tasks) {
             dependencies.parents[signal.position] = task
@@ -122,39 +126,40 @@ extension TaskSpec {
     }
 }
 
-/// How a task takes in later requests with the same key.
+/// The deduplication settings of a task: how later submissions with the same key are merged into it.
 public struct Uniqueness: Hashable, Sendable {
     public enum Repeat: UInt8, Sendable, CaseIterable {
-        /// The first request stays as it is.
+        /// The first submission stays unchanged.
         case keep = 1
-        /// The latest payload and delay count.
+        /// The latest submission's payload and delay replace the earlier ones.
         case replace
-        /// The payloads gather in an array.
+        /// The payloads are collected in an array.
         case append
 
-        /// The names that clients see.
+        /// The policy's name in the API.
         public var name: String { "\(self)" }
     }
 
-    /// How long the key counts. All but the first are for `keep`: a task that has begun takes no payload.
+    /// How long the key deduplicates submissions. `end` and `period` apply only to `keep`, because a started task
+    /// cannot accept a new payload.
     public enum Until: Hashable, Sendable {
         case start
         case end
-        /// Milliseconds from its acceptance.
+        /// A fixed period in milliseconds from the task's acceptance.
         case period(UInt64)
     }
 
-    /// As its client says it: 1...`Limits.keyBytes` bytes.
+    /// The key as the client submitted it, 1...`Limits.keyBytes` bytes long.
     public var key: String
     public var onRepeat: Repeat
     public var until: Until
-    /// Of `replace`: milliseconds from its acceptance after which nothing puts it off any more.
+    /// For `replace`, the milliseconds after acceptance beyond which later submissions cannot postpone the start.
     public var maxDelayMilliseconds: UInt64?
-    /// Of `append`: with so many payloads it may start.
+    /// For `append`, the number of payloads at which the task may start.
     public var size: UInt32?
-    /// Of `append`: the end of its tumbling window, in milliseconds since 1970; 0: it has none.
+    /// For `append`, the end of the tumbling window in milliseconds since 1970, or 0 if there is no window.
     public var window: UInt64
-    /// The requests whose payloads it has taken, its own included.
+    /// The number of submissions whose payloads the task has received, including its own.
     public var count: UInt32 = 1
 
     public init(
@@ -169,12 +174,12 @@ public struct Uniqueness: Hashable, Sendable {
         self.window = window
     }
 
-    /// The ordering key of tasks whose queue, type and unique key have this digest.
+    /// Returns the ordering key of the tasks whose queue, type and unique key have this digest.
     public static func orderingKey(for digest: BodyDigest) -> String {
         "\(TaskSpec.reservedKeyPrefix)unique/\(String(digest.high, radix: 36)).\(String(digest.low, radix: 36))"
     }
 
-    /// Under which a lane names the task that counts for it beyond its end.
+    /// Returns the key under which a lane names the task that holds its unique key, even after that task has finished.
     static func holderKey(of lane: String) -> KeyName {
         KeyName(key: TaskSpec.reservedKeyPrefix + "unique/", orderingKey: lane)
     }
@@ -184,8 +189,8 @@ extension Limits {
     public static let signalBytes = 200
     /// The default lifetime of a signal's value in milliseconds: a week.
     public static let defaultSignalTTLMilliseconds: UInt64 = 7 * 86_400_000
-    /// Milliseconds by which a signal outlasts who waits for it, whose own time is to end first.
+    /// Milliseconds by which a signal outlasts its waiter, so that the waiter times out first.
     static let signalGraceMilliseconds: UInt64 = 600_000
-    /// Payloads that one task may gather.
+    /// The maximum number of payloads that can be appended to one task.
     public static let appendedPayloads = 1_000_000
 }

@@ -20,7 +20,7 @@ extension TaskSpec {
         case outerWorkflow
     }
 
-    /// Earlier versions pass these fields on without reading them.
+    /// The relation fields, which earlier releases preserve without reading them.
     struct Relations: Boxable {
         var addedBy: TaskID?
         var saga: Saga?
@@ -35,19 +35,20 @@ extension TaskSpec {
         set { relations.addedBy = newValue }
     }
 
-    /// Stored in each step, because its dead letter outlives the workflow's record.
+    /// The workflow whose compensations affect this step. Stored in each step, because a dead letter outlives its
+    /// workflow's record.
     public var saga: Saga? {
         get { relations.saga }
         set { relations.saga = newValue }
     }
 
-    /// The dependencies that are signals. See `Signals`.
+    /// The dependencies that are signals. See `TaskOwner+Signals.swift`.
     public var signalParents: [SignalParent] {
         get { relations.signalParents }
         set { relations.signalParents = newValue }
     }
 
-    /// The idempotency key under which a run of an `apus.workflow` task submits its workflow.
+    /// Returns the idempotency key under which a run of an `apus.workflow` task submits its workflow.
     public static func nestedWorkflowKey(of task: TaskID, run: UInt32) -> String { "\(nestedType)/\(task)/\(run)" }
 
     /// For a nested workflow, the `apus.workflow` task that started it.

@@ -1,8 +1,8 @@
 import ApusPrimitives
 
-/// What a task may not have, as a sentence for who submits it: the bounds are those of the readers of ledgers.
+/// A field of a task that exceeds the limits of the ledger's decoders, with a message for the submitter.
 public struct SpecViolation: Hashable, Sendable, CustomStringConvertible {
-    /// As readers call it.
+    /// The field's name, as the decoders report it.
     public let field: String
     public let description: String
 
@@ -13,10 +13,10 @@ public struct SpecViolation: Hashable, Sendable, CustomStringConvertible {
 }
 
 extension TaskSpec {
-    /// The first field that no reader of the ledger takes; nil: there is none.
+    /// The first field that the ledger's decoders would reject, or nil if the spec is valid.
     ///
-    /// Tasks of clients are checked by the parser that names the places in their request. This is for all others: they are made by
-    /// handlers, of what other tasks have returned.
+    /// The request parser validates tasks from clients, and reports the location in the request. This check is for
+    /// tasks that handlers create from the results of other tasks.
     public var limitViolation: SpecViolation? {
         func checkLength(_ value: String?, _ field: String, _ range: ClosedRange<Int>) -> SpecViolation? {
             guard let count = value?.utf8.count, !range.contains(count) else { return nil }

@@ -1,10 +1,10 @@
 public import ApusPrimitives
 
-/// 1...10; 10 first.
+/// A task priority from 1 to 10. Higher priorities start first.
 public struct Priority: Hashable, Comparable, Sendable {
     public let rawValue: UInt8
 
-    /// Nil outside 1...10.
+    /// Returns nil if `value` is outside 1...10.
     public init?(_ value: Int) {
         guard (1...10).contains(value) else { return nil }
         rawValue = UInt8(value)
@@ -20,7 +20,7 @@ public struct Priority: Hashable, Comparable, Sendable {
     public static func < (a: Priority, b: Priority) -> Bool { a.rawValue < b.rawValue }
 }
 
-/// What a client asks for: everything about a task that does not change, validated before it gets here.
+/// The definition of a task as a client submitted it. The values are validated before a spec is created.
 public struct TaskSpec: Hashable, Sendable {
     public enum Delivery: UInt8, Sendable, CaseIterable {
         case atLeastOnce
@@ -38,13 +38,13 @@ public struct TaskSpec: Hashable, Sendable {
         }
     }
 
-    /// How a client says that a request is the same one again.
+    /// The idempotency key by which a repeated request is recognized.
     public struct Idempotency: Hashable, Sendable {
-        /// 1...`Limits.keyBytes` bytes.
+        /// The key, 1...`Limits.keyBytes` bytes long.
         public var key: String
-        /// Of everything else that was sent.
+        /// The digest of the rest of the request.
         public var body: BodyDigest
-        /// Milliseconds for which the key is bound, from when the task may start.
+        /// Milliseconds for which the key is bound, counted from the task's earliest start time.
         public var window: UInt64
 
         public init(key: String, body: BodyDigest, window: UInt64 = Limits.keyWindow) {
@@ -54,29 +54,30 @@ public struct TaskSpec: Hashable, Sendable {
         }
     }
 
-    /// Which handler: 1...`Limits.nameBytes` bytes.
+    /// The task type, which selects the handler: 1...`Limits.nameBytes` bytes.
     public var type: String
-    /// JSON, byte for byte as it was sent, at most `Limits.payloadBytes`.
+    /// The JSON payload, byte for byte as it was sent, at most `Limits.payloadBytes` long.
     public var payload: [UInt8]
     public var priority: Priority
     public var queue: String
     public var retry: RetryPolicy
     /// Milliseconds that one attempt may take.
     public var timeout: UInt32
-    /// Milliseconds from submission until it may start.
+    /// Milliseconds from submission until the task may start.
     public var delay: UInt64
-    /// Milliseconds from submission after which it is not started any more; nil: never.
+    /// Milliseconds from submission after which the task no longer starts. Nil means that it never expires.
     public var expiry: UInt64?
     public var delivery: Delivery
     /// Milliseconds for which the outcome is kept.
     public var resultTTL: UInt64
-    /// Ascending by key.
+    /// The task's labels, sorted by key.
     public var metadata: [Label]
     public var dependencies: TaskDependencies
 
-    // MARK: What few tasks have
+    // MARK: Optional fields
 
-    /// Kept aside: each field of a task takes room in every record, and time whenever a record is copied.
+    /// Fields that few tasks use. They are boxed, because each inline field costs memory in every record and time in
+    /// every copy.
     private struct OptionalFields: Boxable {
         var workflow: WorkflowPart?
         var idempotency: Idempotency?
@@ -89,7 +90,8 @@ public struct TaskSpec: Hashable, Sendable {
         var relations = Boxed<Relations>()
     }
 
-    /// What nodes of Apus 1.1 cannot read. Aside once more, since the libraries give every task a key.
+    /// Fields that Apus 1.1 nodes cannot read. They have their own box, because the client libraries give every task a
+    /// key and so allocate `OptionalFields`.
     struct ExtendedFields: Boxable {
         var unique: Uniqueness?
         var signals: [Signal] = []
@@ -100,38 +102,39 @@ public struct TaskSpec: Hashable, Sendable {
 
     private var optionalFields = Boxed<OptionalFields>()
 
-    /// Nil: it belongs to none.
+    /// The task's role in its workflow, or nil if it belongs to none.
     public var workflow: WorkflowPart? {
         get { optionalFields.get { $0.workflow } }
         set { optionalFields.set(isDefault: newValue == nil) { $0.workflow = newValue } }
     }
-    /// The task is accepted once under this key, however often it is sent.
+    /// The idempotency key, under which the task is accepted once however often it is submitted.
     public var idempotency: Idempotency? {
         get { optionalFields.get { $0.idempotency } }
         set { optionalFields.set(isDefault: newValue == nil) { $0.idempotency = newValue } }
     }
-    /// Tasks of one key run one at a time, in the order of their acceptance: at most `Limits.keyBytes`.
+    /// The ordering key, at most `Limits.keyBytes` long. Tasks with the same key run one at a time, in acceptance
+    /// order.
     public var orderingKey: String? {
         get { optionalFields.get { $0.orderingKey } }
         set { optionalFields.set(isDefault: newValue == nil) { $0.orderingKey = newValue } }
     }
-    /// Tasks of one queue and priority take turns between their keys; those without one share one. 1...
-    /// `Limits.fairnessKeyBytes` bytes.
+    /// The fairness key, 1...`Limits.fairnessKeyBytes` bytes long. Within a queue and priority, the keys take turns.
+    /// Tasks without a key share one turn.
     public var fairnessKey: String? {
         get { optionalFields.get { $0.fairnessKey } }
         set { optionalFields.set(isDefault: newValue == nil) { $0.fairnessKey = newValue } }
     }
-    /// Whom to tell when it has ended: a URL. See `Callbacks`.
+    /// The URL that receives a webhook when the task finishes. See `TaskOwner+Webhooks.swift`.
     public var callbackURL: String? {
         get { optionalFields.get { $0.callbackURL } }
         set { optionalFields.set(isDefault: newValue == nil) { $0.callbackURL = newValue } }
     }
-    /// Who submitted it, as its client says: 1...`Limits.submitterBytes` bytes.
+    /// The submitter's name as the client reported it, 1...`Limits.submitterBytes` bytes long.
     public var submittedBy: String? {
         get { optionalFields.get { $0.submittedBy } }
         set { optionalFields.set(isDefault: newValue == nil) { $0.submittedBy = newValue } }
     }
-    /// Fields that a later version has set, as they were written: they go wherever the task goes.
+    /// The encoded fields of a later release, which are preserved wherever the task is copied.
     public var unknownFields: [UInt8] {
         get { optionalFields.get { $0.unknownFields } ?? [] }
         set { optionalFields.set(isDefault: newValue.isEmpty) { $0.unknownFields = newValue } }
@@ -145,7 +148,7 @@ public struct TaskSpec: Hashable, Sendable {
         }
     }
 
-    /// Nil: it has none of them.
+    /// The extended fields, or nil if none is set.
     var extendedFields: ExtendedFields? { optionalFields.get { $0.extendedFields.value } }
 
     mutating func updateExtendedFields(_ change: (inout ExtendedFields) -> Void) {
@@ -179,22 +182,22 @@ public struct TaskSpec: Hashable, Sendable {
         self.fairnessKey = fairnessKey
     }
 
-    /// The part of the cluster's keys whose home has to accept the task; nil: any node may.
+    /// The key shard whose home must accept the task, or nil if any node may.
     ///
-    /// A task with both keys belongs to the home of its ordering key, so its idempotency key is one among those that come
-    /// with the same ordering key.
+    /// A task with both keys belongs to the home of its ordering key, so its idempotency key is scoped to that ordering
+    /// key.
     public var homeShard: KeyShard? {
         orderingKey.map { KeyShard(of: $0, in: .ordering) } ?? keyName?.shard
     }
 
     var keyName: KeyName? { idempotency.map { KeyName(key: $0.key, orderingKey: orderingKey) } }
 
-    /// The metadata by its keys.
+    /// The metadata as a dictionary.
     public var labels: [String: String] {
         Dictionary(metadata.map { ($0.key, $0.value) }, uniquingKeysWith: { first, _ in first })
     }
 
-    /// About how many bytes it takes.
+    /// The approximate size in bytes.
     public var cost: Int {
         payload.count + type.utf8.count + queue.utf8.count + (orderingKey?.utf8.count ?? 0)
             + (idempotency.map { $0.key.utf8.count + 32 } ?? 0) + (fairnessKey?.utf8.count ?? 0)
@@ -205,19 +208,19 @@ public struct TaskSpec: Hashable, Sendable {
     }
 }
 
-/// Why an attempt failed.
+/// The error with which an attempt failed.
 public struct TaskFailure: Hashable, Sendable {
-    /// A stable word for programs: `timeout`, `unknown_task_type`, `invalid_payload`, `handler_error` ...
+    /// A stable, machine-readable code, such as `timeout`, `unknown_task_type`, `invalid_payload` or `handler_error`.
     public var type: String
-    /// A sentence for people, at most `Limits.errorBytes` of UTF-8.
+    /// A human-readable description, at most `Limits.errorBytes` of UTF-8.
     public var message: String
-    /// Whether trying again may help.
+    /// Whether a retry may succeed.
     public var isRetryable: Bool
-    /// Milliseconds to rest before the next attempt, whatever the task's policy says; nil: as that says. At most
-    /// `Limits.retryAfterMilliseconds`.
+    /// The backoff before the next attempt in milliseconds, at most `Limits.retryAfterMilliseconds`. Nil uses the
+    /// task's retry policy.
     public var retryAfter: UInt32?
 
-    /// The type of a failure whose attempt ended together with its process: that was no node's.
+    /// The failure type for an attempt whose process died, where that process was not a node.
     public static let processEnded = "process_ended"
 
     public init(type: String, message: String, isRetryable: Bool, retryAfter: UInt32? = nil) {
@@ -228,24 +231,24 @@ public struct TaskFailure: Hashable, Sendable {
     }
 }
 
-/// Where a task is in its life.
+/// The lifecycle state of a task.
 public enum TaskStatus: UInt8, Sendable, CaseIterable {
-    /// Not due yet: a delay, or the rest before a retry.
+    /// The task is not due yet, because of a delay or the backoff before a retry.
     case scheduled
-    /// Waits for other tasks.
+    /// The task waits for other tasks.
     case blocked
-    /// Ready to start.
+    /// The task is ready to start.
     case pending
-    /// Leased to an executor.
+    /// The task is leased to an executor.
     case processing
     case completed
-    /// For good: in the dead letters.
+    /// The task has failed permanently and is a dead letter.
     case failed
     case cancelled
-    /// Was not started in time.
+    /// The task did not start before its deadline.
     case expired
 
-    /// The names that clients see.
+    /// The status's name in the API.
     public var name: String {
         switch self {
         case .scheduled: "scheduled"

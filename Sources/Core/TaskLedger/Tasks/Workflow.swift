@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// A task that is enqueued later, by a workflow.
+/// A compensation or callback task that a workflow enqueues later.
 public struct FollowUp: Hashable, Sendable {
     public var type: String
     public var payload: [UInt8]
@@ -25,14 +25,14 @@ public struct FollowUp: Hashable, Sendable {
     var cost: Int { 64 + payload.count + type.utf8.count + queue.utf8.count }
 }
 
-/// What a workflow does beyond its steps.
+/// A workflow's failure policy and callbacks.
 public struct WorkflowPlan: Hashable, Sendable {
     public enum Occasion: UInt8, Sendable, CaseIterable {
         case success = 1
         case failure
         case always
 
-        /// The names that clients see.
+        /// The occasion's name in the API.
         public var name: String {
             switch self {
             case .success: "on_success"
@@ -52,11 +52,12 @@ public struct WorkflowPlan: Hashable, Sendable {
         }
     }
 
-    /// What has not begun is cancelled when a step fails; else what does not depend on that step goes on.
+    /// Whether a failed step cancels all steps that have not started. Otherwise, steps that do not depend on it
+    /// continue.
     public var stopsOnFailure: Bool
-    /// Nothing is undone when all steps have ended and some have failed: it waits until a client retries or cancels it.
+    /// Whether a workflow with failed steps waits for a client to retry or cancel it, instead of running compensations.
     public var pausesOnFailure = false
-    /// One of an occasion at most.
+    /// The callbacks, at most one for each occasion.
     public var callbacks: [Callback]
 
     public init(stopsOnFailure: Bool = true, callbacks: [Callback] = []) {
@@ -67,23 +68,23 @@ public struct WorkflowPlan: Hashable, Sendable {
     var cost: Int { callbacks.reduce(16) { $0 + $1.followUp.cost } }
 }
 
-/// What a task is in its workflow.
+/// A task's membership and role in a workflow.
 public struct WorkflowPart: Hashable, Sendable {
     public enum Role: Hashable, Sendable {
-        /// The workflow itself: never run, `blocked` until all is over.
+        /// The workflow's own record, which never runs and is `blocked` until the workflow finishes.
         case root(WorkflowPlan)
         case step
-        /// Undoes a step that has completed.
+        /// A task that undoes the completed step with this ID.
         case compensation(TaskID)
         case callback(WorkflowPlan.Occasion)
     }
 
-    /// The root's id.
+    /// The ID of the workflow's root record.
     public var workflow: TaskID
-    /// How the client calls the task: unique among the steps.
+    /// The client's name for the task, unique among the workflow's steps.
     public var ref: String
     public var role: Role
-    /// What undoes this step, should another one fail.
+    /// The task that undoes this step if the workflow fails.
     public var compensation: FollowUp?
 
     public init(workflow: TaskID, ref: String, role: Role, compensation: FollowUp? = nil) {
@@ -101,7 +102,7 @@ public struct WorkflowPart: Hashable, Sendable {
         return cost
     }
 
-    /// Without payloads.
+    /// A copy without the payloads of compensations and callbacks.
     var withoutPayloads: WorkflowPart {
         var copy = self
         copy.compensation?.payload = []
@@ -114,20 +115,20 @@ public struct WorkflowPart: Hashable, Sendable {
 }
 
 extension TaskSpec {
-    /// A workflow, and no task.
+    /// Whether the spec is a workflow's root record instead of a runnable task.
     public var isWorkflow: Bool { if case .root? = workflow?.role { true } else { false } }
 
-    /// The metadata under which a task of a message names its topic, and its subscription.
+    /// The metadata keys under which the task for a published message names its topic and its subscription.
     public static let topicLabel = "topic"
     public static let subscriptionLabel = "subscription"
 
-    /// It was made for a subscription.
+    /// Whether the task delivers a published message to a subscription.
     public var isSubscriptionTask: Bool {
         workflow != nil && metadata.contains { $0.key == Self.topicLabel }
             && metadata.contains { $0.key == Self.subscriptionLabel && $0.value == workflow?.ref }
     }
 
-    /// A client that submits tasks cannot have chosen it: the owner of the workflow enqueues it.
+    /// Whether the task is a compensation or callback, which the workflow's owner creates and clients cannot submit.
     var isEnqueuedByWorkflow: Bool {
         switch workflow?.role {
         case .compensation, .callback: true
@@ -137,6 +138,6 @@ extension TaskSpec {
 }
 
 extension Limits {
-    /// About how many bytes all tasks of a workflow may take as they are submitted: they are one entry of a ledger.
+    /// The approximate maximum bytes of all tasks in one workflow submission, which become a single ledger entry.
     public static let workflowBytes = 4 << 20
 }

@@ -1,18 +1,21 @@
 public import ApusPrimitives
 
-/// What came of a wish to cancel.
+/// The result of a request to cancel a task.
 public enum CancelDecision: Hashable, Sendable {
-    /// It will not run.
+    /// The task was cancelled and will not run.
     case cancelled
-    /// Its executor was asked to stop; a success that comes earlier wins.
+    /// The executor was requested to stop. The task still completes if the attempt succeeds first.
     case requested
-    /// It had ended before.
+    /// The task had already finished.
     case finished
     case unknown
 }
 
 extension TaskOwner {
-    /// - Parameter request: `accepted(request)` follows once the decision is committed; not for `finished` and `unknown`.
+    /// Cancels a task, or requests that its executor stop it.
+    ///
+    /// - Parameter request: The effect `accepted(request)` follows once the decision is committed, except for
+    ///   `finished` and `unknown`.
     public mutating func cancel(
         _ id: TaskID, request: UInt64, timestamp: Timestamp, into effects: inout [OwnerEffect]
     ) -> CancelDecision {
@@ -24,7 +27,8 @@ extension TaskOwner {
         return cancelOrStop(record, in: index, timestamp: timestamp, into: &effects)
     }
 
-    /// Whether a task may be cancelled together with others: workflows are not, nor what was asked to stop before.
+    /// Returns whether a bulk cancel applies to the task. It skips workflows, finished tasks and tasks whose
+    /// cancellation is already requested.
     public func isBulkCancellable(_ record: TaskRecord) -> Bool {
         !record.status.isFinal && !record.isCancelRequested && !record.spec.isWorkflow
     }
@@ -34,8 +38,9 @@ extension TaskOwner {
         case expired
     }
 
-    /// Ends a task without an outcome of its own. Every cancellation and expiry goes through here: by id, by filter, by a
-    /// schedule's `replace`, by a failing workflow, or by a deadline. Its consequences follow from the committed end.
+    /// Cancels or expires a task. Every cancellation and expiry goes through this method: by ID, by filter, by a
+    /// schedule's `replace` policy, by a failing workflow, or by a deadline. All consequences follow from the committed
+    /// outcome.
     mutating func terminate(_ task: TaskRecord, as reason: Termination, in index: Int, _ timestamp: Timestamp) {
         let at = endTime(of: task, in: index, timestamp)
         record(
@@ -48,7 +53,7 @@ extension TaskOwner {
         dirtyWorkflows.insert(root.id)
     }
 
-    /// Cancels an open task, or has it stopped.
+    /// Cancels an unfinished task without a lease, or requests cancellation of a leased task or a workflow.
     mutating func cancelOrStop(
         _ record: TaskRecord, in index: Int, timestamp: Timestamp, into effects: inout [OwnerEffect]
     ) -> CancelDecision {

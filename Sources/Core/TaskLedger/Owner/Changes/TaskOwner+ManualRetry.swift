@@ -1,18 +1,21 @@
 import ApusPrimitives
 
-/// Manual retries. Every route (one task, a list of ids, a filter, a workflow) calls `retry`.
+/// Manual retries. Every route (one task, a list of IDs, a filter, a workflow) calls `retry`.
 ///
-/// | the task is | a retry |
+/// | Task | Result of a retry |
 /// | --- | --- |
-/// | a workflow, or a step of one that has failed or paused | retries the workflow: see `Mending` |
-/// | a step of a running workflow | is rejected |
-/// | any other step that a compensation may have made obsolete | is rejected |
-/// | replaced by a newer task | is rejected |
-/// | anything else that ended without success | starts a new run of this task alone |
+/// | a workflow, or a step of a failed or paused workflow | retries the workflow (see `TaskOwner+WorkflowRetry.swift`) |
+/// | a step of a running workflow | rejected |
+/// | any other step that a compensation may have made obsolete | rejected |
+/// | replaced by a newer task | rejected |
+/// | any other task that finished unsuccessfully | starts a new run of this task alone |
 ///
-/// `RunTiming` lists what a new run keeps and resets. Its tokens are above those of all earlier runs.
+/// `RunTiming` lists what a new run keeps and resets. The new run's tokens are greater than those of all earlier runs.
 extension TaskOwner {
-    /// - Parameter payloads: for a workflow, by the refs of its steps; for any other task at most one, with an empty ref.
+    /// Starts a new run of a task or of its workflow, or returns why the retry was rejected.
+    ///
+    /// - Parameter payloads: New payloads. For a workflow, each names a step by its ref. Any other task takes at most
+    ///   one, with an empty ref.
     mutating func retry(
         _ record: TaskRecord, with payloads: [NewPayload], in index: Int, at now: Instant, _ timestamp: Timestamp
     ) -> TaskChangeDecision {
@@ -50,7 +53,7 @@ extension TaskOwner {
         if let part = record.spec.workflow {
             let root = ledgers[index].primary.state[part.workflow]
             if part.isStep, mayBeCompensated(record, root, in: index) { return .compensated }
-            // Only an open workflow releases a step that waits for a group.
+            // Only an unfinished workflow releases a step that waits for a group.
             if record.spec.join?.group != nil { return .inWorkflow }
             if !part.isStep, let root, record.spec.round != root.run - 1 { return .superseded }
         }

@@ -1,70 +1,75 @@
 public import ApusPrimitives
 import DequeModule
 
-/// What a client wants of a task that does not run.
+/// A change that a client requests for a task that is not running.
 public enum TaskChange: Hashable, Sendable {
-    /// Of a task that waits: another priority, or another time from now in milliseconds (0: at once). Nil stays as it
-    /// is.
+    /// Changes a waiting task's priority, or its delay in milliseconds from now (0 starts it immediately). Nil leaves a
+    /// value unchanged.
     case change(priority: Priority?, delay: UInt64?)
-    /// Of a task that ended without success: a new run.
+    /// Starts a new run of a task that finished unsuccessfully.
     case retry
-    /// Of a dead letter: to be forgotten.
+    /// Deletes a dead letter.
     case purge
-    /// Of a task that waits for a client. See `Answering`.
+    /// Finishes a task that waits for a client. See `TaskOwner+ExternalCompletion.swift`.
     case completeExternally(ExternalCompletion, FencingToken)
-    /// A new run with other payloads: of a workflow by the refs of its steps, of a task under the empty ref. See `Mending`.
+    /// Starts a new run with new payloads. Each payload names a workflow step by its ref, or has an empty ref for a
+    /// single task.
     case retryWithPayloads([NewPayload])
 }
 
-/// What came of a wish.
+/// The result of a `TaskChange`.
 public enum TaskChangeDecision: UInt8, Hashable, Sendable, CaseIterable {
     case done = 1
     case unknown
-    /// An executor has it.
+    /// The task is leased to an executor.
     case running
-    /// It has ended: nothing is left to be changed.
+    /// The task has finished and can no longer be changed.
     case ended
-    /// It has not ended: there is nothing to be run again, and no dead letter.
+    /// The task has not finished, so it can be neither retried nor purged.
     case notEnded
-    /// It has completed: a client that wants it again submits it again.
+    /// The task has completed. To run it again, the client must submit it again.
     case completed
-    /// It ended otherwise than by failing: it is no dead letter.
+    /// The task finished without failing, so it is not a dead letter.
     case notDeadLetter
-    /// It would expire before it may start.
+    /// The task would expire before its new start time.
     case wouldExpire
-    /// There is no room for another open task.
+    /// The node has no capacity for another unfinished task.
     case full
-    /// Its end is not committed yet, or its former executor may still begin it: a moment later it can be told.
+    /// The task's outcome is not committed yet, or its former executor may still start it. The request can be retried
+    /// shortly.
     case unsettled
-    /// It is a workflow, or belongs to one that is not over.
+    /// The task is a workflow, or belongs to an unfinished workflow.
     case inWorkflow
-    /// A handler completes it, and no client.
+    /// The task is completed by a handler, not by a client.
     case notExternallyCompletable
-    /// The tasks that it depends on have not ended.
+    /// The task's dependencies have not finished.
     case dependenciesPending
-    /// Not all steps of the workflow are kept any more, or it was mended as often as may be.
+    /// The workflow cannot be retried, because some of its steps were evicted or it has reached its retry limit.
     case notRetryable
-    /// A payload is for a step that the workflow does not have, or that has not failed.
+    /// A new payload names a step that does not exist or has not failed.
     case noSuchFailedStep
-    /// Its workflow may have run compensations, and cannot be retried through this step.
+    /// The step's workflow may have run compensations, and cannot be retried through this step.
     case compensated
-    /// A newer task has taken its place: a later `replace` submission, signal or run of its workflow.
+    /// A newer task has replaced this task: a later `replace` submission, signal or run of its workflow.
     case superseded
     /// The capacity for signals and files is used up.
     case storageFull
 }
 
-/// Carrying out what clients want of tasks that do not run.
+/// Applies clients' changes to tasks that are not running.
 ///
-/// | | waits | has a lease | completed | failed | cancelled, expired |
+/// | Change | Waiting | Leased | Completed | Failed | Cancelled or expired |
 /// | --- | --- | --- | --- | --- | --- |
-/// | change | `changed` | running | ended | ended | ended |
-/// | retry | notEnded | notEnded | completed | `retried` | `retried` |
-/// | purge | notEnded | notEnded | noLetter | `forgotten` | noLetter |
+/// | change | entry `changed` | running | ended | ended | ended |
+/// | retry | notEnded | notEnded | completed | entry `retried` | entry `retried` |
+/// | purge | notEnded | notEnded | notDeadLetter | entry `evicted` | notDeadLetter |
 ///
-/// `Retrying` has the further rules for a retry.
+/// `TaskOwner+ManualRetry.swift` has the further rules for a retry.
 extension TaskOwner {
-    /// - Parameter request: `accepted(request)` follows once the decision is committed, if it is `done`.
+    /// Applies a client's change to a task, or returns why the change was rejected.
+    ///
+    /// - Parameter request: If the result is `done`, the effect `accepted(request)` follows once the change is
+    ///   committed.
     public mutating func applyChange(
         _ requestedChange: TaskChange, for id: TaskID, request: UInt64, at now: Instant, timestamp: Timestamp
     ) -> TaskChangeDecision {

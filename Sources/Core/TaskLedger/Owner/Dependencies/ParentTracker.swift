@@ -1,13 +1,14 @@
 import ApusPrimitives
 
-/// The tasks that blocked ones wait for, and when each is asked for next. See `Releasing`.
+/// Tracks the parent tasks that this node's blocked tasks wait for, and when to poll each parent. See
+/// `TaskOwner+Dependencies.swift`.
 struct ParentTracker: Sendable {
-    /// A task of somebody that tasks of this node wait for.
+    /// A parent task, on any node, that tasks of this node wait for.
     private struct AwaitedParent: Sendable {
-        var children: Set<TaskID> = []  // Bound: open tasks.
-        /// When it is asked for again. A question for another time has lapsed.
+        var children: Set<TaskID> = []  // Bound: one entry per unfinished task.
+        /// When the parent is polled next. A `Poll` with a different time is stale.
         var pollAt: Instant
-        /// How often in a row nobody has known it.
+        /// The number of consecutive lookups in which no node knew the parent.
         var notFoundCount = 0
     }
 
@@ -19,22 +20,23 @@ struct ParentTracker: Sendable {
         static func < (a: Poll, b: Poll) -> Bool { (a.at, a.parent) < (b.at, b.parent) }
     }
 
-    /// Going through the questions that there were at a view: others may have the parents now, so none of them waits for its time.
+    /// A pass that makes all scheduled polls due immediately after a view change, because the parents may have new
+    /// owners.
     private struct Rescan: Sendable {
-        /// Those that are asked since then are for later times.
+        /// The latest poll time to include. Polls scheduled after the rescan started have later times.
         let end: Instant
         var last: Poll?
     }
 
-    private var awaited: [TaskID: AwaitedParent] = [:]  // Bound: what open tasks wait for.
-    private var polls = SortedChunks<Poll>()  // Bound: `awaited`.
+    private var awaited: [TaskID: AwaitedParent] = [:]  // Bound: one entry per parent of an unfinished task.
+    private var polls = SortedChunks<Poll>()  // Bound: the size of `awaited`.
     private var rescan: Rescan?
 
     var isRescanning: Bool { rescan != nil }
 
     func isAwaited(_ parent: TaskID) -> Bool { awaited[parent] != nil }
 
-    /// A parent that nobody has waited for yet is asked for at once.
+    /// Registers children that wait for a parent. A parent that is new to the tracker is polled immediately.
     mutating func add(_ children: some Sequence<TaskID>, of parent: TaskID) {
         if awaited[parent] == nil {
             awaited[parent] = AwaitedParent(pollAt: .zero)
@@ -48,13 +50,13 @@ struct ParentTracker: Sendable {
         if let task = record.spec.startingTask, !record.awaitsSteps { add(CollectionOfOne(record.id), of: task) }
     }
 
-    /// - Returns: the children that waited for it.
+    /// Stops tracking a parent, and returns the children that waited for it.
     @discardableResult
     mutating func remove(_ parent: TaskID) -> Set<TaskID> { awaited.removeValue(forKey: parent)?.children ?? [] }
 
     func hasDuePolls(at now: Instant) -> Bool { isRescanning || polls.first.map { $0.at <= now } ?? false }
 
-    /// The next parent whose time has come. The caller removes it, or has it asked for later.
+    /// Returns the next parent whose poll is due. The caller must remove the parent or schedule its next poll.
     mutating func takeDue(at now: Instant) -> (parent: TaskID, children: Set<TaskID>)? {
         while let poll = polls.first, poll.at <= now {
             _ = polls.popFirst()
@@ -65,11 +67,11 @@ struct ParentTracker: Sendable {
     }
 
     mutating func scheduleNextPoll(_ parent: TaskID, at now: Instant) {
-        // Later than what was asked right before a view that comes at this moment.
+        // Add a nanosecond during a rescan, so that the new poll falls after the rescan's end.
         schedulePoll(parent, at: now + Limits.parentPollInterval + .nanoseconds(isRescanning ? 1 : 0))
     }
 
-    /// Asks for everything again. There may be a million parents: each turn goes on with it.
+    /// Starts a rescan that polls every parent again. There may be a million parents, so each turn handles a part.
     mutating func startRescan(at now: Instant) {
         if !awaited.isEmpty { rescan = Rescan(end: now + Limits.parentPollInterval) }
     }
@@ -84,7 +86,7 @@ struct ParentTracker: Sendable {
             }
             let poll = polls[position]
             rescan?.last = poll
-            // One that nobody has known is asked for soon, and not sooner: it may be on its way from one owner to another.
+            // Do not hurry the poll of a parent that was not found, because it may be moving between owners.
             guard poll.at > now, let waiting = awaited[poll.parent], waiting.pollAt == poll.at,
                 waiting.notFoundCount == 0
             else { continue }
@@ -98,12 +100,13 @@ struct ParentTracker: Sendable {
         polls.insert(Poll(at: at, parent: parent))
     }
 
-    /// A task has ended here, committed: its children are told in the next turn.
+    /// Makes a parent's poll due after its outcome was committed on this node, so that the next turn updates its
+    /// children.
     mutating func handleLocalOutcome(_ id: TaskID) { if awaited[id] != nil { schedulePoll(id, at: .zero) } }
 
-    /// Nobody knows the parent.
+    /// Records that no node knows the parent, and schedules an early poll unless the limit is reached.
     ///
-    /// - Returns: whether it is lost; else it is asked for again soon.
+    /// - Returns: Whether the parent is now considered lost.
     mutating func recordNotFound(_ parent: TaskID, at now: Instant) -> Bool {
         guard let misses = awaited[parent]?.notFoundCount else { return false }
         if misses + 1 >= Limits.parentNotFoundLimit { return true }

@@ -1,16 +1,16 @@
 public import ApusPrimitives
 
-/// Which tasks a task waits for, and what it does if they do not succeed.
+/// The parent tasks that a task waits for, and its policy for parents that do not complete.
 public struct TaskDependencies: Hashable, Sendable {
     public enum FailurePolicy: UInt8, Sendable, CaseIterable {
-        /// It fails as soon as too many of them have not succeeded: a dead letter.
+        /// The task fails, and becomes a dead letter, as soon as too many parents have finished unsuccessfully.
         case fail = 1
-        /// It runs when all of them have ended, however.
+        /// The task runs when all parents have finished, regardless of their outcomes.
         case run
-        /// It is cancelled as soon as too many of them have not succeeded.
+        /// The task is cancelled as soon as too many parents have finished unsuccessfully.
         case cancel
 
-        /// The names that clients see.
+        /// The policy's name in the API.
         public var name: String {
             switch self {
             case .fail: "fail"
@@ -20,10 +20,10 @@ public struct TaskDependencies: Hashable, Sendable {
         }
     }
 
-    /// No two are alike; at most `Limits.dependencies`.
+    /// The parent tasks: at most `Limits.dependencies`, without duplicates.
     public var parents: [TaskID]
     public var onFailure: FailurePolicy
-    /// It runs when so many of them have completed; nil: all.
+    /// The number of parents that must complete before the task runs. Nil means all.
     public var needed: UInt16?
 
     public init(parents: [TaskID] = [], onFailure: FailurePolicy = .fail, needed: UInt16? = nil) {
@@ -35,9 +35,9 @@ public struct TaskDependencies: Hashable, Sendable {
     public static let none = TaskDependencies()
     public var isEmpty: Bool { parents.isEmpty }
 
-    /// Leaves out parents that were named before, and their ends.
+    /// Removes repeated parents and their outcomes, keeping the first occurrence.
     ///
-    /// - Parameter outcomes: in the order of the parents, if they are known.
+    /// - Parameter outcomes: The parents' outcomes in the same order. Left unchanged if the counts differ.
     public mutating func removeDuplicateParents(_ outcomes: inout [ParentOutcome?]) {
         guard Set(parents).count < parents.count else { return }
         let areKnown = outcomes.count == parents.count
@@ -49,17 +49,17 @@ public struct TaskDependencies: Hashable, Sendable {
     }
 }
 
-/// How a task ended that another one waited for, as the waiting one knows it.
+/// The outcome of a parent task, as stored in the task that waited for it.
 public struct ParentOutcome: Hashable, Sendable {
     public enum End: UInt8, Sendable, CaseIterable {
         case completed = 1
         case failed
         case cancelled
         case expired
-        /// Nobody knows any more: its result's time was up before the waiting task's owner heard of it.
+        /// The outcome is unknown, because its `result_ttl` expired before the waiting task's owner received it.
         case lost
 
-        /// The names that clients see.
+        /// The outcome's name in the API.
         public var name: String {
             switch self {
             case .completed: "completed"
@@ -72,9 +72,9 @@ public struct ParentOutcome: Hashable, Sendable {
     }
 
     public var end: End
-    /// JSON; nil as well if it is too large to be handed on: then it has to be asked for.
+    /// The result as JSON. Nil if there is none, or if it is too large to pass on and must be fetched.
     public var result: [UInt8]?
-    /// Of the result, here or not; 0: there is none.
+    /// The size of the result in bytes, even if `result` omits it. Zero if there is no result.
     public var resultBytes: UInt32
     public var failure: TaskFailure?
 
@@ -85,7 +85,7 @@ public struct ParentOutcome: Hashable, Sendable {
         self.failure = failure
     }
 
-    /// Nil: the task has not ended.
+    /// Creates the outcome of a finished task. Returns nil if `status` is not final.
     public init?(_ status: TaskStatus, result: TaskResult?, failure: TaskFailure?) {
         switch status {
         case .completed: end = .completed
@@ -99,21 +99,22 @@ public struct ParentOutcome: Hashable, Sendable {
         self.failure = end == .failed ? failure?.truncated : nil
     }
 
-    /// Without its result.
+    /// A copy without the result bytes.
     var withoutResult: ParentOutcome { ParentOutcome(end: end, resultBytes: resultBytes, failure: failure) }
 
     public var cost: Int { 64 + (result?.count ?? 0) + (failure?.message.utf8.count ?? 0) }
 }
 
 extension TaskRecord {
-    /// What the ends of its parents, as far as they are known, say about a task.
+    /// Whether the known outcomes of a task's parents satisfy its dependencies.
     enum DependencyState: Hashable {
         case waiting
         case satisfied
         case unsatisfiable(TaskStatus, TaskFailure?)
     }
 
-    /// Parents whose end is not known yet, in the order in which they were named; none if it does not wait.
+    /// The parents or awaited tasks whose outcome is not known yet, in their declared order. Empty unless the task is
+    /// blocked.
     public var pendingParents: [TaskID] {
         guard status == .blocked else { return [] }
         guard !isSuspended else { return awaited.filter(\.isOpen).map(\.id) }
@@ -145,7 +146,7 @@ extension TaskRecord {
         return dependencies.onFailure == .fail ? .unsatisfiable(.failed, failure) : .unsatisfiable(.cancelled, failure)
     }
 
-    /// Another task has ended that this one waits for.
+    /// Records the outcome of a parent, and unblocks or finishes this task if its dependencies are now decided.
     mutating func applyParentOutcome(_ outcome: ParentOutcome, of parent: TaskID, at: Timestamp) {
         guard !isSuspended else { return applyAwaitedOutcome(outcome, of: parent, at: at) }
         guard status == .blocked, let index = spec.dependencies.parents.firstIndex(of: parent), parents[index] == nil
@@ -166,7 +167,7 @@ extension TaskRecord {
         }
     }
 
-    /// A new run asks again after those that did not succeed: they may have been run again too.
+    /// Clears the unsuccessful parent outcomes for a new run, because those parents may have been retried too.
     mutating func resetUnsuccessfulParents() {
         guard !parents.isEmpty else { return }
         parents = parents.map { $0?.end == .completed ? $0 : nil }
@@ -175,8 +176,8 @@ extension TaskRecord {
 }
 
 extension Limits {
-    /// A parent's result that is handed to its children; a larger one they ask for.
+    /// The largest parent result that is passed to its children, in bytes. Children must fetch a larger result.
     public static let parentResultBytes = 64 << 10
-    /// All results of its parents that a task is handed.
+    /// The maximum total size of the parent results that are passed to one task, in bytes.
     public static let parentResultsBytes = 256 << 10
 }

@@ -1,39 +1,41 @@
 public import ApusPrimitives
 
-/// Waiting for other tasks, at any node.
+/// Resolves dependencies on parent tasks, which may be owned by any node.
 ///
-/// A task that depends on others is accepted as `blocked`, in the ledger that would have it anyway. Its owner finds out
-/// about its parents; what it has found out is an entry of the child's ledger (`dependencyEnded`), and the last of them
-/// releases the child, or ends it, as its policy says. A start of such a task waits for the commit of its lease, and
-/// so for all of these entries.
+/// A task with dependencies is accepted as `blocked`, into the same ledger as any other task. Its owner finds out the
+/// parents' outcomes, and records each as a `dependencyEnded` entry in the child's ledger. The deciding entry unblocks
+/// or finishes the child, according to its policy. The child starts only when its lease is committed, and therefore
+/// after all of these entries.
 ///
-/// 1. A parent that this node owns is looked at here: when the child is accepted, and when the parent's end is committed.
-/// 2. Any other is asked after (`parentsToAsk`): the owner of the ledger that the id hints at. It answers with the end, if
-///    that is committed; or notes who has asked, and tells when it comes. What it has noted is in no ledger: it is lost
-///    with the owner, or with a message. So the child's owner asks again, every `Limits.parentInterval`, and at every
-///    view. A lost message delays a child, and blocks none.
-/// 3. A node that is not the owner (any more), or has forgotten the parent, says so. Then everybody is asked, and the registry:
-///    the outcome may be there only. If nobody knows it, `Limits.unknownAnswers` times in a row, its time is up: the parent
-///    is `lost`, which is no success. When somebody who may know is away nothing is decided.
-/// 4. A takeover knows the blocked tasks from the ledger, and asks anew. What one primary has recorded of a parent, and
-///    could not commit, is asked for again: it is never adopted from a tail.
+/// 1. A parent that this node owns is checked locally: when the child is accepted, and when the parent's outcome is
+///    committed.
+/// 2. Any other parent is polled (`takeParentsToPoll`) at the owner of the ledger that its ID hints at. That owner
+///    responds with the committed outcome, or registers the caller and notifies it later. The registration is only in
+///    memory and can be lost, so the child's owner polls again every `Limits.parentPollInterval` and after every view
+///    change. A lost message therefore delays a child, but never blocks it.
+/// 3. If the polled node does not own the parent or has evicted it, the child's owner queries all nodes and the
+///    registry. After `Limits.parentNotFoundLimit` consecutive misses, the parent is `lost`, which counts as
+///    unsuccessful. No decision is made while a node that may know the parent is unreachable.
+/// 4. After a failover, the new owner finds the blocked tasks in the ledger and polls again. An uncommitted
+///    `dependencyEnded` entry is never adopted from a tail.
 ///
-/// The parent's ledger holds nothing of its children, and does not wait for them. So a parent whose `result_ttl` ends
-/// while its child's owner is cut off is lost to the child, which says so.
+/// The parent's ledger stores nothing about the children, and does not wait for them. If a parent's `result_ttl`
+/// expires while the child's owner is partitioned, the child reports the parent as lost.
 ///
-/// A parent that failed and is run again, after its child was told, does not change what the child knows. A new run of the
-/// child asks again after every parent that had not completed. A cycle cannot be: a task names only tasks that were accepted
+/// Retrying a failed parent does not change the outcome that its child has recorded. A new run of the child polls every
+/// parent that had not completed. Cycles are impossible, because a task can depend only on tasks that were accepted
 /// before it.
 ///
 /// A nested workflow watches the task that started it in the same way, and is cancelled if that task ends first.
 extension TaskOwner {
-    /// Whether `parentsToAsk` has something to do. While too much waits for the disk or the backups it has not: each commit causes a turn.
+    /// Returns whether `takeParentsToPoll` has work to do. Returns false while a ledger is congested; each commit
+    /// triggers another turn.
     public func hasDueParentPolls(at now: Instant) -> Bool { !isCongested && parents.hasDuePolls(at: now) }
 
     private var isCongested: Bool { ledgers.contains(where: \.primary.isCongested) }
 
-    /// Tells children of parents that have ended here. Returns the parents to ask others for, each of which will be due again
-    /// later.
+    /// Updates the children of parents that have finished on this node, and returns the due parents that must be polled
+    /// on other nodes. Schedules the next poll of each returned parent.
     public mutating func takeParentsToPoll(at now: Instant, timestamp: Timestamp) -> [TaskID] {
         guard hasDueParentPolls(at: now) else { return [] }
         parents.continueRescan(at: now, upTo: settings.tasksPerStep)
@@ -64,16 +66,18 @@ extension TaskOwner {
         return child.pendingParents.contains(parent) || !child.status.isFinal && child.spec.startingTask == parent
     }
 
-    /// A parent has ended: those that wait for it here are told.
+    /// Records a parent's outcome in the tasks of this node that wait for it.
     public mutating func handleParentOutcome(_ parent: TaskID, _ outcome: ParentOutcome, timestamp: Timestamp) {
         var budget = parentOutcomeBudget
         _ = handleParentOutcome(parent, outcome, timestamp: timestamp, budget: &budget)
     }
 
-    /// Each child's entry has the parent's result, and there may be thousands of children: so they are told in steps. Where there is no
-    /// more room the parent is asked for again, and the others are told then.
+    /// Records a parent's outcome in as many children as the budget allows.
     ///
-    /// - Returns: whether all are told.
+    /// Each child's entry contains the parent's result, and there may be thousands of children. The remaining children
+    /// are updated after the parent is polled again.
+    ///
+    /// - Returns: Whether all children were updated.
     private mutating func handleParentOutcome(
         _ parent: TaskID, _ outcome: ParentOutcome, timestamp: Timestamp, budget: inout Bound.Budget
     ) -> Bool {
@@ -107,30 +111,31 @@ extension TaskOwner {
         Bound(count: settings.tasksPerStep, bytes: Limits.parentOutcomeBytesPerStep).budget
     }
 
-    /// Nobody knows the parent, and everybody who might was asked.
+    /// Handles a lookup in which every node that might know the parent responded that it does not.
     public mutating func handleParentNotFound(_ parent: TaskID, at now: Instant, timestamp: Timestamp) {
         guard !awaitsRestoredParents(at: now) else { return }
         guard task(parent) == nil, parents.recordNotFound(parent, at: now) else { return }
         handleParentOutcome(parent, ParentOutcome(end: .lost), timestamp: timestamp)
     }
 
-    /// Somebody has it, or may have it.
+    /// Resets the parent's count of misses, because some node has the parent or may have it.
     public mutating func handleParentFound(_ parent: TaskID) { parents.recordFound(parent) }
 }
 
 extension TaskRecord {
-    /// As those that wait for it are told; nil: it has not ended.
+    /// The outcome that dependent tasks receive, or nil if the task has not finished.
     public var outcome: ParentOutcome? { ParentOutcome(status, result: result, failure: failure) }
 }
 
 extension Limits {
-    /// How often the owner of a task that others wait for is asked: what it has noted may be lost.
+    /// How often a parent's owner is polled, because its registration of the waiting node may be lost.
     public static let parentPollInterval = Duration.seconds(5)
-    /// Tasks that are asked for in one message.
+    /// The maximum number of parents in one poll request.
     public static let parentsPerPoll = 1000
-    /// Results of parents that one step writes down with their children.
+    /// The maximum bytes of parent outcomes that one step writes to children.
     static let parentOutcomeBytesPerStep = 4 << 20
-    /// So often nobody has to know a task before it is given up: it may be on its way from one owner to another.
+    /// The number of consecutive misses after which a parent is lost. One miss is not enough, because the parent may be
+    /// moving between owners.
     public static let parentNotFoundLimit = 3
     public static let parentNotFoundRetryInterval = Duration.seconds(1)
 }

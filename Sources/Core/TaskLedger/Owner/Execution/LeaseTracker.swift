@@ -1,26 +1,28 @@
 import ApusPrimitives
 
-/// What an owner knows of leases beyond what its ledgers say. A successor has to find it out anew.
+/// An owner's in-memory lease state that is not in the ledger. A new owner has to rebuild this state.
 struct LeaseTracker: Sendable {
-    /// Tasks whose lease was revoked, and until when the one that held it may still begin them.
-    var revoked: [TaskID: Instant] = [:]  // Bound: open tasks.
-    /// Of workers, which are no nodes. See `Workers`.
+    /// Tasks whose lease was revoked, with the time until which the former holder may still start them.
+    var revoked: [TaskID: Instant] = [:]  // Bound: one entry per unfinished task.
+    /// The deadlines of leases held by workers. See `TaskOwner+WorkerLeases.swift`.
     var workers = WorkerLeaseTracker()
-    /// Of attempts that run. See `Progress`.
-    var progress: [TaskID: (attempt: AttemptID, progress: TaskProgress)] = [:]  // Bound: open tasks.
-    /// Leases that were inherited, or whose grant may not have arrived: their holders are asked.
-    var unverified: [TaskID: AttemptID] = [:]  // Bound: open tasks.
+    /// The latest progress of running attempts. See `TaskOwner+Progress.swift`.
+    var progress: [TaskID: (attempt: AttemptID, progress: TaskProgress)] = [:]  // Bound: one entry per unfinished task.
+    /// Leases that must be verified with their holders, because they were inherited or their grant may not have
+    /// arrived.
+    var unverified: [TaskID: AttemptID] = [:]  // Bound: one entry per unfinished task.
 
     func needsTimer(at time: Instant, for id: TaskID) -> Bool { revoked[id] == time || workers[id]?.timer == time }
 
-    /// The holder has answered. A doubt about another attempt of the task stays.
+    /// Records that the holder has responded about an attempt. Another attempt of the task stays unverified.
     mutating func markVerified(_ attempt: AttemptID) {
         if unverified[attempt.id] == attempt { unverified[attempt.id] = nil }
     }
 
-    /// The task has no lease any more. Its rest goes on: the former holder may still begin it.
+    /// Removes the state of a task's lease. The entry in `revoked` stays, because the former holder may still start the
+    /// task.
     ///
-    /// - Returns: the alarm that was set for its worker.
+    /// - Returns: The time of the worker lease's timer, if one was set.
     mutating func removeLease(_ id: TaskID) -> Instant? {
         unverified[id] = nil
         progress[id] = nil

@@ -1,13 +1,13 @@
 import ApusPrimitives
 
-/// The slots of this node, as its owner counts them. See `Starting`.
+/// The owner's count of this node's execution slots. See `TaskOwner+LocalStart.swift`.
 struct SlotCounter: Sendable {
     private let count: Int
-    /// Slots that nothing runs in or waits for.
+    /// The number of slots that are neither running a task nor reserved.
     private(set) var free: Int
-    /// Slots that wait for the commit of a lease.
+    /// The number of slots that are reserved for a task whose lease is not committed yet.
     private(set) var reserved = 0
-    /// A task that has to be alone holds all slots until it ends.
+    /// The task that runs in isolation, and blocks all slots until its attempt ends.
     var isolatedTask: TaskID?
 
     init(count: Int) {
@@ -17,7 +17,7 @@ struct SlotCounter: Sendable {
 
     var areAllFree: Bool { free >= count }
 
-    /// The pool knows nothing of reserved slots: it counts them as idle.
+    /// Updates the free count from the pool's number of idle slots. The pool counts reserved slots as idle.
     mutating func setIdleCount(_ idle: Int) { free = max(0, idle - reserved) }
 
     mutating func occupy(isReserved: Bool) {
@@ -25,7 +25,7 @@ struct SlotCounter: Sendable {
         if isReserved { reserved += 1 }
     }
 
-    /// The lease is committed, or never will be.
+    /// Ends a reservation, because the lease was committed or never will be.
     mutating func endReservation() { reserved -= 1 }
 
     mutating func endIsolation(of id: TaskID) { if isolatedTask == id { isolatedTask = nil } }

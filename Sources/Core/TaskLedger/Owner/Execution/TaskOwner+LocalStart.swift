@@ -1,18 +1,18 @@
 public import ApusPrimitives
 
-/// Starting tasks in this node's own slots.
+/// Starts tasks in this node's own slots.
 extension TaskOwner {
-    /// Slots of this node that nothing runs in or waits for.
+    /// The number of this node's slots that are neither running a task nor reserved.
     public var freeSlots: Int { slots.free }
 
-    /// Slots became free, or are taken by tasks of other owners: the pool says how many are free now.
+    /// Updates the number of idle slots as reported by the pool, which also runs tasks of other owners.
     public mutating func setFreeSlots(_ count: Int) { slots.setIdleCount(count) }
 
-    /// Starts the best ready tasks as long as slots are free.
+    /// Starts the highest-ranked ready tasks while slots are free.
     ///
-    /// A lease to an own slot takes effect at once, except that of a task which must not start twice, which was released
-    /// by others, which was interrupted before, or which was inherited: its start waits for the commit. A task that was
-    /// interrupted twice starts only when nothing else runs here, and nothing else starts beside it.
+    /// A local lease normally takes effect immediately. The start waits for the lease's commit if, for example, the
+    /// task is at-most-once, has a key or dependencies, was interrupted before, or was inherited. A task that was
+    /// interrupted twice starts only when nothing else runs on this node, and blocks other starts while it runs.
     public mutating func startReadyTasks(at now: Instant, timestamp: Timestamp, into effects: inout [OwnerEffect]) {
         guard !isPaused, slots.isolatedTask == nil else { return }
         expireCredits(at: now)
@@ -20,7 +20,8 @@ extension TaskOwner {
         while slots.free > 0, let taken = ready.popHead() {
             guard let (index, record) = readyTask(for: taken) else { continue }
             if let expires = record.expires, expires <= now {
-                // It was nobody's turn.
+                // Put the item back first, so that an expired task does not use up the turn of its queue and fairness
+                // key.
                 ready.putBack(CollectionOfOne(taken))
                 terminate(record, as: .expired, in: index, timestamp)
                 continue
@@ -32,7 +33,8 @@ extension TaskOwner {
             }
             let assignment = makeAssignment(record, in: index)
             let lease = Lease(token: assignment.token, holder: me, at: timestamp, isStarted: true)
-            // With it everything before it is committed: what its key stands for, the end of the one before it in its order.
+            // Waiting for the lease also commits all earlier entries, such as the key's binding and the outcome of the
+            // previous task in the lane.
             let waitsForCommit =
                 record.spec.delivery == .atMostOnce || record.interruptions > 0 || record.spec.homeShard != nil
                 || !record.spec.dependencies.isEmpty || record.spec.isDelivery || isInherited(record, in: index)
@@ -51,8 +53,10 @@ extension TaskOwner {
         ready.putBack(kept)
     }
 
-    /// A start that takes the process down at once may leave no trace, here or anywhere. A node that inherits the task cannot
-    /// know; if its start left none either, the task would take one node after the other down, and never be blamed.
+    /// Returns whether the task was inherited in a failover, in which case its start must wait for the commit.
+    ///
+    /// A start that crashes the process immediately may leave no record. If the new owner's start left none either, the
+    /// task could crash one node after another without ever being blamed.
     private func isInherited(_ record: TaskRecord, in index: Int) -> Bool {
         return ledgers[index].inheritedUpTo.map { record.id <= $0 } ?? false
     }
@@ -69,15 +73,15 @@ extension TaskOwner {
         return assignment
     }
 
-    /// Priority of what would start next here; nil if nothing is ready.
+    /// The priority of the task that would start next on this node, or nil if none is ready.
     public var headPriority: Priority? { ready.head?.priority }
 
-    /// Of the best that is ready, no matter which node can run it.
+    /// The highest priority among the next ready tasks of all types, including types that only other nodes can run.
     public var bestPriority: Priority? { ready.bestPriority }
 
-    /// Queues in which tasks of these types are ready.
+    /// Returns the queues that have ready tasks of these types.
     public func queuesWithReadyTasks(of types: Set<String>) -> Set<String> { Set(types.flatMap(ready.queues(of:))) }
 
-    /// How long the task that would start next has been waiting.
+    /// Returns how long the task that would start next has been waiting.
     public func headAge(at now: Instant) -> Duration { ready.head.map { now - $0.enqueuedAt } ?? .zero }
 }

@@ -4,15 +4,15 @@ public import ApusPrimitives
 public enum AttemptOutcome: Hashable, Sendable {
     case completed(TaskResult)
     case failed(TaskFailure)
-    /// It was stopped since its owner asked for that.
+    /// The attempt was stopped at the owner's request.
     case stopped
-    /// It was never begun, and will not be: the executor drains, or was fenced.
+    /// The attempt never started and never will, because the executor is draining or fenced.
     case released
-    /// Another one is to go on later. See `Suspending`.
+    /// The attempt suspended the task, and a later attempt continues it. See `TaskOwner+Suspension.swift`.
     indirect case suspended(Suspension)
 }
 
-/// What an executor tells the owner: again and again, until it is settled.
+/// The outcome of an attempt, which the executor sends to the owner repeatedly until the owner settles it.
 public struct AttemptReport: Hashable, Sendable {
     public var attempt: AttemptID
     public var outcome: AttemptOutcome
@@ -22,7 +22,7 @@ public struct AttemptReport: Hashable, Sendable {
         self.outcome = outcome
     }
 
-    /// About how many bytes it takes.
+    /// The approximate size in bytes.
     public var cost: Int {
         switch outcome {
         case .completed(let result): 128 + result.cost
@@ -33,19 +33,20 @@ public struct AttemptReport: Hashable, Sendable {
     }
 }
 
-/// Taking outcomes (rule R6), and what follows from them.
+/// Handles the outcomes that executors report (rule R6).
 ///
-/// | outcome | counts if | then |
+/// | Outcome | Counts if | Result |
 /// | --- | --- | --- |
-/// | completed | the task is open, whatever attempt it is of this run | `completed`; another executor is stopped |
-/// | failed | it is the current attempt | `rescheduled`, or `failed` when retries cannot help or are used up |
-/// | stopped | it is the current attempt | `cancelled` if that was wanted, else ready again, or `failed` if `at_most_once` |
-/// | released | it is the current attempt | `cancelled` if that was wanted, else ready again; nobody blamed |
-/// | waits | it is the current attempt | `cancelled` if that was wanted, else `suspended` |
+/// | completed | the task is unfinished, for any attempt of this run | `completed`; any other executor is stopped |
+/// | failed | it is the current attempt | `rescheduled`, or `failed` if the error is not retryable or no retries remain |
+/// | stopped | it is the current attempt | `cancelled` if requested; otherwise ready again, or `failed` if `at_most_once` |
+/// | released | it is the current attempt | `cancelled` if requested; otherwise ready again, without blame |
+/// | suspended | it is the current attempt | `cancelled` if requested; otherwise `suspended` |
 ///
-/// The executor may forget an outcome when the entry that it led to is committed, or when it does not count and never
-/// will: the task has its outcome (a second one is counted), or a later attempt is known. A task that this owner does not
-/// know is not settled: another owner's tail may still bring it.
+/// A report is *settled*, so that the executor may drop it, when the resulting entry is committed. A report is also
+/// settled if it can never count: the task already has an outcome (the duplicate is counted), or a later attempt
+/// exists. A report for an unknown task is not settled, because the task may still be adopted from another replica's
+/// tail.
 extension TaskOwner {
     public mutating func receive(
         _ report: AttemptReport, from executor: NodeID, at now: Instant, timestamp: Timestamp,
@@ -59,7 +60,8 @@ extension TaskOwner {
             discardReportForEvictedTask(report, from: executor, in: index)
             return
         }
-        // It comes again: the end of a workflow's task is later than all before it, and those are not all known.
+        // Wait for the executor to resend: a step's end time must follow all earlier ones, which the recovery scan has
+        // not all found yet.
         if ledgers[index].recoveryScan != nil, record.spec.workflow != nil { return }
         if record.status.isFinal {
             discardLateReport(report, record, from: executor, in: index)
@@ -75,7 +77,7 @@ extension TaskOwner {
         let (queue, type) = (record.spec.queue, record.spec.type)
         let settle = Action.settle(attempt, executor)
         guard attempt.token.run == record.run else {
-            // An earlier run has its outcome, or this one would not have begun.
+            // An earlier run already has its outcome, or the current run would not have started.
             if attempt.token.run < record.run { return discardLateReport(report, record, from: executor, in: index) }
             ledgers[index].primary.whenCommitted(settle)
             return
@@ -86,7 +88,7 @@ extension TaskOwner {
                     .stop(AttemptID(ledger: attempt.ledger, id: attempt.id, token: lease.token), at: lease.holder))
             }
             let end = endTime(of: record, in: index, timestamp)
-            // A copy that outlives the change would make the ledger allocate the record's parts anew.
+            // Release the copy, or the following mutation would trigger copy-on-write of the record's storage.
             _ = consume record
             self.record(
                 .completed(attempt.id, attempt.token, result: result, by: executor.name, at: end), in: index,
@@ -102,11 +104,12 @@ extension TaskOwner {
             }
         }
         guard let lease = record.lease, lease.token == attempt.token else {
-            // Superseded if a later token is known; before that it may yet be adopted as the current one.
+            // The report is superseded if a later token is known. Otherwise its attempt may still be adopted as the
+            // current one.
             let newest =
                 record.lease?.token ?? FencingToken(run: record.run, term: attempt.token.term, attempt: record.attempts)
             if newest > attempt.token || record.lease == nil && record.attempts >= attempt.token.attempt {
-                // The entry that made it obsolete may be the one that this very report led to.
+                // Wait for the commit, because the entry that superseded the attempt may result from this same report.
                 ledgers[index].primary.whenCommitted(settle)
             }
             return
@@ -122,13 +125,13 @@ extension TaskOwner {
         case .released where !record.isCancelRequested:
             self.record(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), in: index)
         case .stopped, .released:
-            // It may have begun: an at_most_once task that was stopped for an owner of the past is not started again.
+            // The attempt may have started, so an at-most-once task that a former owner stopped must not start again.
             interrupt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
         }
         ledgers[index].primary.whenCommitted(settle)
     }
 
-    /// The task has its outcome already.
+    /// Settles a report for a run that already has an outcome, and counts the report if it is a duplicate.
     private mutating func discardLateReport(
         _ report: AttemptReport, _ record: TaskRecord, from executor: NodeID, in index: Int
     ) {
@@ -139,15 +142,17 @@ extension TaskOwner {
         ledgers[index].primary.whenCommitted(.settle(report.attempt, executor))
     }
 
-    /// The task had its outcome, and its record is gone. A task that was never known is not settled.
+    /// Settles a report for a recently evicted task. A report for a task that was never known is not settled.
     private mutating func discardReportForEvictedTask(_ report: AttemptReport, from executor: NodeID, in index: Int) {
         guard let final = ledgers[index].primary.state.recentlyEvicted[report.attempt.id] else { return }
         if isDuplicate(report, of: final, in: index) { meters.counters.duplicatesDiscarded += 1 }
         ledgers[index].primary.whenCommitted(.settle(report.attempt, executor))
     }
 
-    /// Whether this is a second outcome. The same report again, since its answer was lost, is none; nor is an attempt that
-    /// did nothing. A duplicate comes again until it is settled, and counts once.
+    /// Returns whether the report is a second outcome that has not been counted yet.
+    ///
+    /// A resend of the winning report is not a duplicate, nor is an attempt that did not finish the task. A duplicate
+    /// is resent until it is settled, but counts once.
     private mutating func isDuplicate(_ report: AttemptReport, of final: FencingToken?, in index: Int) -> Bool {
         switch report.outcome {
         case .stopped, .released, .suspended: return false
@@ -173,7 +178,8 @@ extension TaskOwner {
         if record.isCancelRequested {
             terminate(record, as: .cancelled, in: index, timestamp)
         } else if failure.isRetryable, record.hasRetriesLeft {
-            // What the handler knows about the other end is better than any policy.
+            // The handler's `retryAfter` overrides the retry policy, because the handler knows more about the service
+            // that failed.
             let backoff =
                 failure.retryAfter.map { .milliseconds(Int64(min($0, Limits.retryAfterMilliseconds))) }
                 ?? record.spec.retry.delay(beforeRetry: record.failures + 1, using: &generator)
@@ -185,10 +191,11 @@ extension TaskOwner {
         }
     }
 
-    /// The lease is void: its holder is gone, or never got it. Costs no retry; keeps the task's place in the queue.
+    /// Revokes a lease whose holder was lost or never received it. The task uses no retry and keeps its position in the
+    /// queue.
     ///
-    /// A task that may start only once, and may have, ends here. So does one that was cut off so often that it must be what
-    /// takes its nodes down.
+    /// An at-most-once task fails instead, because it may have started. A task that was interrupted too often fails as
+    /// poison, because it probably crashes its executors.
     mutating func interrupt(_ record: TaskRecord, _ lease: Lease, isBlamed: Bool, in index: Int, timestamp: Timestamp) {
         leases.unverified[record.id] = nil
         slots.endIsolation(of: record.id)
@@ -216,7 +223,7 @@ extension TaskOwner {
         }
     }
 
-    /// An executor of another node began these attempts.
+    /// Records that a remote executor has started these attempts.
     public mutating func handleAttemptsStarted(_ attempts: [AttemptID], at now: Instant, timestamp: Timestamp) {
         for attempt in attempts where lease(of: attempt)?.isStarted == false {
             if let index = index(of: attempt.ledger) {

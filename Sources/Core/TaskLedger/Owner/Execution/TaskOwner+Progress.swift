@@ -1,15 +1,16 @@
 public import ApusPrimitives
 
-/// What executors tell of attempts that run: how far they are, and from where the next one can go on.
+/// Handles the progress updates and checkpoints of running attempts.
 ///
-/// | what | is kept | costs |
+/// | Update | Stored | Cost |
 /// | --- | --- | --- |
-/// | progress | in the owner's memory, until the attempt ends or the task has another owner | nothing |
-/// | a checkpoint | in the ledger, until the task completes | as much as a small task that is submitted |
+/// | progress | in the owner's memory, until the attempt ends or the owner changes | no ledger entry |
+/// | checkpoint | in the ledger, until the task completes | the same as submitting a small task |
 extension TaskOwner {
-    /// A checkpoint counts once it is committed: see `whenCommitted`.
+    /// Records an attempt's progress and checkpoint. The checkpoint is durable only once committed (see
+    /// `whenCommitted`).
     ///
-    /// - Returns: nil: this node cannot decide about the task.
+    /// - Returns: Nil if this node is paused or is not the ledger's primary.
     public mutating func handleAttemptUpdate(
         _ update: AttemptUpdate, from holder: NodeID, at now: Instant, timestamp: Timestamp
     ) -> AttemptUpdate.Response? {
@@ -31,7 +32,7 @@ extension TaskOwner {
         return .recorded
     }
 
-    /// With how far its attempt is, if anybody has said that.
+    /// Returns the record with the latest reported progress of its current attempt, if any.
     public func withProgress(_ record: TaskRecord) -> TaskRecord {
         guard let recorded = leases.progress[record.id], recorded.attempt.token == record.lease?.token else {
             return record
@@ -42,17 +43,17 @@ extension TaskOwner {
     }
 }
 
-/// An executor's words about an attempt that runs.
+/// An executor's progress update or checkpoint for a running attempt.
 public struct AttemptUpdate: Hashable, Sendable {
     public enum Response: Hashable, Sendable {
         case recorded
-        /// Nobody needs the attempt any more.
+        /// The executor should stop the attempt.
         case stop(StoppedLease.Reason)
     }
 
     public var attempt: AttemptID
     public var progress: TaskProgress?
-    /// JSON that the next attempt gets; empty: it begins from the start. Nil: as before.
+    /// JSON for the next attempt. Empty clears the checkpoint, and nil leaves it unchanged.
     public var checkpoint: [UInt8]?
 
     public init(attempt: AttemptID, progress: TaskProgress? = nil, checkpoint: [UInt8]? = nil) {
@@ -62,9 +63,9 @@ public struct AttemptUpdate: Hashable, Sendable {
     }
 }
 
-/// How far an attempt is, as its handler sees it.
+/// The progress of an attempt, as its handler reports it.
 public struct TaskProgress: Hashable, Sendable {
-    /// Thousandths of all that is to be done.
+    /// The completed fraction of the work, from 0 to 1,000.
     public var thousandths: UInt16
     public var note: String?
     public var at: Timestamp
@@ -75,7 +76,7 @@ public struct TaskProgress: Hashable, Sendable {
         self.at = at
     }
 
-    /// As a handler says it: whatever that is, it can be shown.
+    /// Creates a value from a handler's unvalidated input: clamps the fraction to 0...1 and truncates the note.
     public init(_ fraction: Double, _ note: String?, at: Timestamp) {
         let part = fraction.isNaN ? 0 : min(max(fraction, 0), 1)
         self.init(
@@ -86,7 +87,7 @@ public struct TaskProgress: Hashable, Sendable {
 }
 
 extension Limits {
-    /// JSON that one attempt leaves for the next.
+    /// The maximum size of a checkpoint in bytes.
     public static let checkpointBytes = 4 << 10
     public static let progressNoteBytes = 200
 }

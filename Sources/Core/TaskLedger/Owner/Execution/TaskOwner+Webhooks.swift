@@ -1,31 +1,33 @@
 public import ApusPrimitives
 
-/// Telling somebody outside that a task has ended: `callback_url`.
+/// Webhooks: notifies a task's `callback_url` when the task has finished.
 ///
-/// The delivery is itself a task, of the reserved type `TaskSpec.deliveryType`, so that retries, dead letters, takeover and
-/// history are those of tasks. It is made by one entry of the ledger of the task that has ended (`calledBack`), which also
-/// notes at that task that this is done:
+/// A delivery is itself a task, of the reserved type `TaskSpec.deliveryType`, so it has the retries, dead letters,
+/// failover and history of any task. One `callbackCreated` entry in the finished task's ledger both creates the
+/// delivery and flags the finished task:
 ///
-/// 1. The end of a task is committed (rule R5). If it has a callback and is not called back, it is `untold`.
-/// 2. In the next turn `calledBack` is recorded. The delivery is pending at once, like a task that was just submitted; like one
-///    that has dependencies it starts when its lease is committed, and so the entry that made it.
+/// 1. A task's outcome is committed (rule R5). If the task has a callback URL and no delivery, it is added to
+///    `pendingCallbacks`.
+/// 2. The next turn records `callbackCreated`, and the delivery is pending immediately. The delivery starts only when
+///    its lease is committed, and with it the entry that created the delivery.
 ///
-/// - Each run of a task is told once: the entry is written by the primary alone, and the note goes with the record. A
-///   primary that dies between the two steps leaves an end without the note, and its successor, which looks at all ends
-///   that it inherits, does the second step. What a deposed primary had recorded, and could not commit, is not adopted.
-/// - A new run takes the note away: its end is told again.
-/// - The delivery's id follows from the task, its run and the time of that end (`TaskID.init(after:run:endedAt:)`), so a node
-///   that has the task's document, also the registry's, knows whom to ask about the delivery. It is the message's id as well.
-/// - What it tells is in its payload: the task may be forgotten before the receiver can be reached. A result of more than
-///   `Limits.toldResultBytes` is not told, but its size.
-/// - A task that has ended, and is not called back, is neither forgotten nor run again: that is a matter of one turn.
-/// - A workflow that has ended is told like a task. Deliveries have no callback.
-/// - Deliveries are of the queue `TaskSpec.deliveryQueue`, which may be paused or limited as any other.
+/// - Each run of a task gets one delivery, because only the primary writes the entry and the flag is part of the
+///   record. If the primary dies between the two steps, its successor finds the outcome without the flag and performs
+///   step 2. An uncommitted entry of a deposed primary is not adopted.
+/// - A new run clears the flag, so its outcome is delivered too.
+/// - The delivery's ID derives from the task's ID, run and finish time (`TaskID.init(after:run:endedAt:)`). Any node
+///   that has the task's document, even from the registry, can therefore locate the delivery. The ID is also the
+///   webhook's message ID.
+/// - The delivery's payload contains the whole message, because the task may be evicted before the receiver is
+///   reachable. For a result larger than `Limits.webhookResultBytes`, the message has only the size.
+/// - A finished task is neither evicted nor retried until its delivery exists, which takes one turn.
+/// - A finished workflow is reported like a task. Deliveries have no callback themselves.
+/// - Deliveries use the queue `TaskSpec.deliveryQueue`, which can be paused or limited like any other queue.
 extension TaskOwner {
-    /// Whether `callBack` has something to do.
+    /// Whether `createPendingDeliveries` has work to do.
     public var hasPendingCallbacks: Bool { !pendingCallbacks.isEmpty }
 
-    /// The end of a task is committed.
+    /// Queues a webhook delivery for a task whose outcome was committed, if the task needs one.
     mutating func queueCallback(of record: TaskRecord, in index: Int) {
         if needsDelivery(record, in: index) { pendingCallbacks.insert(record.id) }
     }
@@ -34,7 +36,7 @@ extension TaskOwner {
         return record.hasPendingCallback
     }
 
-    /// Makes the deliveries of tasks that have ended. Once a turn.
+    /// Creates the delivery tasks for all queued callbacks. Call this once per turn.
     public mutating func createPendingDeliveries(at now: Instant) {
         for id in pendingCallbacks.sorted() {
             guard let index = index(of: id), let record = ledgers[index].primary.state[id],
@@ -47,7 +49,7 @@ extension TaskOwner {
         pendingCallbacks.removeAll()
     }
 
-    /// Notes at the task that has ended that its delivery is made.
+    /// Records the entry that creates a delivery and flags the finished task.
     mutating func recordDelivery(_ delivery: Acceptance, of id: TaskID, in index: Int) {
         ensureRecovered(delivery.id, in: index)
         let before = ledgers[index].primary.state.status(of: delivery.id)
@@ -56,37 +58,39 @@ extension TaskOwner {
         updateDerivedState(for: created, previousStatus: before, in: index)
     }
 
-    /// Whether the record of a task that has ended has to stay, since something is still to be done by it.
+    /// Returns whether a finished task's record must not be evicted yet, because its workflow or its webhook still
+    /// needs it.
     func mustRetain(_ record: TaskRecord, in index: Int) -> Bool {
         isRetainedByWorkflow(record, in: index) || record.hasPendingCallback
     }
 }
 
 extension TaskSpec {
-    /// The task type of deliveries, which nobody can submit.
+    /// The task type of webhook deliveries, which clients cannot submit.
     public static let deliveryType = reservedTypePrefix + "callback"
-    /// Types that begin like this are the cluster's own.
+    /// The prefix of task types that are reserved for the cluster.
     public static let reservedTypePrefix = "apus."
-    /// The queue of deliveries.
+    /// The queue of webhook deliveries.
     public static let deliveryQueue = "callbacks"
-    /// The metadata under which a delivery names the task that has ended.
+    /// The metadata key under which a delivery names the finished task.
     public static let deliveryLabel = "callback_of"
 
-    /// It tells of the end of another task.
+    /// Whether the task is a webhook delivery.
     public var isDelivery: Bool { type == Self.deliveryType }
 
-    /// Attempts to deliver, over about 21 hours: after 5 s, 10 s, 20 s ... 2 h, 2 h ... What comes later is for dead letters.
+    /// The retry policy of deliveries: after 5 s, 10 s, 20 s and so on up to 2 h, for about 21 hours. The delivery then
+    /// becomes a dead letter.
     public static let deliveryRetry = RetryPolicy(
         maxRetries: 20, backoff: .exponential, base: 5000, maximum: 7_200_000, jitter: 200)
-    /// Milliseconds that a receiver has to answer.
+    /// Milliseconds that a webhook receiver has to respond.
     public static let deliveryTimeout: UInt32 = 30_000
 }
 
 extension TaskRecord {
-    /// It has ended, and somebody is to be told, and there is no task yet for that.
+    /// Whether the task has finished and has a callback URL, but no delivery task exists yet.
     var hasPendingCallback: Bool { status.isFinal && spec.callbackURL != nil && !hasCallbackDelivery }
 
-    /// The task that tells of its end.
+    /// Returns the task that delivers this task's outcome to its callback URL.
     fileprivate func makeDelivery(at now: Instant) -> Acceptance? {
         guard let url = spec.callbackURL, let id = deliveryID else { return nil }
         var delivery = TaskSpec(
@@ -98,7 +102,7 @@ extension TaskRecord {
         return Acceptance(id: id, spec: delivery, at: now)
     }
 
-    /// Of the task that tells of the end of this run; nil: it has not ended, or nobody is to be told.
+    /// The ID of the delivery for this run's outcome. Nil if the task is unfinished or has no callback URL.
     public var deliveryID: TaskID? {
         guard status.isFinal, spec.callbackURL != nil, let finishedAt else { return nil }
         return TaskID(after: id, run: run, endedAt: finishedAt)
@@ -106,6 +110,7 @@ extension TaskRecord {
 }
 
 extension Limits {
-    /// A result that is told with the end of its task; of a larger one only the size.
+    /// The largest result that a webhook message includes, in bytes. For a larger result, the message has only the
+    /// size.
     public static let webhookResultBytes = 64 << 10
 }

@@ -1,10 +1,10 @@
 public import ApusPrimitives
 
-/// What a thief asked for.
+/// A thief's request for tasks.
 public struct StealRequest: Hashable, Sendable {
-    /// How many tasks it would take now.
+    /// The number of tasks that the thief can accept now.
     public var wanted: Int
-    /// Only tasks of at least this priority.
+    /// The lowest priority that the thief accepts.
     public var minimumPriority: Priority
 
     public init(wanted: Int, minimumPriority: Priority) {
@@ -16,14 +16,14 @@ public struct StealRequest: Hashable, Sendable {
 /// Grants tasks to nodes that steal work. Only owners grant tasks, so a stolen task is never stolen again, and it stays
 /// in its ledger.
 extension TaskOwner {
-    /// Grants up to `limit` tasks, `bytes` of payload and, beyond a task for each of its `slots`, `Limits.batchTime` of work to
-    /// `thief`: every second one of the sorted backlog, so that both
-    /// keep the same mix of priorities, and never the one that this node starts next while there is another. The grant goes
-    /// out when its leases are committed. Returns how many were granted.
+    /// Leases ready tasks to a thief, and returns their number. The grant is sent once its leases are committed.
     ///
-    /// A thief gets only what it `serves` in its `queues` (none: all); of what this node cannot run itself, all that it can carry.
+    /// A grant has at most `limit` tasks and `bytes` bytes. Beyond one task for each of the thief's `slots`, it has at
+    /// most `Limits.batchTime` of estimated work per slot. The thief gets every second task of the sorted backlog, so
+    /// that both nodes keep the same mix of priorities. This node keeps its next task unless that is its only one.
     ///
-    /// Ownership stays here: a steal moves work, not responsibility.
+    /// The thief gets only types that it `serves`, from its `queues` (empty means all). Tasks that this node cannot run
+    /// are all granted, up to the limits. This node remains the owner of the granted tasks.
     public mutating func grantTasks(
         to thief: NodeID, slots: Int, limit: Int, minimumPriority: Priority, bytes: Int, at now: Instant,
         timestamp: Timestamp, queues: [String] = [], serves: (String) -> Bool = { _ in true }
@@ -46,7 +46,7 @@ extension TaskOwner {
             granted.append((index, assignment))
             return Lease(token: assignment.token, holder: thief, at: timestamp, isStarted: false)
         }
-        // With a single ready task there is no other to keep.
+        // Keep the first task, unless it is the only ready task.
         var keepsNextTask = ownReadyCount > 1
         var isFirst = true
         while wantsMore(), let taken = ready.popLocalType(in: queues) {
@@ -54,7 +54,8 @@ extension TaskOwner {
             let runsHere = ready.servesLocally(queue: taken.queue)
             let isSuitable = !(runsHere && record.isSuspectedPoison) && serves(record.spec.type) && isEligible(record)
             var isGrantable = isSuitable
-            // What a thief of some queues is shown may be far from its turn here, so nothing of it is kept.
+            // Keep no tasks from a thief that serves only some queues, because those tasks may be far from the head of
+            // this node's queue.
             if runsHere, queues.isEmpty {
                 isGrantable = isSuitable && !keepsNextTask
                 if isSuitable || isFirst { keepsNextTask.toggle() }
@@ -62,7 +63,8 @@ extension TaskOwner {
             }
             guard isGrantable else {
                 kept.append(taken)
-                // The rest of the queue is worse still; do not walk all of it for a thief that wants what is not there.
+                // The remaining tasks rank even lower, so do not scan the whole queue for a thief that none of them
+                // suits.
                 if kept.count > granted.count + Limits.grantScanTasks { break }
                 continue
             }
@@ -89,12 +91,12 @@ extension TaskOwner {
         return granted.count
     }
 
-    /// Nobody knows whether the grant arrived: the thief will be asked (rule R6).
+    /// Marks the leases of a grant that may not have arrived, so that they are verified with the thief (rule R6).
     public mutating func handleGrantFailure(_ attempts: [AttemptID]) {
         for attempt in attempts where lease(of: attempt) != nil { leases.unverified[attempt.id] = attempt }
     }
 
-    /// What to ask of whom.
+    /// Returns the attempts that must be verified with their executors, grouped by lease holder.
     public func unverifiedLeasesByHolder() -> [(holder: NodeID, attempts: [AttemptID])] {
         var byHolder: [NodeID: [AttemptID]] = [:]
         for attempt in leases.unverified.values {
@@ -103,7 +105,7 @@ extension TaskOwner {
         return byHolder.sorted { $0.key < $1.key }.map { ($0.key, $0.value.sorted { $0.id < $1.id }) }
     }
 
-    /// The lease of an attempt, if it is still the current one.
+    /// Returns the lease of an attempt, or nil if the attempt is no longer the current one.
     func lease(of attempt: AttemptID) -> Lease? {
         guard let index = index(of: attempt.ledger),
             let lease = ledgers[index].primary.state.tasks.withRecord(attempt.id, { $0.lease }) ?? nil,
@@ -112,7 +114,8 @@ extension TaskOwner {
         return lease
     }
 
-    /// The executor's answer to `askHolds`: those it does not hold were barred there, so they can be given to others.
+    /// Handles an executor's response to a lease verification. The executor now rejects the tokens of the missing
+    /// attempts, so their tasks can be leased again.
     public mutating func handleLeaseVerification(
         confirmed held: [AttemptID], notHeld missing: [AttemptID], at now: Instant, timestamp: Timestamp
     ) {
@@ -128,6 +131,6 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// Ready tasks that are looked at and kept while a grant is made up.
+    /// The number of ready tasks that a grant may skip, beyond the number that it grants.
     public static let grantScanTasks = 64
 }

@@ -1,25 +1,26 @@
 public import ApusPrimitives
 
-/// Leases of workers: programs of users that ask nodes for tasks, and are no members.
+/// Leases tasks to workers: users' programs that request tasks from nodes and are not cluster members.
 ///
-/// Such a lease is between the worker and the owner of the task. The node at which the worker asks only passes on what they say, so
-/// its end costs nothing.
+/// A lease is between the worker and the task's owner. The worker's contact node only forwards messages, so its failure
+/// does not affect the lease.
 ///
-/// | the lease ends | the task |
+/// | The lease ends because | Result |
 /// | --- | --- |
-/// | with an outcome | is as after that of a node (`Outcomes`) |
-/// | when nobody has heard of the worker for the time that it has named | was interrupted |
-/// | when the time of the attempt is up | has failed, as at a node |
-/// | when the worker says what it has, and this is not among it | was interrupted if the worker had named it before; else nobody ever had it |
+/// | the worker reports an outcome | the same as for a node (see `TaskOwner+Outcomes.swift`) |
+/// | the worker sends nothing for the lease duration | the attempt is interrupted |
+/// | the attempt exceeds its timeout | the attempt fails, as on a node |
+/// | the worker lists all its leases without this one | the attempt is interrupted if the worker had listed it before; otherwise it never started |
 ///
 /// The owner reports an expired or cancelled lease to the worker's last known node, which passes the notice on in the
 /// worker's current or next lease request. A worker that has moved to another node is notified there within 2 s.
 extension TaskOwner {
-    // MARK: Giving
+    // MARK: Granting leases
 
-    /// Gives a worker the best of what it serves. The leases have to be committed before it hears of them.
+    /// Leases the highest-ranked matching tasks to a worker. The leases must be committed before the worker receives
+    /// them.
     ///
-    /// - Parameter holder: the worker, under a generation of its own for this grant.
+    /// - Parameter holder: The worker's name, with a new generation for this grant.
     public mutating func leaseTasks(
         for leaseRequest: WorkerLeaseRequest, as holder: NodeID, at contactNode: NodeName, bytes: Int, now: Instant,
         timestamp: Timestamp
@@ -58,13 +59,14 @@ extension TaskOwner {
             let preferred = readyItem(for: record, in: ledgers[index].primary.id)
             if !leaseIfReady(preferred) { unavailable.append(preferred) }
         }
-        // Another node has chosen the same. The turn was that of its customer in the whole cluster, whoever's it is here.
+        // Another node selected the same task. Substitute a task with the same fairness key, because that key has the
+        // cluster-wide turn, regardless of the local turn.
         for preferred in unavailable where assignments.count < leaseRequest.wanted {
-            // Between priorities the age decides, and not a turn.
+            // Between priorities, age decides instead of turns.
             guard let next = ready.head(like: preferred), next.priority == ready.head(wanted)?.priority else {
                 continue
             }
-            // Another owner may have tasks of that customer that are older than this one.
+            // Another owner may have older tasks with this fairness key.
             if !exceedsSortKeyLimit(next) || next.enqueuedAt <= preferred.enqueuedAt + Limits.offerAge {
                 _ = leaseIfReady(next)
             }
@@ -72,7 +74,8 @@ extension TaskOwner {
         while assignments.count < leaseRequest.wanted, let item = ready.pop(&wanted) {
             guard let (index, record) = readyTask(for: item) else { continue }
             if let expires = record.expires, expires <= now {
-                // It was nobody's turn.
+                // Put the item back first, so that an expired task does not use up the turn of its queue and fairness
+                // key.
                 ready.putBack(CollectionOfOne(item))
                 terminate(record, as: .expired, in: index, timestamp)
                 continue
@@ -86,9 +89,7 @@ extension TaskOwner {
         return assignments
     }
 
-    /// What this node would give workers next, in its order, without giving anything.
-    ///
-    /// - Parameter limit: of how many it tells.
+    /// Returns up to `limit` tasks that this node would lease to the worker next, in order, without leasing them.
     public func offers(for leaseRequest: WorkerLeaseRequest, limit: Int, at now: Instant) -> Offers {
         guard !isPaused, limit > 0 else { return Offers() }
         let items = ready.peek(
@@ -102,13 +103,14 @@ extension TaskOwner {
         return Offers(tasks: tasks, isTruncated: items.count == limit)
     }
 
-    /// `accepted(request)` follows once all that the ledger has now is committed, `unconfirmed(request)` if it cannot be.
+    /// Emits `accepted(request)` once all current entries of the ledger are committed, or `unconfirmed(request)` if
+    /// they cannot be.
     public mutating func whenCommitted(_ request: UInt64, in ledger: LedgerID) {
         guard let index = index(of: ledger) else { return }
         ledgers[index].primary.whenCommitted(.accepted(request: request))
     }
 
-    /// The worker has never heard of these leases, and will not.
+    /// Revokes leases that never reached their worker and never will.
     public mutating func revokeUndeliveredLeases(_ attempts: [AttemptID], timestamp: Timestamp) {
         for attempt in attempts {
             guard let index = index(of: attempt.ledger), let record = ledgers[index].primary.state[attempt.id],
@@ -128,7 +130,7 @@ extension TaskOwner {
         self.record(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), in: index)
     }
 
-    // MARK: Watching
+    // MARK: Tracking leases
 
     mutating func trackWorkerLease(
         _ lease: Lease, of attempt: AttemptID, _ spec: TaskSpec, at now: Instant, contactNode: NodeName? = nil
@@ -150,14 +152,14 @@ extension TaskOwner {
         setTimer(at: change.to, for: attempt.id, in: index)
     }
 
-    /// Without a call: the worker knows it.
+    /// Stops tracking a lease without notifying the worker, which needs no notification.
     private mutating func stopTrackingLease(_ id: TaskID, in index: Int) {
         if let alarm = leases.workers.remove(id) { removeTimer(at: alarm, for: id, in: index) }
     }
 
-    /// A worker is there, and says what it has.
+    /// Renews the leases that a worker lists, and revokes unlisted leases if the list is complete.
     ///
-    /// - Returns: what it need not go on with.
+    /// - Returns: The leases whose attempts the worker should stop.
     public mutating func renewLeases(
         for leaseRequest: WorkerLeaseRequest, at contactNode: NodeName, now: Instant, timestamp: Timestamp
     ) -> [StoppedLease] {
@@ -194,7 +196,8 @@ extension TaskOwner {
         return stopped
     }
 
-    /// The ledgers in which a new duration of one of these leases is not committed yet, so that a failover would lose it.
+    /// Returns the ledgers in which a new duration of one of these leases is not committed yet, so that a failover
+    /// would lose it.
     public func ledgersWithUncommittedExtensions(of held: [WorkerLease]) -> Set<LedgerID> {
         Set(
             held.map(\.attempt).filter { attempt in
@@ -205,7 +208,7 @@ extension TaskOwner {
             }.map(\.ledger))
     }
 
-    /// Its executor speaks of the attempt: so it has begun, and a worker is there.
+    /// Handles any message from an attempt's executor: marks the attempt as started, and renews a worker's lease.
     mutating func recordActivity(of attempt: AttemptID, at now: Instant, timestamp: Timestamp) {
         if let duration = leases.workers[attempt.id]?.duration {
             leases.workers.renew(attempt.id, for: duration, at: now, contactNode: nil)
@@ -226,8 +229,8 @@ extension TaskOwner {
                 let index = index(of: tracked.lease.attempt.ledger), let record = ledgers[index].primary.state[id],
                 let lease = record.lease, lease.token == tracked.lease.attempt.token
             else { continue }
-            // This visit may be older than the grant, and come late by a link that was replaced. Or an answer is still on its way.
-            // What must not start twice has to wait until its time has run out.
+            // The request may predate the grant and have arrived late over a replaced link, or the response with the
+            // grant may still be in flight. An at-most-once task therefore waits until its lease expires.
             if record.spec.delivery == .atMostOnce { continue }
             stopTrackingLease(id, in: index)
             if lease.isStarted {
@@ -238,15 +241,15 @@ extension TaskOwner {
         }
     }
 
-    /// This node could not be asked for a while: no worker is silent for that.
+    /// Restarts all worker leases after this node was unreachable, because the workers could not renew them.
     public mutating func renewAllWorkerLeases(at now: Instant) { leases.workers.renewAll(at: now) }
 
-    /// Workers that are to ask again, by the node at which they were last.
+    /// Removes and returns the workers that must be notified of a changed lease, grouped by contact node.
     public mutating func takeWorkersToNotify() -> [(contactNode: NodeName, workers: [NodeName])] {
         leases.workers.takeWorkersToNotify()
     }
 
-    /// Whether a worker of these types may find something.
+    /// Returns whether a worker that serves these types may find a ready task.
     public func mayHaveReadyTasks(_ types: Set<String>) -> Bool { !isPaused && ready.hasStartableTask(types) }
 
     static let timeoutType = "timeout"
@@ -256,13 +259,14 @@ extension TaskOwner {
             lease.token == tracked.lease.attempt.token
         else { return }
         if isPaused {
-            // Cut off, perhaps: the worker may be heard of elsewhere.
+            // This node may be partitioned, and the worker may be renewing the lease elsewhere.
             leases.workers.postponeDeadlines(record.id, to: now + Limits.pausedLeaseCheckInterval)
             updateLeaseTimer(for: tracked.lease.attempt)
         } else if now < tracked.nextDeadline {
             updateLeaseTimer(for: tracked.lease.attempt)
         } else if tracked.expiresAt <= now {
-            // Nobody hears of a beginning that takes the worker down at once. The second time that may be what it was.
+            // A start that crashes the worker immediately is never reported. The second lease without a reported start
+            // therefore counts against the task.
             let isBlamed = lease.isStarted || record.unstartedLeases > 0
             interrupt(record, lease, isBlamed: isBlamed, in: index, timestamp: timestamp)
         } else {
@@ -275,9 +279,10 @@ extension TaskOwner {
 
     // MARK: Outcomes
 
-    /// How an attempt of a worker ended. `accepted(request)` follows once what that led to is committed.
+    /// Handles a worker's outcome report. The effect `accepted(request)` follows once the resulting entries are
+    /// committed.
     ///
-    /// - Returns: false: this node cannot decide about it, or not yet.
+    /// - Returns: False if this node is not the ledger's primary, or must finish the recovery scan first.
     public mutating func receive(
         _ report: AttemptReport, of holder: NodeID, request: UInt64, at now: Instant, timestamp: Timestamp,
         into effects: inout [OwnerEffect]
@@ -289,11 +294,11 @@ extension TaskOwner {
             if ledgers[index].recoveryScan != nil, record.spec.workflow != nil { return false }
             if let lease = record.lease, lease.token == attempt.token {
                 guard lease.holder == holder else {
-                    // Somebody else has it, and has not said so.
+                    // Ignore the report, because the lease belongs to a different holder.
                     whenCommitted(request, in: attempt.ledger)
                     return true
                 }
-                // Nobody has heard of a beginning that ends at once.
+                // A short attempt can finish before its start is reported.
                 if report.outcome != .released { handleAttemptsStarted([attempt], at: now, timestamp: lease.at) }
                 stopTrackingLease(attempt.id, in: index)
             }
@@ -303,7 +308,7 @@ extension TaskOwner {
         return true
     }
 
-    /// Whether the attempt's own outcome is in the ledger, and not only that somebody took its task.
+    /// Returns whether the ledger has this attempt's own outcome, and not merely an interruption of the attempt.
     public func hasRecordedOutcome(_ attempt: AttemptID) -> Bool {
         guard let record = task(attempt.id) else { return false }
         if record.finalToken == attempt.token { return true }
@@ -316,6 +321,6 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// How long an owner without a permit leaves a worker's lease as it is before it looks again.
+    /// How long an owner without a permit extends a worker's lease before checking it again.
     static let pausedLeaseCheckInterval = Duration.seconds(1)
 }

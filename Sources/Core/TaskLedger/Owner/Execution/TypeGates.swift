@@ -1,12 +1,12 @@
 public import ApusPrimitives
 
-/// What an owner has to know of the settings of one type of tasks.
+/// The settings of one task type that an owner enforces.
 public struct TypeRules: Hashable, Sendable {
-    /// A circuit breaker.
+    /// The settings of a circuit breaker.
     public struct Breaker: Hashable, Sendable {
-        /// It opens after so many failed attempts in a row.
+        /// The number of consecutive failed attempts that opens the breaker.
         public var failures: UInt32
-        /// For so long, nothing starts then.
+        /// How long the breaker stays open, during which no task of the type starts.
         public var cooldown: Duration
 
         public init(failures: UInt32, cooldown: Duration) {
@@ -15,7 +15,7 @@ public struct TypeRules: Hashable, Sendable {
         }
     }
 
-    /// Of the tasks that this node owns, so many run at the same time, wherever; nil: there is no limit.
+    /// The maximum number of this owner's tasks of the type that run at once, on any executor. Nil means no limit.
     public var concurrency: Int?
     public var breaker: Breaker?
 
@@ -25,23 +25,23 @@ public struct TypeRules: Hashable, Sendable {
     }
 }
 
-/// The state of a circuit breaker, as others are told.
+/// The state of a circuit breaker that is not closed.
 public enum BreakerState: Hashable, Sendable {
-    /// Nothing starts until then.
+    /// No task of the type starts until this time.
     case open(until: Instant)
-    /// One task at a time starts, until one completes.
+    /// One task runs at a time, until a task completes.
     case halfOpen
 }
 
-/// What may start of a type with limits.
+/// The concurrency and circuit breaker state of one task type.
 struct TypeGate: Sendable {
     var rules: TypeRules
-    /// Tasks that run, or are about to, and their ledgers.
-    var running: [TaskID: LedgerID] = [:]  // Bound: open tasks.
-    /// Attempts in a row.
+    /// The leased tasks of the type, with their ledgers.
+    var running: [TaskID: LedgerID] = [:]  // Bound: one entry per unfinished task.
+    /// The number of consecutive failed attempts.
     var failures: UInt32 = 0
     var breakerOpenUntil: Instant?
-    /// It has rested, and nothing has completed since.
+    /// Whether the cooldown has ended and no task has completed since.
     var isHalfOpen = false
 
     var isBlocked: Bool {
@@ -55,7 +55,7 @@ struct TypeGate: Sendable {
         guard let breaker = rules.breaker else { return }
         failures = hasFailed ? failures + 1 : 0
         guard hasFailed else { return endCooldown(isHalfOpen: false) }
-        // What began before it has opened says nothing new.
+        // An attempt that started before the breaker opened does not extend the cooldown.
         if breakerOpenUntil == nil, isHalfOpen || failures >= breaker.failures {
             breakerOpenUntil = now + breaker.cooldown
         }
@@ -67,23 +67,24 @@ struct TypeGate: Sendable {
     }
 }
 
-/// Limits and circuit breakers of types of tasks: each owner keeps them for the tasks that it owns, no matter who runs them.
+/// Enforces the concurrency limits and circuit breakers of task types. Each owner enforces them for its own tasks, on
+/// any executor.
 ///
-/// | breaker | when | what starts |
+/// | Breaker | Condition | Tasks that start |
 /// | --- | --- | --- |
-/// | closed | as a rule | as many as may run at the same time |
-/// | open | so many attempts in a row have failed in a way that may pass | nothing, for its rest |
-/// | half-open | after that | one at a time, until one completes; if it fails, the breaker opens again |
+/// | closed | normal operation | up to the concurrency limit |
+/// | open | too many consecutive attempts failed with a retryable error | none, until the cooldown ends |
+/// | half-open | after the cooldown | one at a time until one completes; a failure opens the breaker again |
 ///
-/// What does not start is ready all the while: it uses no attempt, and has its place in the queue.
+/// A task that is held back stays ready: it uses no attempt, and keeps its position in the queue.
 struct TypeGates: Sendable {
-    private(set) var byType: [String: TypeGate] = [:]  // Bound: settings.
+    private(set) var byType: [String: TypeGate] = [:]  // Bound: one entry per configured task type.
 
     var isEmpty: Bool { byType.isEmpty }
-    /// When the first breaker has been open for long enough.
+    /// When the earliest cooldown ends, or nil if no breaker is open.
     var nextCooldownEnd: Instant? { isEmpty ? nil : byType.values.compactMap(\.breakerOpenUntil).min() }
 
-    /// Every change of a gate goes through here, so that the ready queue knows which are closed.
+    /// Mutates a gate and updates the ready queue's blocked types. Every change to a gate must use this method.
     private mutating func update(_ type: String, _ ready: inout FilteredReadyQueue, _ change: (inout TypeGate) -> Void)
     {
         guard let position = byType.index(forKey: type) else { return }
@@ -107,7 +108,7 @@ struct TypeGates: Sendable {
         }
     }
 
-    /// A task is leased, or not any more.
+    /// Updates the running tasks of a type after a task was leased or its lease ended.
     mutating func updateRunning(_ record: TaskRecord, in ledger: LedgerID, ready: inout FilteredReadyQueue) {
         update(record.spec.type, &ready) { $0.running[record.id] = record.status == .processing ? ledger : nil }
     }
@@ -118,9 +119,10 @@ struct TypeGates: Sendable {
         }
     }
 
-    /// An attempt has ended.
+    /// Updates the type's circuit breaker after an attempt has ended.
     ///
-    /// - Parameter hasFailed: in a way that may pass: what is wrong with a task itself says nothing of its type.
+    /// - Parameter hasFailed: Whether the attempt failed with a retryable error. A permanent error is specific to the
+    ///   task, and does not count against its type.
     mutating func recordAttemptResult(
         of type: String, hasFailed: Bool, at now: Instant, ready: inout FilteredReadyQueue
     ) {
@@ -140,7 +142,7 @@ struct TypeGates: Sendable {
 }
 
 extension TaskOwner {
-    /// A view: the rules of types that have any; all others are as without.
+    /// Applies the type rules of a new view. Types that are not listed have no limits.
     public mutating func setTypeRules(_ new: [String: TypeRules]) {
         let running = new.isEmpty ? [:] : runningTasks(of: Set(new.keys))
         gates.setRules(new, running: running, ready: &ready)
@@ -157,7 +159,7 @@ extension TaskOwner {
         return running
     }
 
-    /// Breakers that are not closed, ascending by type, and the queues in which tasks wait for them.
+    /// The breakers that are open or half-open, sorted by type, with the queues in which tasks wait for them.
     public var openBreakers: [(type: String, state: BreakerState, queues: [String])] {
         gates.byType.compactMap { type, gate in gate.breakerState.map { (type, $0, ready.queues(of: type)) } }
             .sorted { $0.type < $1.type }

@@ -1,31 +1,31 @@
 public import ApusPrimitives
 
-/// Going through what a ledger held when this node became its primary (steps 2 to 6 of a takeover, see `Takeover`).
+/// An incremental scan of the tasks that a new primary inherits (steps 2 to 6 in `TaskOwner+Failover.swift`).
 ///
-/// There may be a million tasks, and a node that goes through them at once answers no ping meanwhile, and is taken for dead. So
-/// an owner goes through some in each turn: those of a high priority first, then the others in the order of their ids. What it
-/// finds ready may start at once.
+/// There may be a million tasks, and a node that scanned them all at once would miss pings and be declared dead. The
+/// owner therefore scans a batch in each turn: high-priority tasks first, then the others in ID order. A ready task may
+/// start as soon as it is scanned.
 ///
-/// Until a task is reached
-/// - it is in no queue, and nothing waits for its time;
-/// - its record answers questions, but its end is not told: nobody knows yet whether that is committed;
-/// - whatever happens to it reaches it first (`reach`), so that nothing is done twice.
+/// Until a task is scanned:
+/// - The task is in no queue and has no timer.
+/// - Its record can be read, but its outcome is not visible, because the outcome may be uncommitted.
+/// - Any change to the task recovers it first (`ensureRecovered`), so that nothing is done twice.
 ///
-/// Until all are reached the ledger's workflows decide nothing: they have to know all of their tasks.
+/// The ledger's workflows make no decisions until the scan is complete, because they need to know all of their tasks.
 struct RecoveryScan: Sendable {
-    /// The newest task that was there.
+    /// The newest inherited task.
     let end: TaskID
-    /// Until when somebody may begin a task whose lease was void already, by the name of the one that had it.
+    /// Returns the time until which the named node may still start a task whose lease was revoked before the failover.
     let formerHolderDeadline: @Sendable (NodeName) -> Instant?
-    /// When it was last gone on with.
+    /// The time of the most recent scan step.
     var now: Instant
-    /// Urgent ones up to this are reached.
+    /// The last high-priority task that was scanned.
     private var urgent: UrgentTaskKey?
     private var isUrgentDone = false
-    /// All others up to this one are.
+    /// The last task that was scanned in ID order.
     private var last: TaskID?
-    /// These are as well, since something has happened to them, or was about to.
-    private var recoveredEarly: Set<TaskID> = []  // Bound: tasks of the ledger.
+    /// Tasks that were recovered ahead of the scan, because they were about to change.
+    private var recoveredEarly: Set<TaskID> = []  // Bound: one entry per task of the ledger.
 
     init(upTo end: TaskID, at now: Instant, formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant?) {
         self.end = end
@@ -43,12 +43,12 @@ struct RecoveryScan: Sendable {
 
     enum Step {
         case task(TaskID)
-        /// One that is reached already: it takes its time all the same.
+        /// The task was already recovered, but still counts against the step's budget.
         case skipped
         case end
     }
 
-    /// Looks at the next task.
+    /// Advances the scan by one task.
     mutating func next(in state: LedgerState) -> Step {
         if !isUrgentDone {
             if let mark = state.nextUrgent(after: urgent) {
@@ -64,10 +64,10 @@ struct RecoveryScan: Sendable {
 }
 
 extension TaskOwner {
-    /// Whether there are inherited tasks that were not reached yet.
+    /// Whether any ledger has inherited tasks that are not scanned yet.
     public var isRecovering: Bool { ledgers.contains { $0.recoveryScan != nil } }
 
-    /// Goes on with what was inherited. To be called in each turn while `isPassing`.
+    /// Scans up to `tasksPerStep` inherited tasks. Call this in each turn while `isRecovering` is true.
     public mutating func continueRecoveryScan(at now: Instant) {
         var remaining = settings.tasksPerStep
         for index in ledgers.indices {
@@ -80,7 +80,7 @@ extension TaskOwner {
     }
 
     private mutating func advanceRecoveryScan(in index: Int) -> RecoveryScan.Step {
-        // One reference: `touched` may be large.
+        // Take the value out to avoid copy-on-write, because `recoveredEarly` may be large.
         guard var scan = ledgers[index].recoveryScan.take() else { return .end }
         let found = scan.next(in: ledgers[index].primary.state)
         if case .end = found { return .end }
@@ -96,7 +96,7 @@ extension TaskOwner {
         isRecovering && index(of: record.id).map { awaitsRecoveryScan(record, in: $0) } ?? false
     }
 
-    /// Something is about to happen to the task.
+    /// Recovers an inherited task ahead of the scan. Call this before changing a task.
     mutating func ensureRecovered(_ id: TaskID, in index: Int) {
         guard ledgers[index].recoveryScan != nil else { return }
         if let record = ledgers[index].primary.state[id], awaitsRecoveryScan(record, in: index) {
@@ -141,14 +141,14 @@ extension TaskOwner {
     }
 }
 
-/// An open task of a priority above the normal one, in the order in which a new primary looks at them.
+/// The sort key of an unfinished task with above-normal priority, in the order in which a new primary scans such tasks.
 struct UrgentTaskKey: Ordered, Comparable {
     var priority: Priority
     var id: TaskID
 
     var key: UrgentTaskKey { self }
 
-    /// Nil: it is not urgent.
+    /// Returns nil if the task has finished, or its priority is not above normal.
     init?(_ record: borrowing TaskRecord) {
         guard !record.status.isFinal, record.spec.priority > .normal else { return nil }
         priority = record.spec.priority
@@ -159,6 +159,6 @@ struct UrgentTaskKey: Ordered, Comparable {
 }
 
 extension Limits {
-    /// Tasks that one step of a node's loop goes through: some milliseconds.
+    /// The number of tasks that one step of the event loop processes, which takes a few milliseconds.
     public static let tasksPerStep = 2000
 }

@@ -9,31 +9,31 @@ public import ApusPrimitives
 /// by now.
 ///
 /// A ledger does not adopt a task that is older than one it has purged, because it may have purged the offered task
-/// too. `Missed.swift` describes the exception.
+/// too. `TaskOwner+ForcedFailover.swift` describes the exception.
 ///
 /// An idempotency key must identify one task. A task of a lost ledger may return after its key was bound to another
-/// task, although clients were told of both. If the returning task has finished, it is adopted with its outcome. If it
-/// is unfinished, it does not run again: a task fails with an error that names the other task, and a workflow is
-/// cancelled. A task that a schedule created is left out, because no client was told of it.
+/// task, although both were confirmed to clients. If the returning task has finished, it is adopted with its outcome.
+/// If it is unfinished, it does not run again: a task fails with an error that names the other task, and a workflow is
+/// cancelled. A task that a schedule created is left out, because it was confirmed to no client.
 extension TaskOwner {
     private func isWorkflowEvent(_ event: LedgerEvent, in index: Int) -> Bool {
         if case .acceptedTogether(let steps) = event, steps.first?.spec.group != nil { return true }
         return event.task.flatMap { ledgers[index].primary.state[$0] }?.spec.workflow != nil
     }
 
-    /// What a replica with another history holds and this primary may lack: tasks that nobody here knows are accepted,
-    /// outcomes of open tasks are applied. Leases and the rest are not: they meant something to their own primary only.
+    /// Adopts entries from a diverged replica: accepts unknown tasks, and applies outcomes of unfinished tasks. Leases
+    /// and other events are ignored, because they were meaningful only to their own primary.
     ///
-    /// A task that is unknown since it was forgotten is not adopted. Where that cannot be told any more nothing is adopted
-    /// either: what no primary knows was never answered with 202, so it may be dropped, but never run again. Nor is one whose
-    /// key may stand for another task by now, unless it comes from a lost ledger. A ledger that the next view may delete adopts
-    /// nothing: that would go with it.
+    /// A task that was evicted, or may have been, is not adopted. A task that no primary knows was never confirmed with
+    /// a 202 response, so dropping it is safe, but running it twice is not. A task whose key may belong to another task
+    /// by now is adopted only from a lost ledger. A ledger that the next view may delete adopts nothing, because the
+    /// tasks would be deleted with it.
     ///
     /// - Parameters:
-    ///   - origin: the ledger in which it was committed, if that is another one, or has another history, and what the wall clock
-    ///     says. What has ended there has ended.
-    ///   - request: `accepted(request)` follows once what was adopted is committed, `unconfirmed` if it cannot be any more,
-    ///     or is not adopted now.
+    ///   - origin: For an orphaned replica, the ledger in which the entries were committed, and the current wall clock
+    ///     time. Outcomes from that ledger are final.
+    ///   - request: The effect `accepted(request)` follows once the adopted entries are committed.
+    ///     `unconfirmed(request)` follows if they cannot be committed or cannot be adopted now.
     public mutating func adopt(
         _ tail: [LedgerEntry], into ledger: LedgerID, from origin: (ledger: LedgerID, timestamp: Timestamp)? = nil,
         request: UInt64? = nil, at now: Instant, effects: inout [OwnerEffect]
@@ -44,7 +44,7 @@ extension TaskOwner {
             if let request { effects.append(.unconfirmed(request: request)) }
             return
         }
-        // The ends of a workflow's tasks are in order only if all are known.
+        // The outcomes of a workflow's tasks can be ordered only after the recovery scan has found all of them.
         if ledgers[index].recoveryScan != nil, tail.contains(where: { isWorkflowEvent($0.event, in: index) }) {
             if let request {
                 effects.append(.unconfirmed(request: request))
@@ -54,14 +54,14 @@ extension TaskOwner {
             return
         }
         if isFromOrphan, let request, !tail.allSatisfy({ isResponsibleForAdopting($0.event, in: index) }) {
-            // The next view may say where.
+            // The sender retries, and the next view may name the responsible ledger.
             return effects.append(.unconfirmed(request: request))
         }
         defer { if let request { ledgers[index].primary.whenCommitted(.accepted(request: request)) } }
         var adopted: Set<TaskID> = []
         var replaced: [(id: TaskID, by: TaskID)] = []
         defer {
-            // Last, since an entry behind may tell how one has ended.
+            // End replaced tasks last, because a later entry of the tail may contain their outcome.
             if let origin {
                 for (id, other) in replaced {
                     endReplacedTask(id, replacedBy: other, in: index, timestamp: origin.timestamp, into: &effects)
@@ -92,9 +92,9 @@ extension TaskOwner {
                 record(entry.event, in: index)
                 if isFromOrphan { recordAdoptionMarker(acceptance, in: index, at: now) }
                 adopted.insert(acceptance.id)
-            // Its client sends it again, perhaps to another ledger.
+            // The client sends a restored task again, possibly to another ledger.
             case .restored: break
-            // True at every node.
+            // A key binding is valid regardless of which primary recorded it.
             case .keysBound: record(entry.event, in: index)
             case .acceptedTogether(let steps) where isFromOrphan && steps.first?.spec.group != nil:
                 adopted.formUnion(adopt(grouped: steps, in: index))
@@ -134,7 +134,8 @@ extension TaskOwner {
         }
     }
 
-    /// Steps of groups come after their workflow, part by part: see `OrphanedCopy`.
+    /// Adopts steps of groups, which arrive in parts after their workflow (see `OrphanedCopy`). Returns the IDs of the
+    /// new steps.
     private mutating func adopt(grouped steps: [Acceptance], in index: Int) -> [TaskID] {
         guard let root = steps.first?.spec.workflow?.workflow, isUnfinishedWorkflow(root, in: index),
             let known = groupedSteps(steps.map { $0.spec.workflow?.ref ?? "" }, of: root)
@@ -144,8 +145,8 @@ extension TaskOwner {
         return new.map(\.id)
     }
 
-    /// What its key stands for by now, as far as this node knows, for at least as long as it would have stood for this task; nil: for
-    /// no other one. An earlier one may have had the key before, for as long as that was asked for.
+    /// Returns the binding of the task's key to another task, extended to outlast the task's own binding. Returns nil
+    /// if this node knows no conflict. An expired earlier use of the key is not a conflict.
     private func conflictingBinding(of acceptance: Acceptance, at now: Instant) -> KeyBinding? {
         guard let ownBinding = acceptance.binding, let shard = acceptance.spec.homeShard else { return nil }
         var other: KeyBinding?
@@ -160,7 +161,9 @@ extension TaskOwner {
         return other
     }
 
-    /// - Parameter other: what its client has got instead.
+    /// Fails an adopted task, or cancels an adopted workflow, whose idempotency key belongs to another task by now.
+    ///
+    /// - Parameter other: The task that was accepted under the key instead.
     private mutating func endReplacedTask(
         _ id: TaskID, replacedBy other: TaskID, in index: Int, timestamp: Timestamp, into effects: inout [OwnerEffect]
     ) {
@@ -177,36 +180,39 @@ extension TaskOwner {
         self.record(.failed(id, .inLostLedger, failure, by: nil, at: timestamp), in: index, then: .ended(id))
     }
 
-    /// Whether it may be what it seems: a task that was accepted, and that nobody else has.
+    /// Returns whether an offered task is safe to adopt, because this ledger has not evicted it and no other ledger has
+    /// it.
     ///
-    /// - Parameter isReplaced: its key stands for another one, so that it will not run.
+    /// - Parameter isReplaced: Whether the task's key belongs to another task, so that the task will not run.
     private func mayAdopt(
         _ acceptance: Acceptance, _ sourceLedger: LedgerID?, isReplaced: Bool, in index: Int, at now: Instant
     ) -> Bool {
-        // Nobody was told of it.
+        // A schedule's task was confirmed to no client, so it can be dropped.
         if isReplaced, acceptance.spec.firing != nil { return false }
         let state = ledgers[index].primary.state
         let isFromOrphan = sourceLedger != nil
-        // What has forgotten later tasks of its own may never have had this one.
+        // The eviction horizon covers only this ledger's own tasks, so it does not apply to a task of another ledger.
         let isForeign = isFromOrphan && acceptance.id.ledgerTag != TaskID.tag(of: ledgers[index].primary.id)
-        // The ledger that has taken it in may be lost as well: then it is offered by the copies of that one.
+        // Skip a task that was already adopted, unless the offer comes from the adopting ledger, which was then lost
+        // too.
         if isForeign, let marker = state.keys[acceptance.adoptionMarker], marker.expiresAt > now,
             marker.adoptingLedger != sourceLedger
         {
             return false
         }
-        // What was taken in from another copy is marked, so it is not run again when it comes from a second one.
+        // A task adopted from one replica has a marker, so it does not run again when a second replica offers it.
         let isMissed =
             isFromOrphan && state.mayHaveMissed(acceptance.id, in: ledgers[index].primary.id, at: now)
             && state.keys[acceptance.adoptionMarker].map { $0.expiresAt <= now } ?? true
         guard isForeign || isMissed ? !state.hasEvicted(acceptance.id) : !state.mayHaveEvicted(acceptance.id)
         else { return false }
-        // Its own ledger has to take it back, wherever its key is decided about by now.
+        // A task's own ledger must adopt it, regardless of where its key's home is now.
         return isFromOrphan && !isForeign || isReplaced
             || isKeyFreeForAdoption(acceptance, isFromOrphan, in: index, at: now)
     }
 
-    /// Whether this ledger is the one that takes in a task of a lost ledger: no other may, since each knows only its own marks.
+    /// Returns whether this ledger is the one that adopts a task of a lost ledger. No other ledger may, because each
+    /// knows only its own adoption markers.
     private func isResponsibleForAdopting(_ event: LedgerEvent, in index: Int) -> Bool {
         if event.task?.ledgerTag == TaskID.tag(of: ledgers[index].primary.id) { return true }
         let first: Acceptance? =
@@ -222,7 +228,7 @@ extension TaskOwner {
     private mutating func recordAdoptionMarker(_ acceptance: Acceptance, in index: Int, at now: Instant) {
         let name = acceptance.adoptionMarker
         let adoptingLedger = UInt64(ledgers[index].primary.id.rawValue)
-        // The later binding counts, whatever the clock of the node says that made the one before.
+        // The binding that expires later wins, so outlast the previous marker regardless of the clock that created it.
         let earlier = ledgers[index].primary.state.keys[name].map { $0.expiresAt + .milliseconds(1) }
         let binding = KeyBinding(
             name: name, body: BodyDigest(high: adoptingLedger, low: 0), task: acceptance.id,
@@ -230,7 +236,7 @@ extension TaskOwner {
         record(.keysBound([binding]), in: index)
     }
 
-    /// What had to wait until all that was inherited is known.
+    /// Adopts the tails that had to wait for the recovery scan to complete.
     mutating func adoptPostponedTails(in index: Int, at now: Instant, into effects: inout [OwnerEffect]) {
         guard ledgers[index].recoveryScan == nil, !ledgers[index].postponedTails.isEmpty else { return }
         let tails = ledgers[index].postponedTails
@@ -246,11 +252,11 @@ extension Acceptance {
 }
 
 extension KeyBinding {
-    /// Of an orphaned copy's mark: the ledger that has taken the task in.
+    /// The ledger that adopted the task. Meaningful only for an adoption marker.
     fileprivate var adoptingLedger: LedgerID { LedgerID(UInt32(truncatingIfNeeded: body.high)) }
 }
 
 extension Limits {
-    /// How long it is remembered that a task was taken in from a ledger that is none any more.
+    /// How long a ledger remembers that it adopted a task from a lost ledger.
     static let adoptionMarkerRetention = Duration.seconds(30 * 86_400)
 }

@@ -1,17 +1,19 @@
 public import ApusPrimitives
 
-/// What a view says about one ledger, in this target's terms.
+/// A view's assignment of one ledger to this node as its primary.
 public struct LedgerRole: Hashable, Sendable {
     public var ledger: LedgerID
     public var term: Term
     public var backups: [StoreHolder]
-    /// It was made for this node.
+    /// Whether the ledger was created for this node.
     public var isHome: Bool
-    /// It was made for another one, and its outcomes stay for as long as their tasks said, within bounds.
+    /// Whether the ledger keeps its outcomes for their `resultTTL`, within the limits, although it was created for
+    /// another node.
     public var retainsOutcomes: Bool
-    /// Nothing of it may be started before, since an earlier primary still may (rule R3); nil: that is over.
+    /// The end of the fencing delay, before which an earlier primary may still start tasks (rule R3). Nil if there is
+    /// no delay.
     public var fencedUntil: Instant?
-    /// The key shards that belong to it, and those of them that another ledger is to have.
+    /// The key shards that belong to the ledger. `moves` lists the shards that will move to another ledger.
     public var shards: Set<KeyShard>  // Bound: `Limits.keyShards`.
     public var moves: [ShardMove]
 
@@ -31,36 +33,42 @@ public struct LedgerRole: Hashable, Sendable {
     }
 }
 
-/// How a ledger gets a new primary (rules R1, R2, R6).
+/// Failover: makes this node the primary of a ledger (rules R1, R2 and R6).
 ///
-/// A view names this node as primary, in a term above any before. Then:
-/// 1. The copy that this node holds as a replica becomes the ledger. It holds everything that was ever committed, since
-///    the view before listed it, and every replica that the newest view lists holds every committed entry. It may hold
-///    more; that is committed when today's backups hold it too. Nothing is copied, nobody is asked.
-/// 2. Tasks without a lease are ready, with the priority and the time of submission that they always had; all of them only
-///    when no earlier primary can start them any more (`Resting`).
-/// 3. A lease whose holder is not a member of the view is void: an interruption, blamed on the task only if it had begun.
-///    The task is ready when that holder cannot begin it any more, which it may have been about to. The primary before may
-///    have voided it, and died while the task rested: it goes on resting.
-/// 4. A lease whose holder is a member stays: the holder is asked whether it has it. "No" bars the token there, and the
-///    task is ready again. Its outcome comes to this node, since executors report to the node that the view names.
-/// 5. Outcomes are told to the registry again: nobody knows which of them it has.
-/// 6. Of each of them it is seen whether somebody is still to be told by a task (`Callbacks`).
-/// 7. The old primary, if it lives, is sealed: no backup takes anything from it. When it comes back it offers what only it
-///    has: accepted tasks that nobody knows are adopted, outcomes applied to tasks still open.
+/// A view names this node as the primary, in a term above all earlier terms. Then:
+/// 1. This node's replica becomes the ledger, without copying or querying anything. The previous view listed the
+///    replica, so it holds every committed entry. Any further entries commit once the current backup replicas have
+///    them.
+/// 2. Tasks without a lease become ready with their original priority and submission time, once no earlier primary can
+///    start them (see `TaskOwner+FencingDelay.swift`).
+/// 3. A lease whose holder is not a member of the view is revoked. The interruption counts against the task only if the
+///    attempt may have started. The task becomes ready when the holder can no longer start it. If the previous primary
+///    had already revoked the lease, the task's fencing delay continues.
+/// 4. A lease whose holder is a member stays, and is verified with the holder. If the holder lacks the task, it rejects
+///    the token from then on, and the task becomes ready. Otherwise the outcome arrives at this node, because executors
+///    report to the primary that the view names.
+/// 5. Outcomes are written to the registry again, because it is unknown which of them the registry has.
+/// 6. Missing webhook deliveries are created for these outcomes (see `TaskOwner+Webhooks.swift`).
+/// 7. The old primary, if it is alive, is sealed: no replica accepts its entries. When it returns, it offers the
+///    entries that only it has. Unknown tasks are adopted, and outcomes are applied to unfinished tasks.
 ///
-/// A restart of the primary is the same path: a view raises the term first.
+/// A restart of the primary follows the same path, because a view raises the term first.
 extension TaskOwner {
-    /// Installs a view. Ledgers that are new to this node are taken from `copies`; those that it has lost come back as
-    /// `deposed`. None of their tasks is gone through here: a node may install many views at once, after its disk hung, and the
-    /// turn that follows goes through some for all of them (`pass`).
+    /// Installs a view. Takes the ledgers that are new to this node from `copies`, and emits `deposed` for the ledgers
+    /// that it has lost.
+    ///
+    /// This method does not scan inherited tasks, because a node may install many views at once after a disk stall. The
+    /// following turns scan them in batches (`continueRecoveryScan`).
     ///
     /// - Parameters:
-    ///   - members: who may hold leases.
-    ///   - leaseRests: until when somebody may begin what it held who is not a member any more; nil: that is over.
-    ///   - formerRests: the same for any process of a name that is not a member any more; asked as long as `isPassing`.
-    ///   - copies: removes and returns this node's replica of a ledger, sealed; an empty one for a new ledger.
-    /// - Returns: the takeovers of ledgers in which there was anything.
+    ///   - members: The nodes that may hold leases.
+    ///   - removedHolderDeadline: Returns the time until which a removed member may still start the tasks that it held,
+    ///     or nil if that time has passed.
+    ///   - formerHolderDeadline: Returns the same time for any removed process of a node name. Called while
+    ///     `isRecovering` is true.
+    ///   - copies: Removes and returns this node's sealed replica of a ledger, or returns an empty copy for a new
+    ///     ledger.
+    /// - Returns: One record for each ledger that this node took over after its first term.
     public mutating func install(
         viewNumber: UInt64, roles: [LedgerRole], members: Set<NodeID>,
         removedHolderDeadline: (NodeID) -> Instant? = { _ in nil },
@@ -69,7 +77,7 @@ extension TaskOwner {
         copies: (LedgerID) -> LedgerCopy, into effects: inout [OwnerEffect]
     ) -> [FailoverRecord] {
         var failovers: [FailoverRecord] = []
-        // A ledger that stays here in a higher term: its copy is nowhere but here.
+        // A ledger that stays on this node in a higher term has no separate replica, so its copy must be carried over.
         var kept: [LedgerID: LedgerCopy] = [:]
         let lost = ledgers.map { ($0.primary.id, $0.primary.term) }.filter { id, term in
             !roles.contains { $0.ledger == id && $0.term == term }
@@ -92,8 +100,8 @@ extension TaskOwner {
                 continue
             }
             let copy = kept[role.ledger] ?? copies(role.ledger)
-            // A process never serves a term that an earlier entry of its copy was written in. The view is obsolete, then,
-            // and a later one may count on this copy.
+            // A process must never be the primary of a term in which its copy already has entries. Such a view is
+            // obsolete, and a later view may rely on this copy.
             guard role.term > copy.last.term, role.term >= copy.highestTerm else {
                 effects.append(.deposed(copy))
                 continue
@@ -130,7 +138,7 @@ extension TaskOwner {
         return failovers
     }
 
-    /// Steps 2 and 4 to 6: begins to go through the tasks. Returns how many have no outcome.
+    /// Starts the recovery scan (steps 2 and 4 to 6), and returns the number of unfinished tasks.
     private mutating func startRecoveryScan(
         _ index: Int, _ formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant?, at now: Instant
     ) -> Int {
@@ -140,7 +148,8 @@ extension TaskOwner {
             RecoveryScan(upTo: $0, at: now, formerHolderDeadline: formerHolderDeadline)
         }
         ledgers[index].primary.whenCommitted(.inherited)
-        // Running tasks count against the limits of their types at once: else one that is reached early starts beside too many.
+        // Count running tasks against their type limits immediately. Otherwise a task that is scanned early could
+        // exceed a limit.
         for id in gates.isEmpty ? [] : ledgers[index].primary.state.leased {
             guard let record = ledgers[index].primary.state[id] else { continue }
             gates.updateRunning(record, in: ledgers[index].primary.id, ready: &ready)
@@ -148,9 +157,10 @@ extension TaskOwner {
         return ledgers[index].primary.state.unfinishedCount
     }
 
-    /// Step 3, and whenever a member leaves.
+    /// Revokes the leases of nodes that are not members (step 3). Runs for every view, so it also handles members that
+    /// leave.
     ///
-    /// - Returns: how many of them had begun, by ledger.
+    /// - Returns: The number of revoked attempts that had started, by ledger.
     private mutating func revokeLeases(
         notHeldBy members: Set<NodeID>, _ removedHolderDeadline: (NodeID) -> Instant?, at now: Instant,
         timestamp: Timestamp
@@ -169,8 +179,8 @@ extension TaskOwner {
         return startedCounts
     }
 
-    /// The ledger has another primary, or is sealed: nothing more of it is decided here. What waits for a commit is
-    /// unconfirmed; its executors report to the new primary.
+    /// Gives up a ledger that has another primary or is sealed. Requests that wait for a commit become unconfirmed, and
+    /// executors report to the new primary.
     public mutating func stepDown(_ ledger: LedgerID, into effects: inout [OwnerEffect]) {
         if let copy = removeLedger(ledger, into: &effects) { effects.append(.deposed(copy)) }
     }
@@ -199,7 +209,7 @@ extension TaskOwner {
         return owned.primary.copyAfterStepDown
     }
 
-    /// The process goes on as another generation of its node: it owns nothing until a view says so.
+    /// Changes the owner's identity to a new generation of its node, which owns no ledger until a view assigns one.
     public mutating func rejoin(as identity: NodeID) {
         precondition(ledgers.isEmpty, "it has stepped down from all that it owned")
         me = identity

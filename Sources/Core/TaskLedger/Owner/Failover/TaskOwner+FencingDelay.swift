@@ -1,23 +1,26 @@
 public import ApusPrimitives
 
-/// Tasks that are pending and may not be started yet, since somebody else may still start them (rule R3).
+/// Applies fencing delays: pending tasks do not start while a former primary or executor may still start them (rule
+/// R3).
 ///
-/// | a pending task | is |
+/// | Pending task | Location |
 /// | --- | --- |
-/// | of a ledger that does not rest | in the ready queue, and counted by `readyCount` |
-/// | of a ledger that rests (`Owned.restsUntil`): inherited, or come since | in the ready queue, where it is held, and not counted |
-/// | whose lease was revoked while its holder may still begin it | in `revoked`, as are those that ended by that |
+/// | in a ledger that is not fenced | in the ready queue, and counted by `readyCount` |
+/// | in a fenced ledger (`OwnedLedger.fencedUntil`), whether inherited or new | in the ready queue, but neither startable nor counted |
+/// | whose lease was revoked while the holder may still start it | in `leases.revoked`, as are tasks that the revocation finished |
 ///
-/// So a backlog that rests costs nothing until its time has come, and nobody is lured by it: it is not advertised. The ends of
-/// the rests are alarms (`nextAlarm`), and `wake` puts the tasks into the ready queue. Leases of members do not rest: they
-/// stay where they are. What is decided about resting tasks otherwise (cancelled, expired, completed by an attempt of
-/// before) takes effect at once, but it is told when the ledger has rested (`Owned.withheld`): as long as the former primary
-/// may start tasks it also tells of them, and a client that has heard that one ended must not hear there that it waits.
+/// A fenced backlog therefore costs no work, and is not advertised to thieves. The end of each delay is a timer
+/// (`nextTimerDeadline`), and `fireDueTimers` makes the tasks ready. Leases held by members are not affected.
 ///
-/// How long something rests is not decided here: the view tells (`LedgerRole.restsUntil`).
+/// Other decisions about fenced tasks, such as cancellation, expiry or completion by an earlier attempt, take effect
+/// immediately. They become visible only when the ledger's delay ends (`OwnedLedger.withheldActions`). Until then the
+/// former primary may still serve reads, and a client that has seen an outcome must not see the task waiting there.
+///
+/// The view determines the length of the delay (`LedgerRole.fencedUntil`).
 extension TaskOwner {
-    /// What clients or the registry are to be told once all that is recorded now is committed, and the former primary tells
-    /// nothing older any more. (What the ledger inherits may have been told before, and is not withheld.)
+    /// Queues an action until all current entries are committed. An action that clients or the registry can observe
+    /// also waits for the end of the fencing delay. Inherited state is not withheld, because it may already have been
+    /// visible.
     mutating func deferUntilVisible(_ action: Action, in index: Int) {
         switch action {
         case .ended, .accepted, .markDirty:
@@ -27,24 +30,24 @@ extension TaskOwner {
         ledgers[index].primary.whenCommitted(action)
     }
 
-    /// Whether a pending task has to wait for the end of a rest.
+    /// Returns whether a pending task has to wait for the end of a fencing delay.
     func isFenced(_ id: TaskID, in index: Int) -> Bool {
         ledgers[index].fencedUntil != nil || leases.revoked[id] != nil
     }
 
-    /// The task has become pending.
+    /// Adds a task that has become pending to the ready queue, unless its revoked lease still fences it.
     mutating func addToReadyQueue(_ record: TaskRecord, in index: Int) {
         guard leases.revoked[record.id] == nil else { return }
         ready.insert(readyItem(for: record, in: ledgers[index].primary.id))
         adjustReadyCount(1, of: record.spec.queue, in: index)
     }
 
-    /// The task is not pending any more.
+    /// Updates the ready counts for a task that is no longer pending.
     mutating func decrementReadyCount(for record: TaskRecord, in index: Int) {
         if leases.revoked[record.id] == nil { adjustReadyCount(-1, of: record.spec.queue, in: index) }
     }
 
-    /// The ledger has left this node.
+    /// Removes the ready and fenced tasks of a ledger that this node no longer owns.
     mutating func removeReadyTasks(of owned: OwnedLedger) {
         if owned.fencedUntil == nil {
             for (queue, count) in owned.readyCountByQueue.sorted(by: { $0.key < $1.key }) {
@@ -56,39 +59,41 @@ extension TaskOwner {
         ready.removeAll(of: ledger)
     }
 
-    /// The lease is void, but its holder may begin the task up to `until`.
+    /// Revokes a lease, and fences the task because its holder may still start it up to `until`.
     mutating func revokeLease(
         _ record: TaskRecord, _ lease: Lease, until: Instant?, in index: Int, at now: Instant, _ timestamp: Timestamp
     ) {
-        // If that ends it, a client may want it run again before its holder is known to be fenced.
+        // Fence the task even if the interruption finishes it, because a client may retry it before the holder's permit
+        // has expired.
         if let until, until > now { fenceTask(record, until, in: index) }
-        // Nobody hears of a beginning that takes the process down at once. The second time that may be what it was.
+        // A start that crashes the process immediately is never reported. The second lease without a reported start
+        // therefore counts against the task.
         interrupt(
             record, lease, isBlamed: lease.isStarted || record.unstartedLeases > 0, in: index, timestamp: timestamp)
     }
 
-    /// The node that held the task last may begin it up to `until`.
+    /// Keeps a task from starting before `until`, the time up to which its last holder may still start it.
     mutating func fenceTask(_ record: TaskRecord, _ until: Instant, in index: Int) {
         let former = leases.revoked.updateValue(until, forKey: record.id)
         if let former, former != until { removeTimer(at: former, for: record.id, in: index) }
         setTimer(at: until, for: record.id, in: index)
     }
 
-    /// It is known by now that some rests end earlier than a view had said.
+    /// Shortens fencing delays that are now known to end earlier than a view specified.
     ///
-    /// - Parameter restsUntil: of each ledger; nil: it does not rest.
+    /// - Parameter fencedUntil: Returns the end of a ledger's delay, or nil if the ledger needs no delay.
     public mutating func shortenFencingDelays(_ fencedUntil: (LedgerID) -> Instant?, at now: Instant) {
         for index in ledgers.indices { shortenFencingDelay(index, to: fencedUntil(ledgers[index].primary.id), at: now) }
     }
 
-    /// A ledger that is being served does not begin to rest.
+    /// Shortens one ledger's fencing delay. Never starts or extends a delay.
     mutating func shortenFencingDelay(_ index: Int, to until: Instant?, at now: Instant) {
         guard let old = ledgers[index].fencedUntil else { return }
         ledgers[index].fencedUntil = min(old, until ?? now)
         endFencingDelayIfElapsed(index, at: now)
     }
 
-    /// When the next ledger has rested.
+    /// When the earliest fencing delay of a ledger ends, or nil if no ledger is fenced.
     var nextFencingDelayEnd: Instant? { ledgers.lazy.compactMap(\.fencedUntil).min() }
 
     mutating func endElapsedFencingDelays(at now: Instant) {
@@ -106,12 +111,13 @@ extension TaskOwner {
         ledgers[index].withheldActions = []
     }
 
-    /// Tasks that rest in ledgers of this node, pending as they are.
+    /// The number of this node's pending tasks that are in a fencing delay.
     public var fencedTaskCount: Int {
         ledgers.reduce(0) { $0 + ($1.fencedUntil == nil ? 0 : $1.readyCountByQueue.values.reduce(0, +)) }
             + leases.revoked.keys.count { task($0)?.status == .pending }
     }
 
-    /// Nothing of the ledger starts before; nil: it does not rest, or this node does not serve it.
+    /// Returns the end of a ledger's fencing delay. Returns nil if the ledger is not fenced, or if this node is not its
+    /// primary.
     public func fencedUntil(_ ledger: LedgerID) -> Instant? { index(of: ledger).flatMap { ledgers[$0].fencedUntil } }
 }

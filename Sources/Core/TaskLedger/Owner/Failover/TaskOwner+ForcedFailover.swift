@@ -20,7 +20,7 @@ extension TaskOwner {
 }
 
 extension LedgerState {
-    /// Whether a task of this ledger may have been accepted by a primary whose copy was away at the last takeover by force.
+    /// Returns whether a task may have been accepted by a primary whose replica was absent at the last forced failover.
     func mayHaveMissed(_ id: TaskID, in ledger: LedgerID, at now: Instant) -> Bool {
         guard let marker = keys[OrphanedCopy.missedRangeMarker(of: ledger)], marker.expiresAt > now else {
             return false
@@ -30,6 +30,6 @@ extension LedgerState {
 }
 
 extension Limits {
-    /// A ledger whose term has risen by so much at once was taken over by force.
+    /// The increase in a ledger's term that indicates a forced failover.
     public static let forcedFailoverTermGap: UInt64 = 10_000
 }

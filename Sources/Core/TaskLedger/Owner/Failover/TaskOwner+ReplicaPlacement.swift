@@ -1,9 +1,10 @@
 import ApusPrimitives
 
 extension TaskOwner {
-    /// Adds the learner that a ledger needs, if there is none yet, or releases a slow backup that others stand in for.
+    /// Adds a learner if the ledger needs another replica, and requests the removal of a slow replica that has been
+    /// replaced.
     ///
-    /// - Parameter heir: who is to go on with the ledger.
+    /// - Parameter successor: The node that should become the ledger's next primary, and therefore needs a replica.
     mutating func chooseReplicas(
         in index: Int, candidates: [StoreHolder], suspects: [StoreHolder], successor: StoreHolder?, copies: Int,
         at now: Instant, isLinked: (NodeName) -> Bool, into effects: inout [ReplicationEffect]
@@ -36,7 +37,7 @@ extension TaskOwner {
     private func nextLearner<Action>(among eligible: [StoreHolder], for primary: LedgerPrimary<Action>) -> StoreHolder?
     {
         let failed = primary.failedLearners
-        // Who was released a moment ago lacks little.
+        // Prefer a recently removed replica, which has little to catch up on.
         let untried = eligible.filter { !failed.contains($0.name) }
         return untried.first { primary.removedBackups.contains($0) } ?? untried.first
             ?? eligible.min { failed.firstIndex(of: $0.name) ?? 0 < failed.firstIndex(of: $1.name) ?? 0 }

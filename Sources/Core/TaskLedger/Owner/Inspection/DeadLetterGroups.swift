@@ -1,12 +1,12 @@
 public import ApusPrimitives
 
-/// Dead letters that failed alike.
+/// A group of dead letters with similar errors.
 public struct DeadLetterGroup: Hashable, Sendable {
-    /// What they have in common.
+    /// The error type and message pattern that the dead letters of a group share.
     public struct Signature: Hashable, Comparable, Sendable {
-        /// The type of their errors; nil: they are of many types.
+        /// The error type, or nil if the group combines several types.
         public var error: String?
-        /// The pattern of their causes; nil: these differ.
+        /// The pattern of the error causes, or nil if the group combines several patterns.
         public var message: String?
 
         public init(error: String?, message: String?) {
@@ -21,13 +21,13 @@ public struct DeadLetterGroup: Hashable, Sendable {
 
     public var signature: Signature
     public var count: Int
-    /// Up to `Limits.namesOfGroup` of them.
-    public var queues: Set<String>  // Bound: `Limits.namesOfGroup`.
-    public var taskTypes: Set<String>  // Bound: `Limits.namesOfGroup`.
-    /// When they failed.
+    /// Up to `Limits.namesPerGroup` of the dead letters' queues.
+    public var queues: Set<String>  // Bound: `Limits.namesPerGroup`.
+    public var taskTypes: Set<String>  // Bound: `Limits.namesPerGroup`.
+    /// When the newest dead letter failed.
     public var newest: Timestamp
     public var oldest: Timestamp
-    /// The newest of them.
+    /// The newest dead letter of the group.
     public var sample: TaskID
 
     public init(
@@ -54,13 +54,13 @@ public struct DeadLetterGroup: Hashable, Sendable {
     }
 }
 
-/// Dead letters by what they have in common, and how many there were to look at.
+/// Dead letters grouped by error signature, with the number of dead letters that were scanned.
 ///
-/// An owner keeps so many groups apart that an answer has room for them. It puts others together by the type of their error alone,
-/// and at last all in one: none is left out.
+/// An owner keeps only as many groups as fit in a response. It merges further groups by error type alone, and finally
+/// into one group, so that every dead letter is counted.
 public struct DeadLetterGroups: Hashable, Sendable {
-    private var bySignature: [DeadLetterGroup.Signature: DeadLetterGroup] = [:]  // Bound: twice its limit.
-    /// Dead letters that were looked at, whether or not they fit.
+    private var bySignature: [DeadLetterGroup.Signature: DeadLetterGroup] = [:]  // Bound: twice the group limit.
+    /// The number of dead letters that were scanned, whether or not they matched.
     public var searched = 0
 
     public init() {}
@@ -70,7 +70,7 @@ public struct DeadLetterGroups: Hashable, Sendable {
         for group in groups { add(group) }
     }
 
-    /// The largest first.
+    /// The groups, largest first.
     public var groups: [DeadLetterGroup] {
         bySignature.values.sorted { ($1.count, $0.signature) < ($0.count, $1.signature) }
     }
@@ -101,7 +101,7 @@ public struct DeadLetterGroups: Hashable, Sendable {
     }
 }
 
-/// A walk through the dead letters, which takes several steps.
+/// The state of a scan that groups dead letters over several steps.
 public struct DeadLetterGroupScan: Sendable {
     public fileprivate(set) var groups = DeadLetterGroups()
     public fileprivate(set) var isComplete = false
@@ -111,7 +111,7 @@ public struct DeadLetterGroupScan: Sendable {
 }
 
 extension TaskOwner {
-    /// Goes on with a walk: to be called until it is over.
+    /// Performs one step of the scan. Call this until `scan.isComplete`.
     public func groupDeadLetters(_ scan: inout DeadLetterGroupScan, where matches: (TaskRecord) -> Bool) {
         var (cursor, groups) = (scan.cursor, scan.groups)
         scan.isComplete = scanDeadLetters(&cursor) { record in
@@ -123,8 +123,8 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// Groups of dead letters whose messages are kept apart.
+    /// The maximum number of dead letter groups with distinct message patterns.
     public static let deadLetterGroups = 500
-    /// Queues, and types of tasks, that are named of a group.
+    /// The maximum number of queues, and of task types, that a group lists.
     public static let namesPerGroup = 20
 }

@@ -1,27 +1,30 @@
 public import ApusPrimitives
 
-/// How far a walk through all dead letters has come.
+/// The position of a scan over all dead letters.
 ///
-/// It goes from the last one that failed to the first: one that fails again meanwhile does not come twice.
+/// The scan runs from the newest failure to the oldest, so a task that fails again during the scan is not visited
+/// twice.
 struct DeadLetterCursor: Sendable {
     fileprivate var ledger: LedgerID?
     fileprivate var last: TaskOwner.DeadLetter?
 }
 
-/// A look for the newest dead letters that fit, which takes several steps.
+/// The state of a search for the newest matching dead letters, which takes several steps.
 ///
-/// Dead letters are few beside the tasks of a node. So all of them are looked at, and nothing else is.
+/// A node has few dead letters compared with its tasks, so the search scans all dead letters and no other tasks.
 public struct DeadLetterSearch: Sendable {
     private let before: TaskID?
     private let since: Timestamp?
     private let limit: Int
     fileprivate var cursor = DeadLetterCursor()
-    /// Newest first.
+    /// The matching dead letters, newest first.
     public private(set) var tasks: [TaskRecord] = []
 
+    /// Creates a search for at most `limit` dead letters.
+    ///
     /// - Parameters:
-    ///   - before: only older ones.
-    ///   - since: only those that were made then or later.
+    ///   - before: Includes only tasks with a lower ID.
+    ///   - since: Includes only tasks created at or after this time.
     public init(before: TaskID?, since: Timestamp? = nil, limit: Int) {
         self.before = before
         self.since = since
@@ -33,7 +36,7 @@ public struct DeadLetterSearch: Sendable {
         if let since, record.id.createdAt < since { return }
         if tasks.count >= limit, tasks.last.map({ record.id < $0.id }) ?? true { return }
         guard matches(record) else { return }
-        // What failed late was mostly made late, too: its place is near the end.
+        // Search from the end: failure order mostly follows creation order, so the record usually belongs near the end.
         let cursor = tasks.lastIndex { record.id < $0.id }.map { $0 + 1 } ?? 0
         tasks.insert(record, at: cursor)
         if tasks.count > limit { tasks.removeLast() }
@@ -41,18 +44,14 @@ public struct DeadLetterSearch: Sendable {
 }
 
 extension TaskOwner {
-    /// Goes on with a search.
-    ///
-    /// - Returns: whether it is over; false: there are more to be looked at.
+    /// Performs one step of the search, and returns whether the search is complete.
     public func search(_ search: inout DeadLetterSearch, where matches: (TaskRecord) -> Bool) -> Bool {
         var cursor = search.cursor
         defer { search.cursor = cursor }
         return scanDeadLetters(&cursor) { search.addIfMatching($0, matches: matches) }
     }
 
-    /// Goes on with a walk.
-    ///
-    /// - Returns: whether it is over.
+    /// Visits the next batch of visible dead letters, and returns whether the scan is complete.
     func scanDeadLetters(_ cursor: inout DeadLetterCursor, _ visit: (TaskRecord) -> Void) -> Bool {
         var remaining = min(settings.tasksPerStep, Limits.deadLettersPerStep)
         for owned in ledgers where cursor.ledger.map({ $0 <= owned.primary.id }) ?? true {
@@ -70,6 +69,6 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// Dead letters that one step reads the messages of: these may be long.
+    /// The maximum number of dead letters whose error messages one step reads, because messages may be long.
     static let deadLettersPerStep = 100
 }

@@ -1,32 +1,32 @@
 public import ApusPrimitives
 
-/// What the text of a failure says: its cause, and where it happened. Ledgers keep only the text.
+/// The cause and source location of a failure, parsed from its message. Ledgers store only the message.
 ///
-/// | the text | cause | place |
+/// | Message format | Cause | Location |
 /// | --- | --- | --- |
-/// | of the libraries of Apus | the first line | the second: `  at shop/pay.py:88 in charge, shop 42` |
-/// | a traceback of Python | the line after its last frame | the last frame that is of no package |
-/// | a `stack` of JavaScript | the first line | the first frame that is of no package |
+/// | Apus client libraries | the first line | the second line: `  at shop/pay.py:88 in charge, shop 42` |
+/// | Python traceback | the line after the last frame | the last frame outside any library |
+/// | JavaScript `stack` | the first line | the first frame outside any library |
 /// | any other | the first line | none |
 public struct ErrorCause: Hashable, Sendable {
     public struct Location: Hashable, Sendable {
-        /// With its folder, and no more: each machine may have the code elsewhere.
+        /// The file name with only its parent directory, because the full path may differ between machines.
         public var file: String
         public var line: Int
         public var function: String
 
         public var text: String { "\(file):\(line) in \(function)" }
-        /// Without the line, since each deploy moves it.
+        /// The location without the line number, which changes between deployments.
         public var stableText: String { "\(file) in \(function)" }
     }
 
     public let type: String
-    /// One line of at most `Limits.causeBytes`, which does not repeat the type. It may be empty.
+    /// One line of at most `Limits.causeBytes` bytes, without the error type. May be empty.
     public private(set) var cause = ""
     public private(set) var location: Location?
-    /// Of the code that failed, if its worker says so.
+    /// The version of the code that failed, if the worker reported it.
     public private(set) var version: String?
-    /// What else the text has.
+    /// The rest of the message, such as a stack trace.
     public private(set) var trace: String?
 
     public init(of failure: TaskFailure) {
@@ -39,7 +39,7 @@ public struct ErrorCause: Hashable, Sendable {
         }
         guard let start = lines.firstIndex(where: { !$0.isEmpty }) else { return }
         var line = lines[start]
-        // An exception without a text has no first line.
+        // An exception without a message has no first line.
         if let locationLine = lines.prefix(2).firstIndex(where: { $0.hasPrefix("  at ") }),
             parseApusLocation(lines[locationLine].dropFirst(5))
         {
@@ -62,23 +62,24 @@ public struct ErrorCause: Hashable, Sendable {
         cause = String(removingTypePrefix(line)).truncatedPrefix(maxBytes: Limits.causeBytes)
     }
 
-    /// The `ErrorPattern` of the cause; without a cause, the place.
+    /// The `ErrorPattern` of the cause, or of the location if the cause is empty.
     public var pattern: String { ErrorPattern(of: cause.isEmpty ? location?.stableText ?? "" : cause).text }
 
-    /// The same for all failures that one mistake causes in tasks of this type.
+    /// Returns an ID that is the same for all failures that one bug causes in tasks of this type.
     public func group(of taskType: String) -> ErrorGroupID {
         ErrorGroupID(of: [taskType, type, ErrorPattern(of: cause).text, location?.stableText ?? ""])
     }
 
     private static let pythonFramePrefix = "  File \""
 
-    /// Python draws a box around the members of a group of exceptions. Nil: the line is a part of that box.
+    /// Removes the border that Python draws around the members of an exception group. Returns nil for a line that has
+    /// only the border.
     private static func strippingGroupBorder(_ line: Substring) -> Substring? {
         let text = line.drop { $0 == " " }
         return text.hasPrefix("| ") ? text.dropFirst(2) : nil
     }
 
-    /// `shop.errors.PaymentError: card expired` is `card expired`.
+    /// Removes a leading error type: `shop.errors.PaymentError: card expired` becomes `card expired`.
     private func removingTypePrefix(_ line: Substring) -> Substring {
         let head = line.prefix { $0 != ":" && $0 != " " }
         guard head == type || head.hasSuffix("." + type) else { return line }
@@ -87,7 +88,7 @@ public struct ErrorCause: Hashable, Sendable {
     }
 
     private mutating func parseApusLocation(_ text: Substring) -> Bool {
-        // A folder may have " in " in its name, so the search begins at the line number.
+        // A directory name may contain " in ", so the search starts at the line number.
         guard let first = text.firstIndex(of: ":"), let (end, remainder) = text[first...].splitOnce(at: " in "),
             let colon = end.lastIndex(of: ":")
         else { return false }
@@ -104,7 +105,7 @@ public struct ErrorCause: Hashable, Sendable {
         return makeLocation(path, number, function)
     }
 
-    /// `    at charge (/app/shop/pay.js:88:11)`, or the same without a function.
+    /// Parses a frame such as `at charge (/app/shop/pay.js:88:11)`, with or without the function name.
     private static func parseJavaScriptFrame(_ line: Substring) -> Location? {
         let (function, spot) = line.dropFirst(7).splitOnce(at: " (") ?? ("<anonymous>", line.dropFirst(7))
         let parts = spot.split(separator: ":")
@@ -132,7 +133,7 @@ public struct ErrorCause: Hashable, Sendable {
     }
 }
 
-/// Names a group of errors, at every node alike: eight hexadecimal digits.
+/// Identifies an error group with eight hexadecimal digits, which are the same on every node.
 public struct ErrorGroupID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let rawValue: UInt32
 
@@ -145,7 +146,7 @@ public struct ErrorGroupID: Hashable, Comparable, Sendable, CustomStringConverti
         rawValue = value
     }
 
-    /// FNV-1a, since the hashes of Swift differ between processes.
+    /// Hashes the parts with FNV-1a, because Swift's hash values differ between processes.
     init(of parts: [String]) {
         var hash: UInt32 = 0x811C_9DC5
         for part in parts {
@@ -161,7 +162,8 @@ public struct ErrorGroupID: Hashable, Comparable, Sendable, CustomStringConverti
 }
 
 extension Substring {
-    /// What stands before and after the first `mark`, which is ASCII. Bytes are compared, since that is many times faster.
+    /// Returns the text before and after the first occurrence of an ASCII separator. Compares bytes, which is much
+    /// faster than comparing characters.
     fileprivate func splitOnce(at separator: String) -> (Substring, Substring)? {
         var start = utf8.startIndex
         while let first = separator.utf8.first, let found = utf8[start...].firstIndex(of: first) {
@@ -176,6 +178,6 @@ extension Substring {
 
 extension Limits {
     public static let causeBytes = 256
-    /// Each of the file, the function and the version of an error.
+    /// The maximum bytes of each of an error's file name, function name and version.
     public static let errorLocationBytes = 128
 }

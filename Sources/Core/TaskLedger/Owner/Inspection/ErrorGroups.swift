@@ -1,27 +1,27 @@
 public import ApusPrimitives
 
-/// Failures that one mistake causes in one type of tasks.
+/// The failures that one bug causes in one task type.
 public struct ErrorGroup: Hashable, Sendable {
     public var id: ErrorGroupID
     public var taskType: String
-    /// Of the exception.
+    /// The error type.
     public var type: String
-    /// The rest is of the newest failure.
+    /// The cause of the newest failure. `location` and `sample` also describe that failure.
     public var cause: String
     public var location: String?
     public var sample: TaskID
     public var first: Timestamp
     public var last: Timestamp
-    /// Dead letters now.
+    /// The current number of dead letters with this error.
     public var failed: UInt64 = 0
-    /// Tasks that rest after this error now.
+    /// The current number of tasks in backoff after this error.
     public var retrying: UInt64 = 0
-    /// Failed attempts that the present owners have seen.
+    /// The number of failed attempts that the current owners have observed.
     public var attempts: UInt64 = 0
-    /// Those of the last hour, by minutes since 1970.
+    /// The failed attempts of the last hour, keyed by minutes since 1970.
     public var minutes: [Int64: UInt64] = [:]  // Bound: `Limits.errorMinutes`.
-    public var versions: Set<String> = []  // Bound: `Limits.namesOfGroup`.
-    public var queues: Set<String> = []  // Bound: `Limits.namesOfGroup`.
+    public var versions: Set<String> = []  // Bound: `Limits.namesPerGroup`.
+    public var queues: Set<String> = []  // Bound: `Limits.namesPerGroup`.
 
     public init(
         id: ErrorGroupID, taskType: String, type: String, cause: String, location: String?, sample: TaskID,
@@ -37,7 +37,7 @@ public struct ErrorGroup: Hashable, Sendable {
         self.last = last
     }
 
-    /// Of one failure, which is not counted yet.
+    /// Creates a group from one failure, with all counts at zero.
     public init(_ failure: TaskFailure, of record: TaskRecord, at time: Timestamp) {
         let error = ErrorCause(of: failure)
         self.init(
@@ -64,15 +64,15 @@ public struct ErrorGroup: Hashable, Sendable {
     public static func minute(of time: Timestamp) -> Int64 { time.milliseconds / 60_000 }
 }
 
-/// Errors by their cause.
+/// Errors grouped by their cause.
 public struct ErrorGroups: Hashable, Sendable {
     private var byID: [ErrorGroupID: ErrorGroup] = [:]  // Bound: `Limits.errorGroups`.
-    /// Tasks with errors that are in no group: there were too many tasks, or too many groups.
+    /// The number of tasks with errors that are in no group, because there were too many tasks or groups.
     public var ungrouped: UInt64 = 0
 
     public init() {}
 
-    /// Those with the most tasks first.
+    /// The groups, those with the most tasks first.
     public var groups: [ErrorGroup] {
         byID.values.sorted {
             ($1.failed &+ $1.retrying, $1.last, $0.id) < ($0.failed &+ $0.retrying, $0.last, $1.id)
@@ -94,22 +94,20 @@ public struct ErrorGroups: Hashable, Sendable {
     }
 }
 
-/// A walk through the dead letters and the tasks that retry, which takes several steps.
+/// The state of a scan that groups the errors of dead letters and retrying tasks over several steps.
 public struct ErrorGroupScan: Sendable {
     public fileprivate(set) var groups = ErrorGroups()
     fileprivate var deadLetterCursor = DeadLetterCursor()
     fileprivate var hasScannedDeadLetters = false
-    /// Of each ledger, the last task that was looked at.
-    fileprivate var retryCursors: [LedgerID: TaskID] = [:]  // Bound: ledgers.
+    /// The last retrying task that was scanned in each ledger.
+    fileprivate var retryCursors: [LedgerID: TaskID] = [:]  // Bound: one entry per ledger.
     fileprivate var scannedRetries = 0
 
     public init() {}
 }
 
 extension TaskOwner {
-    /// Goes on with a walk.
-    ///
-    /// - Returns: whether it is over.
+    /// Performs one step of the scan, and returns whether the scan is complete.
     public func groupErrors(_ scan: inout ErrorGroupScan, where matches: (TaskRecord) -> Bool) -> Bool {
         func add(_ record: TaskRecord, to groups: inout ErrorGroups) {
             guard let failure = record.failure, matches(record) else { return }
@@ -145,16 +143,16 @@ extension TaskOwner {
 }
 
 extension Set<String> {
-    /// As many as a group names.
+    /// Inserts names from `others` until the set has `Limits.namesPerGroup` elements.
     mutating func insertUpToLimit(from others: Set<String>) {
         for name in others.sorted() where count < Limits.namesPerGroup { insert(name) }
     }
 }
 
 extension Limits {
-    /// Groups of errors that are kept apart.
+    /// The maximum number of distinct error groups.
     public static let errorGroups = 500
     public static let errorMinutes = 60
-    /// Tasks that retry whose errors one owner reads for one answer, the newest first.
+    /// The maximum number of retrying tasks whose errors one owner reads for one response, newest first.
     public static let groupedRetries = 10_000
 }

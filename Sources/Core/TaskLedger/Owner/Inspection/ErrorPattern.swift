@@ -1,16 +1,16 @@
 import ApusPrimitives
 
-/// What messages of like errors have in common: `no account 17 for "ada"` is `no account * for "*"`.
+/// The pattern that similar error messages share: `no account 17 for "ada"` becomes `no account * for "*"`.
 ///
-/// A `*` stands for each number, time, address or id, and for what is quoted. Only so much of a message is read as makes a
-/// pattern, so that thousands of them are read in a moment.
+/// A `*` replaces each number, time, address, ID and quoted text. Only the start of a message is read, so that
+/// thousands of messages can be processed quickly.
 public struct ErrorPattern: Hashable, Sendable {
-    /// At most `bytes` of UTF-8.
+    /// The pattern, at most `maxBytes` of UTF-8.
     public let text: String
 
-    /// What a filter may have, so that a pattern is one.
+    /// The same as the limit for an error filter, so that every pattern is a valid filter.
     static let maxBytes = Limits.errorFilterBytes
-    /// Of the message.
+    /// The maximum number of bytes that are read from a message.
     private static let maxScannedBytes = 512
     static let wildcard = UInt8(ascii: "*")
 
@@ -23,16 +23,16 @@ public struct ErrorPattern: Hashable, Sendable {
         }
     }
 
-    /// Whether `text` can be one at all.
+    /// Returns whether `text` contains a wildcard.
     public static func isPattern(_ text: String) -> Bool { text.utf8.contains(wildcard) }
 }
 
-/// Reads the message once, byte for byte. What is not ASCII counts as letters.
+/// Builds a pattern in one pass over a message's bytes. Non-ASCII bytes count as letters.
 private struct PatternReader {
     let text: Slice<UnsafeBufferPointer<UInt8>>
     private var position: Int
     private(set) var pattern: [UInt8] = []
-    /// Quotation marks that nothing ends from here on.
+    /// Quote characters that are known to have no closing quote in the rest of the message.
     private var unterminatedQuotes: [UInt8] = []
 
     init(text: Slice<UnsafeBufferPointer<UInt8>>) {
@@ -57,7 +57,8 @@ private struct PatternReader {
         pattern.removeSubrange(pattern.endOfCharacter(before: limit)...)
     }
 
-    /// An apostrophe within a word, or after one, quotes nothing.
+    /// Returns the index of the closing quote, or nil if there is none. An apostrophe within or after a word opens no
+    /// quote.
     private mutating func endOfQuote() -> Int? {
         guard position == text.startIndex || !text[position - 1].isLetterOrDigit,
             !unterminatedQuotes.contains(text[position])
@@ -79,7 +80,7 @@ private struct PatternReader {
         let start = position
         var digits = 0
         var isHexadecimal = true
-        // A number with a unit, or an id: `30ms`, `7f3a`.
+        // Detects a number with a unit or an ID, such as `30ms` or `7f3a`.
         var isMixed = false
         while position < text.endIndex, text[position].isLetterOrDigit {
             let byte = text[position]
@@ -93,13 +94,14 @@ private struct PatternReader {
         } else if digits == length || isMixed || isHexadecimal && length >= 6 {
             appendWildcard()
         } else {
-            // A name with a number: `http2`.
+            // Keep the letters of a name that ends in a number, such as `http2`.
             pattern += text[start..<position - digits]
             appendWildcard()
         }
     }
 
-    /// One sign stands for all of `10.0.0.1:9000` or `2030-01-31T08:30:00.7Z`.
+    /// Appends a wildcard, or merges it with the previous one, so that one wildcard replaces all of `10.0.0.1:9000` or
+    /// `2030-01-31T08:30:00.7Z`.
     private mutating func appendWildcard() {
         if pattern.count >= 2, pattern[pattern.count - 2] == ErrorPattern.wildcard,
             ".:,-+/_".utf8.contains(pattern[pattern.count - 1])
@@ -110,7 +112,8 @@ private struct PatternReader {
         }
     }
 
-    /// Some parts of it have no digit.
+    /// The end index of a UUID at the current position, or nil. UUIDs need their own rule, because some of their parts
+    /// may have no digit.
     private var endOfUUID: Int? {
         let end = position + 36
         guard end <= text.endIndex, text[position + 8] == UInt8(ascii: "-"),
@@ -126,7 +129,7 @@ private struct PatternReader {
 }
 
 extension Collection<UInt8> where Index == Int {
-    /// The greatest length up to `limit` that cuts no character in two.
+    /// Returns the greatest length up to `limit` that does not split a UTF-8 sequence.
     fileprivate func endOfCharacter(before limit: Int) -> Int {
         guard limit < count else { return count }
         var end = limit

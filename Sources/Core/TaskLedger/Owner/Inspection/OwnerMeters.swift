@@ -1,9 +1,9 @@
 import ApusPrimitives
 
-/// What an owner counts and measures of its tasks.
+/// The counters and queue statistics that an owner collects about its tasks.
 struct OwnerMeters: Sendable {
     var counters = TaskOwner.Counters()
-    /// By type: how much work a grant is.
+    /// The mean run time of each task type, used to estimate the work in a grant.
     var durations = MeanDurations()
     private(set) var drain = DrainRate()
     private(set) var queues: [String: QueueMeter] = [:]  // Bound: `Limits.meteredQueues`.
@@ -11,7 +11,8 @@ struct OwnerMeters: Sendable {
     /// When the first queue was measured.
     private var firstMeasurementAt: Instant?
 
-    /// Queues that were not used for a while make room for others; beyond the limit nothing is measured.
+    /// Updates a queue's statistics. At the limit on measured queues, replaces idle queues, or drops the update if
+    /// there are none.
     private mutating func updateStatistics(_ queue: String, at now: Instant, _ change: (inout QueueStatistics) -> Void)
     {
         if queues.count >= Limits.meteredQueues, queues[queue] == nil {
@@ -30,14 +31,16 @@ struct OwnerMeters: Sendable {
         updateStatistics(queue, at: now) { $0.arrivals += 1 }
     }
 
-    /// Of a workflow's tasks; it is none itself.
+    /// Records the arrival of each task. A workflow's own record does not count as a task.
     mutating func recordArrivals(_ specs: [TaskSpec], at now: Instant) {
         for spec in specs where !spec.isWorkflow { recordArrival(in: spec.queue, at: now) }
     }
 
-    /// - Parameter attempt: the number of the lease whose attempt begins.
+    /// Records the queue wait time of a task's first attempt.
+    ///
+    /// - Parameter attempt: The number of the attempt that starts.
     mutating func recordStart(_ record: TaskRecord, attempt: UInt32, at now: Instant) {
-        // Of what waited for other tasks nobody knows how long it has been ready.
+        // Skip tasks with dependencies, because the time at which they became ready is unknown.
         let isFirst =
             record.run == 1 && attempt == record.unstartedLeases + 1 && record.changes == 0
             && record.spec.dependencies.parents.isEmpty
@@ -47,19 +50,19 @@ struct OwnerMeters: Sendable {
         }
     }
 
-    /// An attempt has completed or failed.
+    /// Records the run time of an attempt that completed, failed or suspended.
     mutating func recordRunTime(_ record: TaskRecord, from start: Timestamp, at now: Instant, _ timestamp: Timestamp) {
         updateStatistics(record.spec.queue, at: now) { statistics in
             statistics.runs.add(.milliseconds(max(0, timestamp.milliseconds - start.milliseconds)))
         }
     }
 
-    /// A task has got its outcome by an attempt.
+    /// Records that an attempt has finished a task.
     mutating func recordCompletion(in queue: String, at now: Instant) {
         updateStatistics(queue, at: now) { $0.completions += 1 }
     }
 
-    /// A task has ended, in whatever way.
+    /// Counts a task that has finished with any status.
     mutating func recordOutcome(of record: TaskRecord) {
         counters.ended += 1
         if record.status == .completed, !record.spec.isWorkflow { counters.completed += 1 }

@@ -4,7 +4,7 @@ public import ApusPrimitives
 public struct StalledKey: Hashable, Sendable {
     /// The key's first task, as a summary.
     public var head: TaskRecord
-    /// The number of tasks behind it.
+    /// The number of tasks that wait behind `head`.
     public var waiting: UInt64
     public var age: Duration
 
@@ -17,7 +17,7 @@ public struct StalledKey: Hashable, Sendable {
 
 /// The longest-stalled ordering keys, and how many keys are stalled in total.
 public struct StalledKeys: Hashable, Sendable {
-    /// Oldest first, at most `Limits.stalledKeys`.
+    /// The stalled keys, oldest first and at most `Limits.stalledKeys`.
     public private(set) var keys: [StalledKey] = []
     public private(set) var total: UInt64 = 0
 
@@ -57,10 +57,10 @@ extension TaskOwner {
         return scan.nextShard == Limits.keyShards
     }
 
-    /// How long `head` has blocked a task that is due, or nil if the key is making progress.
+    /// Returns how long `head` has blocked a task that is due, or nil if the key is making progress.
     ///
-    /// A head that is ready or running and has never failed is not a stall: a busy key can have an old backlog, and other alerts
-    /// cover a paused queue or a missing worker.
+    /// A head that is ready or running and has never failed is not a stall: a busy key can have an old backlog, and
+    /// other alerts cover a paused queue or a missing worker.
     private func stallAge(of head: TaskRecord, _ followers: [TaskRecord], _ now: Instant, _ timestamp: Timestamp)
         -> Duration?
     {
@@ -79,8 +79,8 @@ extension TaskOwner {
 
 extension Limits {
     public static let stalledKeyAge = Duration.seconds(300)
-    /// Stalled keys that are reported individually.
+    /// The maximum number of stalled keys that are reported individually.
     public static let stalledKeys = 10
-    /// Tasks at the front of a key that the scan examines.
+    /// The number of tasks at the front of each lane that the scan examines.
     static let examinedTasksPerLane = 8
 }

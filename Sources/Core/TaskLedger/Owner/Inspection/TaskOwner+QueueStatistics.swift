@@ -2,28 +2,29 @@ public import ApusPrimitives
 
 typealias QueueMeter = SlidingWindow<QueueStatistics>
 
-/// Measuring queues.
+/// Statistics about the queues of this node's tasks.
 extension TaskOwner {
     public var counters: Counters { meters.counters }
 
-    /// Nil: nothing was measured.
+    /// Returns the queue's recent statistics, or nil if none were recorded.
     public func statistics(of queue: String, at now: Instant) -> QueueStatistics? {
         meters.queues[queue].map { QueueStatistics($0.snapshot(at: now)) }
     }
 
-    /// How long the oldest ready task of a queue has been waiting.
+    /// Returns how long the queue's oldest ready task has been waiting, or nil if the queue has no ready task.
     public func oldestAge(of queue: String, at now: Instant) -> Duration? {
         readyCountByQueue[queue] == nil ? nil : ready.oldest(of: queue).map { max(.zero, now - $0) }
     }
 
-    /// How long the oldest ready task of all queues has been waiting, also if its queue holds it back. What is paused waits on
-    /// purpose.
+    /// Returns how long the oldest ready task of any queue has been waiting. Includes queues that are at a limit, but
+    /// not paused queues, whose tasks wait on purpose.
     public func longestWait(at now: Instant) -> Duration {
         readyCountByQueue.keys.prefix(Limits.meteredQueues).filter { !limits.isPaused($0) }
             .compactMap { oldestAge(of: $0, at: now) }.max() ?? .zero
     }
 
-    /// Queues whose oldest ready task has waited the longest, and then those in which the most runs.
+    /// Returns up to `count` queues, sorted by the wait of their oldest ready task and then by their running tasks,
+    /// highest first.
     public func longestWaits(upTo count: Int, at now: Instant) -> [NodeLiveStats.Queue] {
         var running: [String: Int] = [:]
         var remaining = Limits.meteredQueues
@@ -49,6 +50,6 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// Queues that are measured, at most 5 KiB each.
+    /// The maximum number of queues with statistics, each of which uses at most 5 KiB.
     public static let meteredQueues = 1000
 }

@@ -1,43 +1,43 @@
 public import ApusPrimitives
 
-/// Why a task that its owner knows does not run, as far as the owner can tell.
+/// The reason why a task is not running, as far as its owner knows.
 public enum WaitCause: Hashable, Sendable {
-    /// It has ended.
+    /// The task has finished.
     case ended
-    /// An executor runs it.
+    /// An executor is running the task.
     case running
-    /// An executor was given it, and has not begun.
+    /// The task is leased to an executor that has not started it yet.
     case granted
-    /// A client wants it to start later.
+    /// The task's start time has not been reached.
     case notDue
-    /// It rests before another attempt.
+    /// The task is in backoff before its next attempt.
     case retryBackoff
-    /// It waits for other tasks.
+    /// The task waits for other tasks.
     case dependencies
-    /// So many tasks with the same ordering key come before it.
+    /// The task is behind this many tasks with the same ordering key.
     case order(behind: Int)
-    /// Its ledger has changed owners, and an earlier one may still start it, up to that time.
+    /// The task is in a fencing delay, because a former owner or executor may still start it until this time.
     case fence(until: Instant?)
-    /// Its queue is paused.
+    /// The task's queue is paused.
     case queuePaused
-    /// Its queue has a rate, or a limit on concurrency, and its owner no credit.
+    /// The task's queue has a rate or concurrency limit, and the owner has no credit.
     case queueLimited(CreditShortage)
-    /// The circuit breaker of its type is not closed.
+    /// The circuit breaker of the task's type is open or half-open.
     case breakerOpen(BreakerState)
-    /// As many tasks of its type run as its owner lets.
+    /// The task's type has reached its concurrency limit on this owner.
     case typeLimited
-    /// Its owner drains, or is not allowed to start tasks.
+    /// The owner is draining, or has no permit to start tasks.
     case ownerPaused
-    /// Its interruptions make it suspect: it waits for a node on which nothing else runs.
+    /// The task is suspected of crashing nodes, and waits for a node on which nothing else runs.
     case awaitingIsolation
-    /// So many ready tasks of its owner come before it; `isMore`: that many at least.
+    /// This many ready tasks of the same owner come first. If `isMore` is true, the count is a lower bound.
     case behind(Int, isMore: Bool)
-    /// It is the next one: as soon as a slot is free.
+    /// The task starts as soon as a slot is free.
     case next
 }
 
 extension TaskOwner {
-    /// The first task of the ordering key, if `record` is waiting behind it.
+    /// Returns the first task of the ordering key if `record` is waiting behind it.
     public func blockingLaneHead(of record: TaskRecord) -> TaskID? {
         guard record.isBlockedByOrderingKey, let key = record.spec.orderingKey, let index = index(of: record.id) else {
             return nil
@@ -55,7 +55,7 @@ extension TaskOwner {
             return .order(behind: ledgers[index].primary.state.countBefore(record))
         case .pending: break
         }
-        // First, since it goes on when all else is over, and only somebody can end it.
+        // Report a pause first, because it outlasts the other causes and only an operator can end it.
         if limits.isPaused(record.spec.queue) { return .queuePaused }
         if let until = leases.revoked[record.id] { return .fence(until: until) }
         if let index = index(of: record.id), let until = ledgers[index].fencedUntil { return .fence(until: until) }
@@ -73,6 +73,6 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// Tasks ahead of another one that are counted for an explanation.
+    /// The maximum number of tasks ahead that `waitCause` counts.
     public static let countedAhead = 10_000
 }

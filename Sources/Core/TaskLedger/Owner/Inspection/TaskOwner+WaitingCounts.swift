@@ -1,8 +1,8 @@
 public import ApusPrimitives
 
-/// Counting tasks by why they wait. Ledgers and the ready queue keep counts, so no task is looked at.
+/// Counts waiting tasks by reason. The ledgers and the ready queue maintain counters, so no task is scanned.
 extension TaskOwner {
-    /// Nil: it does not wait.
+    /// Returns why a task is waiting, or nil if it is running or has finished.
     public func waitReason(of record: TaskRecord) -> WaitReason? {
         switch record.status {
         case .processing, .completed, .failed, .cancelled, .expired: return nil
@@ -17,13 +17,14 @@ extension TaskOwner {
         return readyWaitReason(queue: record.spec.queue, type: record.spec.type)
     }
 
-    /// A queue with a limit counts as at it. It has credits for moments only, and the numbers would flicker with them.
+    /// Returns the wait reason of ready tasks. A limited queue always counts as being at its limit, because it holds
+    /// credits only briefly and the counts would otherwise flicker.
     private func readyWaitReason(queue: String, type: String) -> WaitReason {
         if let gate = gates.byType[type], gate.isBlocked { return gate.breakerState == nil ? .limit : .breaker }
         return limits.rules[queue]?.isLimited == true ? .limit : .free
     }
 
-    /// All tasks that wait, ascending by queue.
+    /// Returns the number of waiting tasks by queue, type and reason, sorted by queue.
     public func waitingTaskCounts() -> [WaitingTasks] {
         var rows: [WaitingTasks] = []
         for (queue, counts) in statusCountsByQueue() where rows.count < Limits.waitingRows {
@@ -41,7 +42,7 @@ extension TaskOwner {
                 addRow(.paused, pending)
                 continue
             }
-            // The ready queue also holds tasks of ledgers that rest, which `readyOf` leaves out.
+            // The ready queue also holds tasks of fenced ledgers, which `readyCountByQueue` excludes.
             var remaining = isPaused ? 0 : min(pending, readyCountByQueue[queue] ?? 0)
             for (type, count) in remaining > 0 ? ready.counts(in: queue) : [] {
                 let part = min(count, remaining)
@@ -54,7 +55,7 @@ extension TaskOwner {
         return Array(rows.prefix(Limits.waitingRows))
     }
 
-    /// A step of a workflow, if it still has one.
+    /// Returns any step of a workflow, or nil if none remains.
     public func anyStep(of workflow: TaskID) -> TaskRecord? {
         guard let index = index(of: workflow),
             let member = ledgers[index].workflows[workflow]?.members.first(where: { $0 != workflow })
@@ -65,6 +66,6 @@ extension TaskOwner {
 }
 
 extension TaskRecord {
-    /// Rests after a failed attempt.
+    /// Whether the task is in backoff after a failed attempt.
     var isRetrying: Bool { status == .scheduled && failures > 0 && attempts > 0 && failure != nil }
 }

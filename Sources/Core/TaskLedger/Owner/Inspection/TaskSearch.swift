@@ -1,14 +1,15 @@
 public import ApusPrimitives
 
-/// A look for the newest tasks that fit, which takes several steps if few of many do.
+/// The state of a search for the newest matching tasks, which takes several steps if matches are rare.
 ///
-/// It goes through all ledgers of a node at once, from the newest task to the oldest. So wherever it stops, it has left out
-/// nothing that is newer.
+/// The search merges all ledgers of a node, from the newest task to the oldest. Wherever it stops, it has examined
+/// every newer task.
 public struct TaskSearch: Sendable {
-    /// What a filter reads of a task. Each `Limits.bytesPerLook` of it count as one more task.
+    /// The parts of a task that the filter reads. Every `Limits.searchBytesPerTask` bytes read count as one more task
+    /// against the budget.
     public enum Scope: Sendable {
         case names
-        /// Also errors and metadata.
+        /// The names, plus errors and metadata.
         case texts
         case payloads
 
@@ -21,20 +22,23 @@ public struct TaskSearch: Sendable {
 
     private let limit: Int
     private let since: Timestamp?
-    /// How many more may be looked at.
+    /// The number of tasks that may still be examined.
     private var budget: Int
     public var scope = Scope.names
-    /// The last one that was looked at, or where to begin: what is older comes next.
+    /// The last task examined, or the starting point. The search continues with older tasks.
     fileprivate private(set) var cursor: TaskID?
-    /// Newest first.
+    /// The matching tasks, newest first.
     public private(set) var tasks: [TaskRecord] = []
-    /// The budget ended here: older tasks may fit as well. Nil: all that were wanted are found, or all were looked at.
+    /// The task at which the budget ran out, so that older tasks may match too. Nil if the search found `limit` tasks
+    /// or examined all tasks.
     public private(set) var stoppedAt: TaskID?
 
+    /// Creates a search for at most `limit` tasks.
+    ///
     /// - Parameters:
-    ///   - before: only older ones.
-    ///   - since: only those that were made then or later.
-    ///   - budget: tasks to be looked at; nil: all.
+    ///   - before: Includes only tasks with a lower ID.
+    ///   - since: Includes only tasks created at or after this time.
+    ///   - budget: The maximum number of tasks to examine. Nil means no limit.
     public init(before: TaskID?, since: Timestamp? = nil, limit: Int, budget: Int? = nil) {
         cursor = before
         self.since = since
@@ -42,10 +46,10 @@ public struct TaskSearch: Sendable {
         self.budget = budget ?? .max
     }
 
-    /// Ends it here, as if its budget were used up.
+    /// Stops the search at its current position, as if the budget had run out.
     public mutating func stop() { stoppedAt = cursor }
 
-    /// Whether this one, and so any older one, is not to be looked at any more.
+    /// Returns whether the search ends before this task, and sets `stoppedAt` if the budget is the reason.
     fileprivate mutating func shouldStop(before id: TaskID) -> Bool {
         if tasks.count >= limit { return true }
         if let since, id.createdAt < since { return true }
@@ -54,7 +58,7 @@ public struct TaskSearch: Sendable {
         return true
     }
 
-    /// - Returns: as how many tasks it counts.
+    /// Adds the task to the results if `select` returns a record, and returns the cost that was charged to the budget.
     fileprivate mutating func examine(_ record: TaskRecord, select: (TaskRecord) -> TaskRecord?) -> Int {
         let cost = 1 + scope.bytes(of: record) / Limits.searchBytesPerTask
         budget -= cost
@@ -65,14 +69,13 @@ public struct TaskSearch: Sendable {
 }
 
 extension TaskOwner {
-    /// Goes on with a search.
+    /// Performs one step of the search, and returns whether the search is complete.
     ///
-    /// - Parameter told: what may be told of a task; nil: it does not fit.
-    /// - Returns: whether it is over; false: there are more to be looked at.
+    /// - Parameter select: Returns the record to include in the results, or nil if the task does not match.
     public func search(_ search: inout TaskSearch, select: (TaskRecord) -> TaskRecord?) -> Bool {
         var remaining = min(settings.tasksPerStep, Limits.searchedPerStep)
         var isComplete = false
-        // The newest task of each ledger that is still to be looked at.
+        // The newest task of each ledger that has not been examined yet.
         var heads = ledgers.map { $0.primary.state.tasks.newest(before: search.cursor) }
         while !isComplete, let index = heads.indices.max(by: { (heads[$0] ?? .first) < (heads[$1] ?? .first) }),
             heads[index] != nil
@@ -96,17 +99,18 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// Tasks that one step of a search looks at: clients may search all the time.
+    /// The maximum number of tasks that one search step examines. The limit is low, because clients may search
+    /// continuously.
     static let searchedPerStep = 500
-    /// So a page reads 16 MB of each owner.
+    /// The bytes that count as one task against a search budget, so that one page reads at most 16 MB on each owner.
     static let searchBytesPerTask = 320
 }
 
 extension TaskID {
-    /// None comes before it.
+    /// The lowest possible ID.
     fileprivate static let first = TaskID(high: 0, low: 0)
 
-    /// None that is made at this time or later comes before it.
+    /// Creates the lowest ID that a task created at `time` or later can have.
     public init(firstAt time: Timestamp) {
         self.init(high: UInt64(clamping: min(max(0, time.milliseconds), 1 << 48 - 1)) << 16, low: 0)
     }

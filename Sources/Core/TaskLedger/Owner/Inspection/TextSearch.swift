@@ -1,9 +1,10 @@
 public import ApusPrimitives
 
-/// A text that somebody looks for in tasks. Letters of either case count as equal.
+/// A case-insensitive substring search in the fields of tasks.
 public struct TextSearch: Sendable {
     private let needle: [UInt8]
-    /// For each beginning of the needle, the length of the longest shorter one with which it ends.
+    /// The Knuth-Morris-Pratt failure function: for each prefix of the needle, the length of its longest proper prefix
+    /// that is also a suffix.
     private let borders: [Int]
     private let isASCII: Bool
     private let mayBeID: Bool
@@ -21,7 +22,8 @@ public struct TextSearch: Sendable {
         mayBeID = needle.count >= Self.minimumIDPrefixLength && text.allSatisfy { $0.isHexDigit || $0 == "-" }
     }
 
-    /// In its type, queue, id, workflow's id, keys, metadata, submitter or error.
+    /// Returns whether the text occurs in the task's type, queue, ID, workflow ID, keys, metadata, submitter or error,
+    /// or optionally its payload.
     public func matches(_ record: TaskRecord, andPayload: Bool = false) -> Bool {
         let spec = record.spec
         if matches(spec.type) || matches(spec.queue) || matches(record.id) { return true }
@@ -41,13 +43,14 @@ public struct TextSearch: Sendable {
         return text.withUTF8(matches)
     }
 
-    /// Also as lists show it: `customer=7`.
+    /// Matches a label's key or value, or its `customer=7` form if the text contains an equals sign.
     private func matches(_ label: TaskSpec.Label) -> Bool {
         needle.contains(UInt8(ascii: "="))
             ? matches(label.key + "=" + label.value) : matches(label.value) || matches(label.key)
     }
 
-    /// A short number is somewhere in hundreds of a million ids, and would hide the order that it is meant for.
+    /// Matches an ID. Short text must match the ID's start, because a short number occurs in hundreds of a million IDs
+    /// and would hide the intended match, such as an order number.
     private func matches(_ id: TaskID) -> Bool {
         guard mayBeID else { return false }
         if needle.count >= Self.minimumIDSubstringLength { return matches(id.description) }
@@ -64,7 +67,7 @@ public struct TextSearch: Sendable {
         return lowered.withUTF8(contains)
     }
 
-    /// Reads each byte once (Knuth, Morris and Pratt): a payload may be a megabyte of one letter.
+    /// Searches in linear time (Knuth-Morris-Pratt), because a payload may be a megabyte of one repeated letter.
     private func contains(_ bytes: UnsafeBufferPointer<UInt8>) -> Bool {
         guard bytes.count >= needle.count else { return false }
         guard !needle.isEmpty else { return true }
@@ -78,15 +81,16 @@ public struct TextSearch: Sendable {
         return false
     }
 
-    /// Characters from which on a text is looked for at the beginning of ids, and anywhere in them.
+    /// The minimum text length for matching the start of an ID.
     private static let minimumIDPrefixLength = 4
     private static let minimumIDSubstringLength = 8
 }
 
 extension Limits {
     public static let searchedTextBytes = 256
-    /// Tasks that one list is asked for by their ids.
+    /// The maximum number of task IDs in one list request.
     public static let listedIDs = 100
-    /// What a list by `WaitReason` tells owners that nobody serves.
+    /// The maximum number of queue and type pairs without an executor that a list request by `WaitReason` sends to
+    /// owners.
     public static let unservedKinds = 10_000
 }

@@ -1,8 +1,8 @@
 public import ApusPrimitives
 
-/// The ended tasks of one ledger, ordered by the time at which their `resultTTL` is over. Dead letters have their own lifetime.
+/// The finished tasks of one ledger, ordered by the expiry of their `resultTTL`. Dead letters have their own lifetime.
 ///
-/// Kept in memory only: a new owner rebuilds it from the records.
+/// The index exists only in memory, and a new owner rebuilds it from the records.
 struct Expirations: Sendable {
     private struct Entry: Ordered, Comparable {
         var at: Timestamp
@@ -11,10 +11,10 @@ struct Expirations: Sendable {
         static func < (a: Entry, b: Entry) -> Bool { (a.at, a.id) < (b.at, b.id) }
     }
 
-    private var entries = SortedChunks<Entry>()  // Bound: tasks of the ledger.
+    private var entries = SortedChunks<Entry>()  // Bound: one entry per task of the ledger.
     /// Expired steps that stay as long as their workflow does, by workflow.
-    private var deferred: [TaskID: [TaskID]] = [:]  // Bound: tasks of the ledger.
-    /// Expired steps whose workflow has been forgotten.
+    private var deferred: [TaskID: [TaskID]] = [:]  // Bound: one entry per task of the ledger.
+    /// Expired steps whose workflow has been evicted.
     private var released: [TaskID] = []
 
     func hasDue(by time: Timestamp) -> Bool { !released.isEmpty || entries.first.map { $0.at <= time } ?? false }
@@ -30,7 +30,7 @@ struct Expirations: Sendable {
 }
 
 extension TaskOwner {
-    /// Forgets up to `tasksPerStep` outcomes per ledger whose `resultTTL` is over. Call it periodically.
+    /// Evicts up to `tasksPerStep` outcomes per ledger whose `resultTTL` has expired. Call this periodically.
     public mutating func evictExpiredOutcomes(wallClock: Timestamp) {
         for index in ledgers.indices where ledgers[index].recoveryScan == nil {
             var remaining = settings.tasksPerStep
@@ -38,7 +38,7 @@ extension TaskOwner {
             defer { for id in postponed { ledgers[index].expirations.add(id, at: wallClock) } }
             while remaining > 0, let id = ledgers[index].expirations.popDue(by: wallClock) {
                 remaining -= 1
-                // A postponed task may have been retried or forgotten in the meantime.
+                // A postponed task may have been retried or evicted in the meantime.
                 guard let record = ledgers[index].primary.state[id], let end = record.retainedUntil, end <= wallClock
                 else { continue }
                 if let root = record.spec.workflow?.workflow, root != id, ledgers[index].primary.state.contains(root) {
@@ -52,13 +52,13 @@ extension TaskOwner {
         }
     }
 
-    /// Whether `dropExpiredOutcomes` has work by that time.
+    /// Returns whether `evictExpiredOutcomes` has work to do at `time`.
     public func hasExpiredOutcomes(by time: Timestamp) -> Bool {
         ledgers.indices.contains { ledgers[$0].expirations.hasDue(by: time) }
     }
 
-    /// Whether a completed step is stored only because other steps of its workflow have a longer `resultTTL`. The step's own
-    /// lifetime counts from the end of the workflow.
+    /// Returns whether a completed step is stored only because other steps of its workflow have a longer `resultTTL`.
+    /// The step's own lifetime counts from the end of the workflow.
     public func isKeptOnlyForWorkflow(_ step: TaskRecord, at wallClock: Timestamp) -> Bool {
         guard step.status == .completed, let part = step.spec.workflow, part.isStep,
             let end = find(part.workflow, { $0.finishedAt })?.value
@@ -68,7 +68,7 @@ extension TaskOwner {
 }
 
 extension TaskRecord {
-    /// When the `resultTTL` is over; nil for open tasks and dead letters.
+    /// When the `resultTTL` expires. Nil for unfinished tasks and dead letters.
     var retainedUntil: Timestamp? {
         guard status.isFinal, !isDeadLetter, let finishedAt else { return nil }
         // A client that waits for a task with `result_ttl: 0` still has to get its outcome.

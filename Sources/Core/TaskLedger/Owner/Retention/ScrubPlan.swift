@@ -1,12 +1,14 @@
 public import ApusPrimitives
 import DequeModule
 
-/// Which large results of this node's tasks have their copies read and compared with the checksum next: those of which
-/// somebody was handed a damaged copy, or none, at once; the others each once in every pass, in the order of their ids.
+/// Chooses the next detached result of this node's tasks whose copies are read and verified against their checksum.
 ///
-/// The first pass begins soon after the node has started, each other one an interval after the one before began, or when that
-/// has ended if it took longer. Nothing of it is kept: a node that starts again begins anew, and a task that is taken over may
-/// have its turn twice, or only in the next pass.
+/// Results for which a reader got a corrupt copy, or none, come first. All other results are verified once per pass, in
+/// ID order.
+///
+/// The first pass starts soon after the node starts. Each later pass starts one interval after the start of the
+/// previous pass, or when that pass ends if it takes longer. The plan is not persisted: a restarted node starts over,
+/// and after a failover a task may be verified twice, or only in the next pass.
 public struct ScrubPlan: Sendable {
     private let interval: Duration
     private var nextPass: Instant
@@ -18,13 +20,16 @@ public struct ScrubPlan: Sendable {
         nextPass = now + interval / 24
     }
 
-    /// Of so many at most: a disk that is gone makes all of its results doubtful, and the next pass has the others.
+    /// Queues a result for immediate verification. The queue is bounded, because a lost disk makes all of its results
+    /// suspect; the next pass covers the rest.
     public mutating func markSuspect(_ id: ResultID) {
         guard suspectResults.count < Limits.suspectResults, !suspectResults.contains(id) else { return }
         suspectResults.append(id)
     }
 
-    /// - Parameter all: asked when a pass begins.
+    /// Returns the next result to verify, or nil if none is due.
+    ///
+    /// - Parameter all: Returns all results. Called when a pass starts.
     public mutating func nextResult(at now: Instant, among all: () -> [ResultID]) -> ResultID? {
         if let id = suspectResults.popFirst() { return id }
         if waiting.isEmpty, now >= nextPass {

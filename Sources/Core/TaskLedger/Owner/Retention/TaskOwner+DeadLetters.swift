@@ -1,14 +1,17 @@
 public import ApusPrimitives
 
-/// The dead letters: tasks that have failed for good. They stay in their ledger, with payload and history, so that they
-/// can be looked at and run again, whether or not the registry has their outcome.
+/// Dead letters: tasks that have failed permanently.
 ///
-/// They are bounded in number, bytes and age; the oldest go first, and are counted. One that a workflow needs stays, and so does one
-/// whose outcome the registry lacks (see `Forgetting`): what is above the bounds for that takes room from tasks.
+/// A dead letter stays in its ledger with its payload and history, so that it can be inspected and retried, whether or
+/// not the registry has its outcome.
 ///
-/// A ledger that was taken over is not drained as long as it has some.
+/// Dead letters are limited in number, bytes and age. The oldest are evicted first, and evictions are counted. A dead
+/// letter stays while a workflow needs it or the registry lacks its outcome (see `TaskOwner+Retention.swift`). Any
+/// resulting excess over the limits reduces the capacity for new tasks.
+///
+/// A ledger that has failed over does not drain while it has dead letters.
 extension TaskOwner {
-    /// In the order in which they failed.
+    /// An index entry that orders dead letters by the time of their failure.
     struct DeadLetter: Ordered, Comparable {
         var failedAt: Timestamp
         var id: TaskID
@@ -25,9 +28,9 @@ extension TaskOwner {
     public struct DeadLetterSummary: Sendable, Hashable {
         public var count: Int
         public var cost: Int
-        /// When the oldest one failed.
+        /// When the oldest dead letter failed.
         public var oldest: Timestamp?
-        /// Given up for the bounds, since this process began.
+        /// The number of dead letters evicted because of the limits since the process started.
         public var dropped: UInt64
     }
 
@@ -39,13 +42,13 @@ extension TaskOwner {
             dropped: counters.deadLettersEvicted)
     }
 
-    /// Gives up what is beyond the bounds, some at a time. To be called now and then.
+    /// Evicts up to `tasksPerStep` dead letters per ledger that exceed the limits. Call this periodically.
     public mutating func evictExcessDeadLetters(wallClock: Timestamp) {
         for index in ledgers.indices {
             var remaining = settings.tasksPerStep
             while remaining > 0, let deadLetter = ledgers[index].evictableDeadLetters.first {
                 let age = wallClock.milliseconds - deadLetter.failedAt.milliseconds
-                // A moment later if it still owes its callback.
+                // A dead letter whose webhook delivery does not exist yet is evicted by a later call.
                 guard exceedsDeadLetterLimits(index) || age > settings.retention.deadLetterMilliseconds,
                     let record = ledgers[index].primary.state[deadLetter.id], isVisible(record),
                     !record.hasPendingCallback
@@ -57,7 +60,8 @@ extension TaskOwner {
         }
     }
 
-    /// Those that stay for their workflows do not count: one group may have more than the bound, and would push out all others.
+    /// Returns whether a ledger has too many dead letters or bytes. Dead letters retained for workflows are excluded,
+    /// because one large step group would otherwise displace all others.
     private func exceedsDeadLetterLimits(_ index: Int) -> Bool {
         let count = ledgers[index].primary.state.deadLetterCount
         let retainedCount =
@@ -69,25 +73,26 @@ extension TaskOwner {
             || cost - cost / count * retainedCount > settings.retention.deadLetterBytes
     }
 
-    /// How far a sweep of all dead letters has come.
+    /// The progress of a bulk retry or purge of dead letters.
     public struct BulkChangeProgress: Sendable {
-        /// Matching dead letters that were retried or purged.
+        /// The number of matching dead letters that were retried or purged.
         public private(set) var done = 0
-        /// Those for which a later request may succeed.
+        /// The number of matching dead letters for which a later request may succeed.
         public private(set) var deferred = 0
-        /// Those that the rules for a retry or purge reject.
+        /// The number of matching dead letters that the rules for a retry or purge rejected.
         public private(set) var rejected = 0
         public fileprivate(set) var isComplete = false
-        /// Those that the last step has begun again.
+        /// The tasks that the last step retried.
         public fileprivate(set) var restarted: [TaskID] = []
         fileprivate var ledger: LedgerID?
-        /// Workflows that this sweep has retried through one of their steps.
-        fileprivate var workflows: Set<TaskID> = []  // Bound: dead letters.
+        /// The workflows that this bulk change has retried through one of their steps.
+        fileprivate var workflows: Set<TaskID> = []  // Bound: one entry per dead letter.
         fileprivate var last: DeadLetter?
-        /// The newest one that was there when the sweep came to the ledger: those that fail again are not run again.
+        /// The ledger's newest dead letter when the scan reached the ledger, so that tasks that fail again are not
+        /// retried twice.
         fileprivate var end: DeadLetter?
 
-        /// Its filter reads the texts of errors, which may be long.
+        /// Whether the filter reads error messages, which may be long.
         fileprivate let readsErrors: Bool
 
         public init(readsErrors: Bool = false) { self.readsErrors = readsErrors }
@@ -101,10 +106,11 @@ extension TaskOwner {
         }
     }
 
-    /// Runs dead letters again, or forgets them: the oldest first, as many as there is room for. To be called until it is over.
+    /// Retries or purges the next matching dead letters, oldest first, as capacity allows. Call this until
+    /// `progress.isComplete`.
     ///
-    /// - Parameter request: makes one for each ledger that a step concerns: `accepted(request)` follows once its part is
-    ///   committed.
+    /// - Parameter request: Creates a request number for each ledger that this step changes. The effect
+    ///   `accepted(request)` follows once that ledger's changes are committed.
     public mutating func changeDeadLetters(
         _ progress: inout BulkChangeProgress, isPurge: Bool, at now: Instant, timestamp: Timestamp,
         request: () -> UInt64,
@@ -140,7 +146,7 @@ extension TaskOwner {
                 progress.restarted.append(record.id)
                 if let root, !isCovered, isInRetryingWorkflow(record) {
                     progress.workflows.insert(root)
-                    // Checking the workflow has read its steps.
+                    // Charge the budget for the steps that the workflow's retry has read.
                     remaining -= min(remaining, ledgers[index].workflows[root]?.members.count ?? 0)
                 }
             }
@@ -161,10 +167,10 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// Dead letters of one ledger; the oldest go first.
+    /// The maximum number of dead letters in one ledger. The oldest are evicted first.
     public static let deadLetters = 10_000
-    /// About how many bytes they may take.
+    /// The approximate maximum size of one ledger's dead letters in bytes.
     public static let deadLetterBytes = 64 << 20
-    /// How long they are kept (30 days).
+    /// How long dead letters are kept, in milliseconds: 30 days.
     public static let deadLetterMilliseconds: Int64 = 30 * 86_400_000
 }

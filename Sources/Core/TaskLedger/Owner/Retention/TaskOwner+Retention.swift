@@ -1,16 +1,17 @@
 public import ApusPrimitives
 
-/// How much a ledger keeps of what has ended. The simulator has smaller bounds, so that a day is as long as years.
+/// The limits on the finished tasks that a ledger keeps. The simulator uses smaller limits, so that short runs reach
+/// them.
 public struct Retention: Sendable, Hashable {
-    /// Outcomes that stay although the registry has them.
+    /// The number of outcomes kept although the registry has them.
     public var cachedOutcomes = Limits.cachedOutcomes
-    /// Outcomes that stay if there is no registry.
+    /// The number of outcomes kept if there is no registry.
     public var outcomesWithoutRegistry = Limits.outcomesWithoutRegistry
-    /// Outcomes that wait for the registry.
+    /// The number of outcomes that may wait to be written to the registry.
     public var unwrittenOutcomes = Limits.unwrittenOutcomes
-    /// About how many bytes all of them may take.
+    /// The approximate bytes that all outcomes together may use.
     public var outcomeBytes = Limits.outcomeBytes
-    /// Tasks of workflows that have failed, which stay so that these can be mended.
+    /// The number of tasks of failed workflows that are kept so that the workflows can be retried.
     public var retryableWorkflowTasks = Limits.retryableWorkflowTasks
     /// Approximate bytes that the records of signals and files may occupy.
     public var storedValueBytes = Limits.storedValueBytes
@@ -21,20 +22,23 @@ public struct Retention: Sendable, Hashable {
     public init() {}
 }
 
-/// Forgetting what has ended, so that a ledger does not grow for ever.
+/// Evicts finished tasks, so that a ledger does not grow without bound.
 ///
-/// | an outcome | is | and goes |
+/// | Outcome | List | Evicted |
 /// | --- | --- | --- |
-/// | that the registry lacks | `unwritten` | for the bounds, after all others: a registry that is away for long costs results, and no room for tasks |
-/// | that a workflow still needs | `apart` | not before the workflow is stored, nor while it can be mended |
-/// | that is a signal or a file | in no list | only when its `resultTTL` is over |
-/// | that nobody needs | in the line: `archived`, of dead letters `archivedLetters` | when it is the oldest, and there are too many |
+/// | not in the registry yet | `unwritten` | last, when over the limits: a long registry outage loses results instead of using the capacity for tasks |
+/// | needed by a workflow | `retainedSteps` | not before the workflow's outcome is stored, nor while the workflow can be retried |
+/// | a signal or a file | none | only when its `resultTTL` expires |
+/// | no longer needed | `evictable`, or `evictableDeadLetters` | oldest first, when over the limits |
 ///
-/// So what has to stay never stands in front of what may go. Those that have their results in files are in a second line as well
-/// (`archivedFiles`): the nodes that keep such files have a bound of their own (`FileRoom`). Without a registry all of this holds as if
-/// it had everything at once. See `DeadLetters` for these. Every other outcome goes at the latest when its `resultTTL` is over: see `Expirations`.
+/// Outcomes that must stay therefore never block the eviction of others. Evictable outcomes with result files are also
+/// listed in `evictableFiles`, because file storage has its own limit (`FileQuota`). Without a registry, every outcome
+/// counts as stored immediately.
+///
+/// `TaskOwner+DeadLetters.swift` has the limits for dead letters. Every other outcome is evicted at the latest when its
+/// `resultTTL` expires (see `Expirations`).
 extension TaskOwner {
-    /// What the results of this node's tasks may take that are kept as files.
+    /// A number of result files and their total bytes, used both as a limit and as a measure of usage.
     public struct FileQuota: Sendable, Hashable {
         public var count: Int
         public var bytes: Int
@@ -45,11 +49,12 @@ extension TaskOwner {
         }
     }
 
-    /// How much of what has ended is kept here, but for dead letters, and how much had to go before its time.
+    /// The finished tasks that this node keeps, excluding dead letters, and the number that it had to evict early.
     public struct OutcomeSummary: Sendable, Hashable {
         public var count: Int
         public var cost: Int
-        /// Given up for the bounds though nobody else keeps them, since this process began.
+        /// Outcomes evicted before their `result_ttl` and not stored in the registry. Counted since the process
+        /// started.
         public var evictedEarly: UInt64
     }
 
@@ -59,7 +64,7 @@ extension TaskOwner {
             cost: ledgers.reduce(0) { $0 + $1.primary.state.outcomeCost }, evictedEarly: counters.outcomesEvictedEarly)
     }
 
-    /// A task has ended, and nobody else knows it yet.
+    /// Adds a newly finished task to the retention lists, as an outcome that the registry does not have yet.
     mutating func retainOutcome(of record: TaskRecord, in index: Int) {
         if record.isDeadLetter {
             ledgers[index].deadLetters.insert(DeadLetter(record))
@@ -70,11 +75,13 @@ extension TaskOwner {
         if let time = record.retainedUntil { ledgers[index].expirations.add(record.id, at: time) }
     }
 
-    /// The registry holds the outcome. The newest of these stay in the ledger for quick answers; older ones are forgotten
-    /// here. Of the ledgers whose founders are gone, all but the newest `Limits.rememberedLedgers` keep only dead letters, signals,
-    /// files and failed workflows.
+    /// Records that the registry has stored a task's outcome, which makes the task evictable unless a workflow needs
+    /// it.
     ///
-    /// - Parameter token: of the outcome that it holds: there may be a later one by now.
+    /// The newest stored outcomes stay in the ledger for fast lookups. Among the ledgers whose founders are gone, all
+    /// but the newest `Limits.rememberedLedgers` keep only dead letters, signals, files and failed workflows.
+    ///
+    /// - Parameter token: The token of the stored outcome. The task may have a later outcome by now.
     public mutating func handleOutcomeStored(_ id: TaskID, under token: FencingToken) {
         guard let (index, record) = find(id, { $0 }), record.status.isFinal, record.resultToken == token
         else { return }
@@ -101,7 +108,7 @@ extension TaskOwner {
         evictExcessOutcomes(in: index)
     }
 
-    /// Nobody needs the record any more.
+    /// Adds a record that is no longer needed to the eviction lists. Signals and files are not added.
     mutating func markEvictable(_ record: TaskRecord, in index: Int) {
         guard !record.isStoredValue else { return }
         guard !record.isDeadLetter else { return ledgers[index].evictableDeadLetters.insert(DeadLetter(record)) }
@@ -109,14 +116,14 @@ extension TaskOwner {
         if record.result?.detached != nil { ledgers[index].evictableFiles.insert(record.id) }
     }
 
-    /// The workflow needs the records of its tasks no more: those that waited for that may be forgotten in their turn.
+    /// Makes the retained steps of a workflow evictable, once the workflow no longer needs them.
     mutating func releaseRetainedSteps(of root: TaskID, in index: Int) {
         guard let steps = ledgers[index].retainedSteps.removeValue(forKey: root) else { return }
         ledgers[index].releasedSteps.append(steps)
         processReleasedSteps(in: index)
     }
 
-    /// All tasks of a workflow without groups, or as many others.
+    /// Makes a batch of released steps evictable. One batch covers all tasks of a workflow without groups.
     private mutating func processReleasedSteps(in index: Int) {
         var remaining = 2 * Limits.workflowTasks + WorkflowPlan.Occasion.allCases.count
         while remaining > 0, let last = ledgers[index].releasedSteps.indices.last {
@@ -129,15 +136,15 @@ extension TaskOwner {
         }
     }
 
-    /// Forgets an ended task now, wherever it is listed. An id that stays in `archived` is skipped in its turn.
+    /// Evicts a finished task immediately. If its ID remains in `evictable`, a later eviction pass skips it.
     mutating func evict(_ record: TaskRecord, in index: Int) {
         stopRetaining(record, in: index)
         self.record(.evicted(record.id), in: index)
     }
 
-    /// Removes an ended task from all lists except `archived`, where a search is slow.
+    /// Removes a finished task from all retention lists except `evictable`, which is slow to search.
     ///
-    /// - Returns: false if it may be in `archived`.
+    /// - Returns: False if the task may be in `evictable`.
     @discardableResult
     mutating func stopRetaining(_ record: TaskRecord, in index: Int) -> Bool {
         let wasRetainedForWorkflow =
@@ -149,7 +156,7 @@ extension TaskOwner {
         return true
     }
 
-    /// - Returns: whether it was kept out of the line.
+    /// Removes a task from the lists of tasks retained for a workflow, and returns whether it was listed.
     private mutating func removeRetainedStep(_ id: TaskID, of root: TaskID, in index: Int) -> Bool {
         guard id != root else { return ledgers[index].retryableWorkflows.remove(id) }
         if ledgers[index].retainedSteps[root]?.remove(id) == true { return true }
@@ -172,7 +179,7 @@ extension TaskOwner {
         var held: [TaskID] = []
         var remaining = settings.tasksPerStep
         let retryableTaskCount = ledgers[index].retryableWorkflows.tasks
-        // Where bytes are short, failed workflows keep no more tasks than there are other outcomes.
+        // When over the byte limit, failed workflows keep no more tasks than there are other evictable outcomes.
         while remaining > 0, let oldest = ledgers[index].retryableWorkflows.oldest,
             ledgers[index].retryableWorkflows.tasks > retention.retryableWorkflowTasks
                 || ledgers[index].primary.state.outcomeCost > retention.outcomeBytes
@@ -191,7 +198,7 @@ extension TaskOwner {
         }
         ledgers[index].evictable.prepend(contentsOf: held)
         let hasMoreToRelease = retryableTaskCount > 0 || !ledgers[index].releasedSteps.isEmpty
-        // A moment later if the first one still owes its callback.
+        // Stop at a task whose webhook delivery does not exist yet. A later pass evicts it.
         while remaining > 0, let oldest = ledgers[index].evictableFiles.first, exceedsFileQuota,
             evictIfPossible(oldest, in: index)
         {
@@ -217,19 +224,19 @@ extension TaskOwner {
         }
     }
 
-    /// What had to stay though it was not written is looked at again once the others were.
+    /// Resets the cursor at the end of `unwritten`, so that the next pass reconsiders the outcomes that had to stay.
     mutating func resetUnwrittenCursor(in index: Int) {
         if ledgers[index].unwritten.position(after: ledgers[index].unwrittenCursor) == nil {
             ledgers[index].unwrittenCursor = nil
         }
     }
 
-    /// False: it has to stay for now.
+    /// Evicts a task, and returns false if the task must stay for now.
     private mutating func evictIfPossible(_ id: TaskID, in index: Int) -> Bool {
         let found = ledgers[index].primary.state.tasks.withRecord(id) {
             (isOutcome: $0.status.isFinal && !$0.isDeadLetter, isHeld: mustRetain($0, in: index))
         }
-        // It may be gone for another reason, or be run again.
+        // The task may have been evicted for another reason, or retried.
         guard let found, found.isOutcome else {
             ledgers[index].evictableFiles.remove(id)
             return true
@@ -245,14 +252,14 @@ extension TaskOwner {
         return fileUsage.bytes > fileQuota.bytes || fileUsage.count > fileQuota.count
     }
 
-    /// Results of this node's tasks that are kept as files.
+    /// The number and total bytes of the result files of this node's tasks.
     public var fileUsage: FileQuota {
         FileQuota(
             count: ledgers.reduce(0) { $0 + $1.primary.state.detached.count },
             bytes: ledgers.reduce(0) { $0 + $1.primary.state.fileBytes })
     }
 
-    /// The registry was emptied: what it had and this node still holds is to be written again.
+    /// Schedules all retained outcomes to be written again, after the registry has lost its data.
     public mutating func rewriteOutcomes() {
         for index in ledgers.indices {
             let retained =
@@ -279,17 +286,18 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// Outcomes that a ledger keeps although the registry has them.
+    /// The number of outcomes that a ledger keeps although the registry has them.
     public static let cachedOutcomes = 10_000
     /// Approximate bytes that the records of signals and files may occupy in one ledger. Their keys then leave about a third
     /// of `boundKeyBytes` to other keys.
     public static let storedValueBytes = 512 << 20
-    /// Ledgers whose founders are gone, and that keep outcomes as others do: the newest of the cluster. Each restart leaves one.
+    /// The number of ledgers without a founder, newest in the cluster first, that keep outcomes like other ledgers.
+    /// Each node restart leaves one such ledger.
     public static let rememberedLedgers = 8
-    /// Outcomes that wait for the registry; the oldest go first.
+    /// The number of outcomes that may wait for the registry. The oldest are evicted first.
     public static let unwrittenOutcomes = 1_000_000
-    /// Outcomes that a ledger keeps if there is no registry; the oldest go first.
+    /// The number of outcomes that a ledger keeps if there is no registry. The oldest are evicted first.
     public static let outcomesWithoutRegistry = 100_000
-    /// About how many bytes they may take, in either case.
+    /// The approximate bytes that a ledger's outcomes may use, with or without a registry.
     public static let outcomeBytes = 256 << 20
 }

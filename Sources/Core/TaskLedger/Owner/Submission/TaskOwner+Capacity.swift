@@ -1,24 +1,26 @@
 public import ApusPrimitives
 
-/// How much a node takes, and how soon it will take more.
+/// Computes how many more tasks a node accepts, and when a rejected client should retry.
 ///
-/// Two bounds hold for all ledgers that a node is primary of: on the number of open tasks, and on their bytes. Outcomes have
-/// bounds of their own (`Retention`), and so have dead letters. What is above those, since it cannot be let go yet, counts here.
+/// Two limits apply to all of a node's ledgers together: the number of unfinished tasks, and their bytes. Outcomes and
+/// dead letters have their own limits (`Retention`), but any excess that cannot be evicted yet counts against the byte
+/// limit.
 ///
-/// A client that finds no room is told when to come back: as soon as what is too much will have ended, at the rate of the last
+/// A rejected client should retry when enough tasks will have finished, estimated from the rate over the last
 /// `Limits.drainWindow`.
 extension TaskOwner {
-    /// Room for new tasks.
+    /// The number of additional tasks that the node can accept.
     public var remainingCapacity: Int {
         return max(0, settings.maxQueued - unfinishedCount - reservedCapacity.count)
     }
 
-    /// About how many more bytes there is room for.
+    /// The approximate number of additional bytes that the node can accept.
     public var remainingCapacityBytes: Int {
         max(0, settings.maxQueuedBytes - usedCapacityBytes - reservedCapacity.cost)
     }
 
-    /// About how many bytes take what is held.
+    /// The approximate bytes that count against the capacity: unfinished tasks, plus outcomes and dead letters above
+    /// their limits.
     public var usedCapacityBytes: Int {
         ledgers.reduce(0) { total, owned in
             total + owned.primary.state.unfinishedCost
@@ -27,7 +29,7 @@ extension TaskOwner {
         }
     }
 
-    /// How many of these tasks, from the first on, there is room for.
+    /// Returns the length of the longest prefix of `specs` that fits the remaining capacity.
     public func countWithinCapacity(_ specs: some Sequence<TaskSpec>) -> Int {
         let remainingCapacity = remainingCapacity
         var bytes = remainingCapacityBytes
@@ -40,7 +42,7 @@ extension TaskOwner {
         return count
     }
 
-    /// Seconds after which there may be room for the first of these: 1...`Limits.retryAfterSeconds`.
+    /// Returns the seconds after which the first of these tasks may fit: 1...`Limits.retryAfterSeconds`.
     public func retryAfter(_ specs: some Sequence<TaskSpec>) -> Int {
         guard let first = specs.first(where: { _ in true }), countWithinCapacity(CollectionOfOne(first)) == 0 else {
             return 1
@@ -55,29 +57,30 @@ extension TaskOwner {
         return meters.drain.secondsToDrain(excessTasks)
     }
 
-    /// To be called now and then: how fast tasks end is measured between these calls.
+    /// Samples the rate at which tasks finish. Call this periodically.
     public mutating func sampleDrainRate(at now: Instant) { meters.sampleDrainRate(at: now) }
 }
 
-/// How fast tasks have ended lately.
+/// The recent rate at which tasks finish.
 struct DrainRate: Sendable {
-    /// Ascending by time.
+    /// Samples of the total number of finished tasks, oldest first.
     private var samples: [(at: Instant, ended: UInt64)] = []
 
     mutating func addSample(_ ended: UInt64, at now: Instant) {
         if let last = samples.last, now - last.at < Limits.drainWindow / 10 { return }
         samples.append((now, ended))
-        // One that is older stays: the window reaches back to it.
+        // Keep one sample that is older than the window, so that the samples span the whole window.
         while samples.count > 2, now - samples[1].at >= Limits.drainWindow { samples.removeFirst() }
     }
 
-    /// Tasks a second; nil: nothing is known yet.
+    /// Finished tasks per second, or nil if there are too few samples.
     var perSecond: Double? {
         guard let first = samples.first, let last = samples.last, last.at > first.at else { return nil }
         return Double(last.ended - first.ended) / (last.at - first.at).secondsValue
     }
 
-    /// Nobody is sent away for longer than a bound, since the rate may change at any time.
+    /// Returns the estimated seconds until `count` tasks have finished. The estimate is capped, because the rate may
+    /// change at any time.
     func secondsToDrain(_ count: Double) -> Int {
         guard let perSecond else { return 1 }
         guard perSecond > 0 else { return Limits.retryAfterSeconds }
@@ -86,13 +89,13 @@ struct DrainRate: Sendable {
 }
 
 extension TaskSpec {
-    /// About how many bytes a task of this takes as long as it is open.
+    /// The approximate bytes that a task with this spec uses while it is unfinished.
     var capacityCost: Int { 400 + cost }
 }
 
 extension Limits {
-    /// How far back the rate is measured at which tasks end.
+    /// The period over which the rate of finishing tasks is measured.
     public static let drainWindow = Duration.seconds(10)
-    /// The longest time after which a client is asked to try again.
+    /// The longest retry delay that is suggested to a client, in seconds.
     public static let retryAfterSeconds = 60
 }

@@ -19,8 +19,10 @@ import ApusPrimitives
 /// - A merge that a former primary could not commit is not adopted, because the request may have been merged into
 ///   another task since.
 extension TaskOwner {
-    /// - Parameter id: that the request would have as a task.
-    /// - Returns: the task that has taken it in; nil: none has.
+    /// Merges a submission into an existing task with the same unique key, if possible.
+    ///
+    /// - Parameter id: The ID that the submission would have as a task of its own.
+    /// - Returns: The task into which the submission was merged, or nil if it needs its own task.
     mutating func coalesce(_ spec: TaskSpec, _ id: TaskID, in index: Int, at now: Instant) -> TaskID? {
         guard let unique = spec.unique, let lane = spec.orderingKey else { return nil }
         let last = ledgers[index].primary.state.lastTask(of: lane)
@@ -67,22 +69,23 @@ extension TaskOwner {
         var change = Amendment(binding: binding(of: spec, to: kept, at: now))
         if spec.isSignal, let unfinished {
             markSignalAwaited(kept)
-            // A signal stays for who waits longest.
+            // A signal must last as long as its longest waiter.
             if let expiry = spec.expiry.map({ unfinished.expiry(after: $0, at: now) }),
                 unfinished.expires.map({ $0 < expiry.at }) ?? false
             {
                 change.expiry = expiry
             }
-            // Only a sender chooses a lifetime.
+            // Only the signal's sender chooses a lifetime.
             if spec.resultTTL != Limits.defaultSignalTTLMilliseconds { change.resultTTL = spec.resultTTL }
         }
-        // Not `bound`: a successor adopts that from a tail, and the key would name a task that it has not adopted.
+        // Use an amendment instead of `keysBound`: a new primary adopts `keysBound` from a tail, so the key could name
+        // a task that was not adopted.
         if change != Amendment() { amend(kept, change, in: index) }
         return kept
     }
 
-    /// Records what later submissions and retries have to know about a task with a unique key, even after it is forgotten.
-    /// A new owner repeats this for every ended task.
+    /// Records the state that later submissions and retries need about a finished task with a unique key, even after
+    /// the task is evicted. A new owner repeats this for every finished task.
     mutating func updateUniqueKey(afterOutcomeOf record: TaskRecord, in index: Int) {
         guard let unique = record.spec.unique, let lane = record.spec.orderingKey else { return }
         if case .period = unique.until, record.willNeverRun,
@@ -102,7 +105,8 @@ extension TaskOwner {
         rebind(Uniqueness.newestTaskKey(in: lane), to: record.id, until: record.enqueuedAt + lifetime, in: index)
     }
 
-    /// Whether a new run of this ended task would override a newer payload of a `replace` key, or hide a signal's value.
+    /// Returns whether a new run of this finished task would override a newer payload of a `replace` key, or hide a
+    /// signal's value.
     func isSuperseded(_ record: TaskRecord, in index: Int, at now: Instant) -> Bool {
         guard let lane = record.spec.orderingKey else { return false }
         if record.spec.isSignal { return hasSignal(record.spec, in: index, at: now) }
@@ -111,7 +115,8 @@ extension TaskOwner {
         return (ledgers[index].primary.state.lane(of: lane) + ended).contains { $0 > record.id }
     }
 
-    /// Binds a key over any earlier binding. Of two bindings, the one that lasts longer counts.
+    /// Binds a key, replacing any earlier binding. Extends the expiry if necessary, because the binding that expires
+    /// later wins.
     mutating func rebind(
         _ name: KeyName, to task: TaskID, body: BodyDigest = BodyDigest(high: 0, low: 0), until: Instant, in index: Int
     ) {
@@ -119,7 +124,8 @@ extension TaskOwner {
         record(.keysBound([KeyBinding(name: name, body: body, task: task, expiresAt: max(until, earlier))]), in: index)
     }
 
-    /// Apus 1.2 evicted signals from their ledger. Without a registry such a value is lost, and its name is free.
+    /// Returns whether a signal's value may still be available. Apus 1.2 evicted signals from their ledger; without a
+    /// registry, such a value is lost and its name is free.
     func mayHaveSignalValue(of signal: TaskID, in index: Int) -> Bool {
         settings.hasRegistry || signal.ledgerTag != TaskID.tag(of: ledgers[index].primary.id)
             || ledgers[index].primary.state.contains(signal)
@@ -136,7 +142,7 @@ extension BodyDigest {
 }
 
 extension Uniqueness {
-    /// The key under which a `replace` lane names the newest task that has run.
+    /// Returns the key under which a `replace` lane names the newest task that has run.
     fileprivate static func newestTaskKey(in lane: String) -> KeyName {
         KeyName(key: TaskSpec.reservedKeyPrefix + "newest/", orderingKey: lane)
     }
@@ -151,7 +157,8 @@ extension TaskRecord {
 
     fileprivate func mayStillRun(at now: Instant) -> Bool { !isCancelRequested && expires.map { $0 > now } ?? true }
 
-    /// How it takes a request in; nil: not at all. Without a payload: it has no room for that one, and starts.
+    /// Returns the amendment that merges a submission into this task, or nil if it cannot be merged. An amendment
+    /// without a payload means that this task is full and should start now.
     fileprivate func amendment(for request: TaskSpec, at now: Instant) -> Amendment? {
         guard let own = spec.unique, let wanted = request.unique, own.onRepeat == wanted.onRepeat, wasNeverLeased,
             mayStillRun(at: now)
@@ -167,7 +174,7 @@ extension TaskRecord {
             return change
         }
         let size = own.size ?? UInt32(Limits.appendedPayloads)
-        // What a node with a slow clock sends for an earlier window goes into this one: the order stays.
+        // A submission for an earlier window, from a node with a slow clock, joins this window to preserve the order.
         guard own.count < size, wanted.window <= own.window else { return nil }
         let element = Array(request.payload.dropFirst().dropLast())
         guard spec.payload.count + element.count < Limits.payloadBytes else {
@@ -184,7 +191,7 @@ extension TaskRecord {
 }
 
 extension Acceptance {
-    /// By which its unique key counts for a period.
+    /// The binding that holds the task's unique key for a fixed period, or nil if the key has no period.
     var periodBinding: KeyBinding? {
         guard case .period(let milliseconds)? = spec.unique?.until, let lane = spec.orderingKey else { return nil }
         return KeyBinding(
@@ -194,6 +201,7 @@ extension Acceptance {
 }
 
 extension Limits {
-    /// How long a request without an idempotency key is known again: far longer than a node goes on sending it.
+    /// How long a merged request without an idempotency key is recognized as a repeat. This is much longer than a node
+    /// keeps resending the request.
     static let coalescedRequestRetention = Duration.seconds(30)
 }

@@ -1,20 +1,20 @@
 public import ApusPrimitives
 
-/// What became of a task with a key that was submitted to the key's home.
+/// The result of submitting a task with a key to the key's home.
 public enum KeyedDecision: Hashable, Sendable {
     case accepted(TaskID)
-    /// The key stands for this task, which was accepted for the same request before.
+    /// The key is bound to this task, which was accepted earlier for the same request.
     case repeated(TaskID)
-    /// The key stands for this task, which was accepted for another request.
+    /// The key is bound to this task, which was accepted for a different request.
     case conflict(TaskID)
-    /// It was sent to this ledger before, without an idempotency key; whether it was accepted then, and forgotten since, is not
-    /// known any more.
+    /// The task has no idempotency key and was sent to this ledger before. The ledger cannot determine whether it
+    /// accepted and then evicted the task.
     case unknown(TaskID)
-    /// Not accepted: its queue has no more room at the home.
+    /// The task was rejected, because its queue is full on the home node.
     case queueFull(TaskID)
-    /// Not accepted: the time in which it was to start is over.
+    /// The task was rejected, because its start deadline has already passed.
     case late(TaskID)
-    /// This task, which has the same unique key, has taken it in.
+    /// The submission was merged into this task, which has the same unique key.
     case coalesced(TaskID)
 
     public var task: TaskID {
@@ -26,45 +26,45 @@ public enum KeyedDecision: Hashable, Sendable {
     }
 }
 
-/// Why nothing was decided about tasks with keys.
+/// The reason why a whole batch of tasks with keys was rejected.
 public enum KeyedRejection: Error, Hashable, Sendable {
-    /// This node is not the home of all the keys, or not any more: ask the view again.
+    /// This node is not, or no longer, the home of all the keys. The caller should look up the home again.
     case notHome
-    /// The keys are moving to another home: in a moment.
+    /// The keys are moving to another home. The caller should retry shortly.
     case moving
-    /// There is no room for more tasks.
+    /// The node has no capacity for more tasks.
     case full
-    /// The idempotency keys that it remembers take all the room that they may.
+    /// The ledger has no capacity for more idempotency keys.
     case keysFull
 }
 
-/// Accepting tasks with an idempotency key, an ordering key, or both.
+/// Accepts tasks that have an idempotency key, an ordering key, or both.
 ///
-/// All that concerns a key is decided at its home, the primary of the ledger that its shard belongs to, and the task is
-/// accepted into that very ledger: to look whether the key is free, to bind it and to accept the task is one entry. So two
-/// nodes that are sent the same key at the same time ask the same one; what a takeover inherits has both or neither; and
-/// the order of tasks with the same ordering key is that of the ledger's entries.
+/// All decisions about a key are made by its home, the primary of the ledger that holds the key's shard. The task is
+/// accepted into that same ledger, and one entry both binds the key and accepts the task. As a result:
+/// - Concurrent submissions of one key to different nodes reach the same home.
+/// - After a failover, the ledger has both the key and the task, or neither.
+/// - Tasks with the same ordering key are ordered by the ledger's entries.
 ///
-/// | the key | the same body | another body |
+/// | Key | Same body | Different body |
 /// | --- | --- | --- |
-/// | is free, or its time is up | accepted, and bound | accepted, and bound |
-/// | is bound | repeated: the task of the first time | conflict |
+/// | free or expired | accepted and bound | accepted and bound |
+/// | bound | `repeated`, with the original task | `conflict` |
 ///
-/// A queue whose length is bounded takes as many of them as the home's share of that length has room for: unlike others they
-/// cannot be forwarded to a node that has more.
+/// A queue with a length limit accepts keyed tasks only up to the home's share of that limit, because they cannot be
+/// forwarded to a node with more capacity. A repeated request needs no capacity, so it succeeds even on a full node.
 ///
-/// What is known already needs no room: a client that asks again is told, however full the node is.
-///
-/// What is answered is answered once everything before it is committed, the binding that it speaks of too.
+/// A response is sent only when all earlier entries are committed, including the binding that it reports.
 extension TaskOwner {
-    /// Decides about all of them or, where one is new and there is no room, none.
+    /// Decides about all tasks of a batch, or rejects the whole batch if there is no capacity for its new tasks.
     ///
-    /// If the first is a workflow, these are its tasks, and there is one decision about all of it.
+    /// If the first spec is a workflow, the others are its steps, and the result is a single decision.
     ///
     /// - Parameters:
-    ///   - ids: for those that are accepted. One that is known here was accepted before: the asker did not get the answer.
-    ///   - isAgain: whether that may be, for each.
-    ///   - request: `accepted(request)` follows once the decisions are committed.
+    ///   - ids: The IDs for the accepted tasks. An ID that the ledger knows was accepted before, but the caller did not
+    ///     get the response.
+    ///   - isResend: For each task, whether it may have been sent before.
+    ///   - request: The effect `accepted(request)` follows once the decisions are committed.
     public mutating func submit(
         _ specs: [TaskSpec], ids: [TaskID], isResend: [Bool], home ledger: LedgerID, request: UInt64, at now: Instant
     ) throws(KeyedRejection) -> [KeyedDecision] {
@@ -79,7 +79,7 @@ extension TaskOwner {
             ledgers[index].primary.whenCommitted(.accepted(request: request))
             return [decision]
         }
-        // Those that are known take no room: it is only worth looking for them if all together do not fit.
+        // Known tasks need no capacity, but looking them up is worthwhile only if the whole batch does not fit.
         if capacityRejection(for: specs, in: index, at: now) != nil {
             let new = zip(specs, ids).filter { existingDecision($0, $1, in: index, at: now) == nil }.map(\.0)
                 .filter { !hasSignal($0, in: index, at: now) }
@@ -99,13 +99,13 @@ extension TaskOwner {
     ) -> KeyedDecision {
         if let decision = existingDecision(spec, id, in: index, at: now) { return decision }
         if spec.expiry != 0, let task = coalesce(spec, id, in: index, at: now) { return .coalesced(task) }
-        // Of a new id that says nothing: the node that made it may have a slow clock.
+        // Check only resent tasks: a new ID may look old because the node that generated it has a slow clock.
         if isResend, spec.idempotency == nil, ledgers[index].primary.state.mayHaveEvicted(id) { return .unknown(id) }
         guard spec.expiry != 0 else { return .late(id) }
         guard countWithinQueueLimits([spec]) == 1 else { return .queueFull(id) }
         let acceptance = Acceptance(id: id, spec: spec, at: now)
         record(.accepted(acceptance), in: index)
-        // The binding of a cancelled task may last longer than the new one, and would then stay.
+        // The binding of a cancelled task may expire later than the new binding, and would then take precedence.
         if let period = acceptance.periodBinding, ledgers[index].primary.state.keys[period.name]?.task != id {
             rebind(period.name, to: id, until: period.expiresAt, in: index)
         }
@@ -113,7 +113,7 @@ extension TaskOwner {
         return .accepted(id)
     }
 
-    /// A workflow and its tasks: the key stands for all of it.
+    /// Decides about a workflow and its steps as a unit. The workflow's key covers all of them.
     private mutating func decideWorkflowSubmission(
         _ specs: [TaskSpec], _ ids: [TaskID], in index: Int, at now: Instant
     ) throws(KeyedRejection) -> KeyedDecision {
@@ -125,9 +125,9 @@ extension TaskOwner {
         return .accepted(ids[0])
     }
 
-    /// What follows from what is known; nil: the task is new.
+    /// Returns the decision that follows from a bound key or a known task ID, or nil if the task is new.
     private func existingDecision(_ spec: TaskSpec, _ id: TaskID, in index: Int, at now: Instant) -> KeyedDecision? {
-        // In place: a copy of the state counts as a reference to each of its parts.
+        // Read in place, because copying the state would retain each of its parts.
         if let name = spec.keyName, let bound = ledgers[index].primary.state.keys[name], bound.expiresAt > now {
             return bound.body == spec.idempotency?.body ? .repeated(bound.task) : .conflict(bound.task)
         }
@@ -135,14 +135,14 @@ extension TaskOwner {
             ? .repeated(id) : nil
     }
 
-    /// What there is too little room for; nil: for nothing.
+    /// Returns the rejection if there is no capacity for these tasks or keys, or nil if they fit.
     ///
-    /// - Parameter keys: idempotency keys that are to be bound; nil: those of the tasks.
+    /// - Parameter keys: The idempotency keys to bind. Nil means the keys of `specs`.
     mutating func capacityRejection(
         for specs: [TaskSpec], keys: [KeyName]? = nil, in index: Int, at now: Instant
     ) -> KeyedRejection? {
         guard countWithinCapacity(specs) == specs.count, !ledgers[index].primary.isCongested else { return .full }
-        // A unique key may be bound as well, or a mark in its lane.
+        // A task with a unique key may also bind that key, or a marker in its lane.
         let unique = specs.compactMap { $0.unique == nil ? nil : $0.orderingKey.map(Uniqueness.holderKey) }
         let bytes = ((keys ?? specs.compactMap(\.keyName)) + unique).reduce(0) {
             $0 + KeyBindings.cost(of: PackedKeyName($1))
@@ -153,10 +153,10 @@ extension TaskOwner {
         return fits() ? nil : .keysFull
     }
 
-    /// The idempotency keys that this node's ledgers remember.
+    /// Statistics about the idempotency keys in this node's ledgers.
     public struct KeySummary: Sendable, Hashable {
         public var count: Int
-        /// About how many bytes they take in the ledger in which they take most, and may take in each.
+        /// The approximate bytes of the keys in the fullest ledger. `limit` applies to each ledger.
         public var bytes: Int
         public var limit: Int
     }
@@ -167,14 +167,16 @@ extension TaskOwner {
             bytes: ledgers.map(\.primary.state.keys.cost).max() ?? 0, limit: settings.maxKeyBytes)
     }
 
-    /// Seconds after which there may be room for another key of a ledger: 1...`Limits.retryAfterSeconds`.
+    /// Returns the seconds after which a ledger may have capacity for another key: 1...`Limits.retryAfterSeconds`.
     public func retryAfterKeys(of ledger: LedgerID, at now: Instant) -> Int {
         let next = index(of: ledger).flatMap { ledgers[$0].primary.state.keys.nextPruneTime } ?? now
         return Int(min(max((next - now).secondsValue.rounded(.up), 1), Double(Limits.retryAfterSeconds)))
     }
 
-    /// Whether a task that only an earlier primary has accepted may be: its key stands for no other task, and no other
-    /// ledger may have bound it since. Nor has it been free for anybody in the meantime, unless the task was committed.
+    /// Returns whether the key of a task that only an earlier primary accepted allows adopting the task.
+    ///
+    /// The key must not be bound to another task, and no other ledger may have bound it since. Unless the task was
+    /// committed, its binding must not have expired in the meantime.
     func isKeyFreeForAdoption(_ acceptance: Acceptance, _ isFromOrphan: Bool, in index: Int, at now: Instant) -> Bool {
         guard let shard = acceptance.spec.homeShard else { return true }
         guard isFromOrphan || acceptance.spec.unique == nil else { return false }
@@ -182,7 +184,7 @@ extension TaskOwner {
             return false
         }
         let bound = acceptance.spec.keyName.flatMap { ledgers[index].primary.state.keys[$0] }
-        // Of a lost ledger an earlier task may have had the key: see `successor`.
+        // For a task from a lost ledger, an earlier task may have had the key. See `conflictingBinding`.
         if let bound, !isFromOrphan || bound.task == acceptance.id { return bound.task == acceptance.id }
         if !isFromOrphan, let ownBinding = acceptance.binding, ownBinding.expiresAt <= now { return false }
         guard let firing = acceptance.spec.firing else { return true }
@@ -192,9 +194,9 @@ extension TaskOwner {
 }
 
 extension Acceptance {
-    /// Of a task that is submitted now.
+    /// Creates the acceptance of a task that is submitted at `now`.
     init(id: TaskID, spec: TaskSpec, at now: Instant) {
-        // The time in which a client may answer begins when the tasks before it have ended.
+        // The expiry timer of an externally completed task starts only when its dependencies have finished.
         let expiry = spec.expiry.flatMap { spec.isExternalWait && !spec.dependencies.isEmpty ? nil : $0 }
         self.init(
             id: id, spec: spec, enqueuedAt: now,

@@ -5,7 +5,7 @@ public import ApusPrimitives
 /// The task of a firing has both an ordering key and an idempotency key, so each scheduled time creates only one task.
 public struct Firing: Hashable, Sendable {
     public var schedule: String
-    /// Of the schedule: rises with every change.
+    /// The schedule's version, which increases with every change.
     public var version: UInt64
     public var time: Timestamp
 
@@ -16,18 +16,18 @@ public struct Firing: Hashable, Sendable {
     }
 }
 
-/// A firing is told by the keys of its task, so that the rules of keys are those of schedules:
+/// Encodes a schedule firing in the keys of its task, so that the rules for keys also apply to schedules:
 ///
-/// - The ordering key names the schedule: all its firings have one home, and its tasks run one at a time.
-/// - The idempotency key names the version and the time: however often, and by whomever, a firing is considered, there is one
-///   task for it. It is bound for `Limits.firingMemory`.
-/// - With it comes a **mark**: a binding under the version alone, whose body tells the latest time that was decided. It
-///   outlives the others by far, and a new home begins to look after it. So what was decided is not decided again even if it
-///   was long ago, or a node has come back with a clock that was set.
+/// - The ordering key names the schedule. All its firings therefore have one home, and its tasks run one at a time.
+/// - The idempotency key names the version and the time. A firing therefore creates one task, however often and on
+///   whichever node it is evaluated. The key is bound for `Limits.firingKeyMilliseconds`.
+/// - Each firing also updates a **marker**: a binding named after the version alone, whose body holds the latest
+///   decided time. The marker lasts much longer than the firing keys, and a new home resumes after its time. A firing
+///   is therefore never decided twice, even if it was long ago or a node returns with a changed clock.
 ///
-/// Such keys begin with a character that no client may use at the beginning of a key.
+/// These keys start with a character that clients may not use at the start of a key.
 extension TaskSpec {
-    /// The firing that it is the task of, if any.
+    /// The schedule firing that created this task, if any.
     public var firing: Firing? {
         guard let orderingKey, let key = idempotency?.key, orderingKey.hasPrefix(Self.scheduleKeyPrefix),
             key.hasPrefix(Self.reservedKeyPrefix)
@@ -45,9 +45,9 @@ extension TaskSpec {
         return Int64(parts[1]).map { (version, $0) }
     }
 
-    /// The task of a firing.
+    /// Returns the spec of the task for a firing, using this spec as the template.
     ///
-    /// - Parameter delay: milliseconds after which it may start.
+    /// - Parameter delay: Milliseconds after which the task may start.
     public func task(of firing: Firing, delay: UInt64) -> TaskSpec {
         var spec = self
         spec.orderingKey = Self.scheduleOrderingKey(for: firing.schedule)
@@ -59,16 +59,16 @@ extension TaskSpec {
         return spec
     }
 
-    /// The ordering key of a schedule's tasks.
+    /// Returns the ordering key of a schedule's tasks.
     public static func scheduleOrderingKey(for schedule: String) -> String { scheduleKeyPrefix + schedule }
 
-    /// Whether a client may not use the key.
+    /// Returns whether a key is reserved for internal use, so that clients may not submit it.
     public static func isReserved(key: String) -> Bool { key.hasPrefix(reservedKeyPrefix) }
 
     static let reservedKeyPrefix = "\u{0}"
     private static let scheduleKeyPrefix = reservedKeyPrefix + "schedule/"
 
-    /// The mark that comes with the binding of a firing's key; nil: it is no such key.
+    /// Returns the marker that accompanies a firing's binding, or nil if the binding is not a firing key.
     static func firingMarker(for binding: KeyBinding) -> KeyBinding? {
         guard let lane = binding.name.orderingKey, lane.hasPrefix(scheduleKeyPrefix),
             let (version, time) = parseFiringKey(binding.name.key), let time
@@ -84,7 +84,7 @@ extension TaskSpec {
 }
 
 extension KeyBinding {
-    /// Of a mark: up to which time the firings of its version are decided. Nil: it is none.
+    /// The time up to which the firings of a schedule version are decided. Nil if this binding is not a firing marker.
     var lastFiringTime: Timestamp? {
         guard name.orderingKey != nil, name.key.hasPrefix(TaskSpec.reservedKeyPrefix),
             !name.key.utf8.contains(UInt8(ascii: "/"))
@@ -94,31 +94,31 @@ extension KeyBinding {
 }
 
 extension BodyDigest {
-    /// Of the key of a firing that has a task.
+    /// The body of a firing key whose task was accepted.
     static let fired = BodyDigest(high: 0, low: 1)
-    /// Of the key of one that was left out: it is bound to the task that was in its way.
+    /// The body of a skipped firing's key, which is bound to the unfinished task that caused the skip.
     static let skipped = BodyDigest(high: 0, low: 2)
 }
 
-/// What became of a firing.
+/// The result of submitting a schedule firing.
 public enum FiringDecision: Hashable, Sendable {
     case decided(FiringRecord.Outcome)
-    /// Not decided: its queue has no more room at the home.
+    /// The firing was not decided, because the task's queue is full on the home node.
     case queueFull
 }
 
-/// Deciding about firings at the home of their schedule.
+/// Decides schedule firings on the home node of the schedule.
 ///
-/// | the key of the firing | an earlier task of the schedule is open | |
+/// | Firing key | Unfinished earlier task, and overlap policy | Result |
 /// | --- | --- | --- |
-/// | is bound | | what was decided before is so |
-/// | is free | no, or the policy is `queue` | the task is accepted, and bound, by one entry |
-/// | is free | yes, `skip` | the key is bound to the first open task: nobody fires it later |
-/// | is free | yes, `replace` | the open tasks are to be cancelled; then as if there were none |
+/// | bound | any | the earlier decision is returned |
+/// | free | none, or `queue` | one entry accepts the task and binds the key |
+/// | free | `skip` | the key is bound to the first unfinished task, so that no node fires it later |
+/// | free | `replace` | the unfinished tasks are cancelled, then the task is accepted |
 ///
-/// If a primary dies between the two steps of `replace` the next one finds the key free, and fires.
+/// If the primary dies between the two steps of `replace`, the next primary finds the key free and fires.
 extension TaskOwner {
-    /// Up to which time the firings of a schedule's version are decided, as far as is known; nil: none is.
+    /// Returns the time up to which the firings of a schedule version are decided, or nil if none is known.
     public func lastFiring(of schedule: String, version: UInt64, in ledger: LedgerID) -> Timestamp? {
         guard let index = index(of: ledger) else { return nil }
         return ledgers[index].primary.state.keys[
@@ -126,15 +126,17 @@ extension TaskOwner {
             .lastFiringTime
     }
 
-    /// What was decided about a firing before, if that is known.
+    /// Returns the unexpired binding of a firing key, which records an earlier decision.
     private func activeBinding(named name: KeyName, in index: Int, at now: Instant) -> KeyBinding? {
         return ledgers[index].primary.state.keys[name].flatMap { $0.expiresAt > now ? $0 : nil }
     }
 
+    /// Decides a firing according to the schedule's overlap policy.
+    ///
     /// - Parameters:
-    ///   - spec: `task(of:)` of the firing.
-    ///   - id: for its task.
-    ///   - request: `accepted(request)` follows once the decision is committed; not if it is not decided.
+    ///   - spec: The firing's task, from `task(of:delay:)`.
+    ///   - id: The ID for the task, if it is accepted.
+    ///   - request: The effect `accepted(request)` follows once the decision is committed, except for `queueFull`.
     public mutating func fire(
         _ spec: TaskSpec, id: TaskID, overlap: OverlapPolicy, home ledger: LedgerID, request: UInt64, at now: Instant,
         timestamp: Timestamp, into effects: inout [OwnerEffect]
@@ -174,8 +176,9 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// How long a firing's key is bound, in milliseconds: for as long as it is in time, and the clocks of two homes may differ.
+    /// Milliseconds for which a firing's key is bound. This covers the time in which the firing may still run, plus
+    /// clock skew between homes.
     public static let firingKeyMilliseconds: UInt64 = 660_000
-    /// How much longer a mark is kept: what lies farther back than a home ever looks need not be known.
+    /// How much longer a marker is kept than its firing key. A home never considers firings older than this.
     static let firingMarkerRetention = Duration.seconds(30 * 86_400)
 }

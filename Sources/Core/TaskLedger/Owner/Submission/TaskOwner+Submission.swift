@@ -1,30 +1,32 @@
 public import ApusPrimitives
 
-/// Why nothing was accepted.
+/// The reason why a submission was rejected.
 public enum OwnerRejection: Error, Hashable, Sendable {
-    /// More tasks, or more bytes of them, than the node may hold, or too much that its backups have not acknowledged.
+    /// The node has too many tasks or bytes, or too many entries that its replicas have not acknowledged.
     case full
-    /// So many more tasks of this queue are taken here, and no more.
+    /// The queue can accept only this many more tasks on this node.
     case queueFull(String, capacity: Int)
-    /// There is no room on the disk of this node.
+    /// This node's disk is full.
     case diskFull
     /// This node has no ledger of its own in the current view.
     case notAnOwner
-    /// It ceased to be the owner before they were committed: they may have been accepted.
+    /// The node stopped being the owner before the tasks were committed. The tasks may have been accepted.
     case unconfirmed([TaskID])
 }
 
 extension TaskOwner {
-    /// Accepts tasks into this node's own ledger: all of them or none. `accepted(request)` follows once they are committed.
+    /// Accepts all of the tasks into this node's own ledger, or none of them. The effect `accepted(request)` follows
+    /// once they are committed.
     ///
-    /// If the first is a workflow, these are its tasks, and their ids are given: one entry accepts them.
+    /// If the first spec is a workflow, the others are its steps. Their IDs must be given, and one entry accepts them
+    /// all.
     ///
-    /// Acceptance is idempotent by id: what was accepted before is answered like the first time.
+    /// Acceptance is idempotent by ID: a task that was accepted before gets the same response again.
     ///
     /// - Parameters:
-    ///   - ids: chosen by a node that forwards the tasks; nil: chosen here.
-    ///   - microseconds: the wall clock, for the ids.
-    ///   - isAdmitted: `admit` has kept room for them.
+    ///   - ids: The IDs chosen by a forwarding node, or nil to generate them here.
+    ///   - microseconds: The wall clock time, used to generate IDs.
+    ///   - hasReservation: Whether `reserveCapacity` was called for these tasks.
     public mutating func submit(
         _ specs: [TaskSpec], ids given: [TaskID]? = nil, request: UInt64, at now: Instant, microseconds: UInt64,
         hasReservation: Bool = false
@@ -59,10 +61,10 @@ extension TaskOwner {
         if let full = firstFullQueue(specs) { throw .queueFull(full.queue, capacity: full.capacity) }
     }
 
-    /// Keeps room for tasks that are submitted in parts, since all of them would take a step too long. What is not submitted
-    /// then has to be dismissed.
+    /// Reserves capacity for a batch that is too large for one step and is submitted in parts. The caller must pass any
+    /// tasks that it does not submit to `releaseReservation`.
     ///
-    /// - Returns: the ids under which they are to be submitted.
+    /// - Returns: The IDs under which to submit the tasks.
     public mutating func reserveCapacity(_ specs: [TaskSpec], microseconds: UInt64) throws(OwnerRejection) -> [TaskID] {
         guard let index = ledgers.firstIndex(where: \.isHome) else { throw .notAnOwner }
         try checkCapacity(for: specs, in: index)
@@ -81,17 +83,17 @@ extension TaskOwner {
     /// The ledger into which this node accepts tasks.
     public var home: LedgerID? { ledgers.firstIndex(where: \.isHome).map { ledgers[$0].primary.id } }
 
-    /// Ids for tasks that another node's ledger is to accept.
+    /// Generates IDs for tasks that the given ledger will accept, which may be on another node.
     public mutating func makeIDs(for ledger: LedgerID, count: Int, microseconds: UInt64) -> [TaskID] {
         (0..<count).map { _ in ids.next(for: ledger, microseconds: microseconds) }
     }
 
-    /// The nodes that hold what a ledger of this node accepts.
+    /// Returns the nodes that hold replicas of one of this node's ledgers, starting with this node.
     public func holders(of ledger: LedgerID) -> [NodeName] {
         guard let index = index(of: ledger) else { return [] }
         return [me.name] + ledgers[index].primary.backups.map(\.name)
     }
 
-    /// The nodes that hold what was submitted, and whether these are as many as the view wants.
+    /// Returns the nodes that hold replicas of this node's home ledger, or an empty array if it has none.
     public func holders() -> [NodeName] { home.map { holders(of: $0) } ?? [] }
 }

@@ -1,6 +1,6 @@
 import ApusPrimitives
 
-/// How a client ends a task that waits for it.
+/// The value or failure with which a client finishes a task that waits for external completion.
 public enum ExternalCompletion: Hashable, Sendable {
     case value(TaskResult)
     case failure(TaskFailure)
@@ -22,7 +22,7 @@ extension TaskOwner {
     {
         guard record.spec.isExternalWait else { return .notExternallyCompletable }
         guard !record.status.isFinal else { return .ended }
-        // The end of a workflow's task is later than all before it, and those are not all known.
+        // A step's end time must follow all earlier ones in its workflow, which are known only after the recovery scan.
         guard token.run == record.run, ledgers[index].recoveryScan == nil || record.spec.workflow == nil else {
             return .unsettled
         }
@@ -48,8 +48,8 @@ extension TaskOwner {
         return .done
     }
 
-    /// Signals and files are never evicted, so they are rejected at capacity. They leave a quarter of the capacity for result
-    /// files to the results of tasks.
+    /// Returns whether a value fits the storage limits. Signals and files are never evicted, so they are rejected at
+    /// capacity. They leave a quarter of the file quota to the results of tasks.
     private func canStore(_ value: TaskResult, for record: TaskRecord, in index: Int) -> Bool {
         let cost = ledgers[index].primary.state.storedValueUsage.cost + record.cost + value.cost
         guard cost <= settings.retention.storedValueBytes else { return false }
@@ -59,7 +59,8 @@ extension TaskOwner {
             && stored.reduce(1) { $0 + $1.files } <= fileQuota.count / 4 * 3
     }
 
-    /// Whether a task stands for this signal already. A full node has to take its value: its tasks may all be waiting for it.
+    /// Returns whether a task already represents this signal. A full node must still accept the signal's value, because
+    /// all its tasks may be waiting for it.
     func hasSignal(_ spec: TaskSpec, in index: Int, at now: Instant) -> Bool {
         guard spec.isSignal, let lane = spec.orderingKey else { return false }
         if ledgers[index].primary.state.lastTask(of: lane) != nil { return true }
@@ -67,7 +68,8 @@ extension TaskOwner {
         return held.expiresAt > now && mayHaveSignalValue(of: held.task, in: index)
     }
 
-    /// Before its value is recorded: a key that names an open signal does no harm, a value without its key is lost.
+    /// Binds a signal's key for the lifetime of its value. Call this before recording the value: a key without a value
+    /// is harmless, but a value without its key is lost.
     mutating func bindSignalKey(_ record: TaskRecord, in index: Int, at now: Instant) {
         guard record.spec.isSignal, let lane = record.spec.orderingKey else { return }
         let lifetime = Duration.milliseconds(Int64(clamping: record.spec.resultTTL))
@@ -76,7 +78,7 @@ extension TaskOwner {
 }
 
 extension TaskRecord {
-    /// It may be answered now, and nobody has written yet when it expires.
+    /// Whether the task can be completed now, but its expiry time has not been recorded yet.
     var needsExpiryTime: Bool {
         status == .blocked && expires == nil && spec.expiry != nil && spec.isExternalWait
             && dependencyState == .satisfied

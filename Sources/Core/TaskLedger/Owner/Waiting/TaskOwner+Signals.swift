@@ -4,19 +4,19 @@ public import ApusPrimitives
 public struct SignalLookup: Sendable {
     public let task: TaskID
     let run: UInt32
-    /// Submitting these returns the tasks that represent the signals now.
+    /// The specs to submit in order to get the tasks that currently represent the signals.
     public let signals: [TaskSpec]
 }
 
-/// What an owner tracks about signals. Kept in memory only: a new owner rebuilds it from the records.
+/// An owner's in-memory state about signals. A new owner rebuilds the state from the records.
 struct SignalTracker: Sendable {
     /// Retried tasks that have to look up their signals.
-    fileprivate var unresolved = SortedChunks<TaskID>()  // Bound: open tasks.
+    fileprivate var unresolved = SortedChunks<TaskID>()  // Bound: one entry per unfinished task.
     fileprivate var isResolving = false
     /// Signals without a value.
-    fileprivate var open = SortedChunks<TaskID>()  // Bound: open tasks, and signals since the last sweep.
-    /// Open signals that a task has asked about since the last sweep.
-    fileprivate var wanted: Set<TaskID> = []  // Bound: `open`.
+    fileprivate var open = SortedChunks<TaskID>()  // Bound: signals without a value since the last sweep.
+    /// Signals without a value that a task has waited for since the last sweep.
+    fileprivate var wanted: Set<TaskID> = []  // Bound: the size of `open`.
     fileprivate var nextSweep: Instant?
     fileprivate var cursor: TaskID?
 
@@ -28,16 +28,17 @@ struct SignalTracker: Sendable {
     }
 }
 
-/// Ties the task that represents a signal to the tasks that wait for it.
+/// Links the task that represents a signal to the tasks that wait for it.
 ///
-/// - A waiter depends on the signal's name. Its first run resolves the name when it is submitted. Each later run resolves it
-///   again, because the earlier task may have expired and another one may hold the value.
-/// - A signal without a value exists only for its waiters. Their owners ask about it every `Limits.parentInterval`, so one that
-///   no owner has asked about between two sweeps expires.
+/// - A waiter depends on the signal's name. Its first run resolves the name when it is submitted. Each later run
+///   resolves it again, because the earlier task may have expired and another one may hold the value.
+/// - A signal without a value exists only for its waiters. Their owners poll it every `Limits.parentPollInterval`, so a
+///   signal expires if no owner has polled it between two sweeps.
 extension TaskOwner {
     public var hasSignalLookups: Bool { !signals.isResolving && !signals.unresolved.isEmpty }
 
-    /// The next batch of lookups. There is no further batch until `finish` is called with this one.
+    /// Removes and returns the next batch of lookups. Returns no further batch until this one is passed to
+    /// `finishSignalLookups`.
     public mutating func takeSignalLookups(at now: Instant) -> [SignalLookup] {
         guard hasSignalLookups else { return [] }
         var lookups: [SignalLookup] = []
@@ -54,7 +55,10 @@ extension TaskOwner {
         return lookups
     }
 
-    /// - Parameter tasks: for each signal of the batch in order, the task that represents it; nil if its lookup has to be repeated.
+    /// Applies the results of a batch of lookups.
+    ///
+    /// - Parameter tasks: For each signal of the batch in order, the task that represents it, or nil if its lookup has
+    ///   to be repeated.
     public mutating func finishSignalLookups(_ lookups: [SignalLookup], tasks: [TaskID?]) {
         signals.isResolving = false
         var tasks = tasks[...]
@@ -73,14 +77,15 @@ extension TaskOwner {
         }
     }
 
-    /// A task waits for this one, which may be a signal.
+    /// Records that a task waits for `id`. If `id` is a signal, the next sweep does not expire it.
     public mutating func markSignalAwaited(_ id: TaskID) {
         if signals.open.position(of: id) != nil { signals.wanted.insert(id) }
     }
 
-    /// Expires signals that no task waits for. Call it periodically.
+    /// Expires signals that no task waits for. Call this periodically.
     ///
-    /// - Parameter canHearAllOwners: whether every waiter's owner can ask. If not, the sweep is postponed.
+    /// - Parameter areAllOwnersReachable: Whether every waiter's owner can poll this node. If not, the sweep is
+    ///   postponed.
     public mutating func expireAbandonedSignals(areAllOwnersReachable: Bool, at now: Instant, timestamp: Timestamp) {
         guard areAllOwnersReachable, let due = signals.nextSweep else {
             signals.nextSweep = now + Limits.signalSweepInterval

@@ -2,12 +2,12 @@ public import ApusPrimitives
 
 /// A task or a signal that an attempt has waited for.
 public struct Awaited: Hashable, Sendable {
-    /// Of a signal: the task that stands for it, once a node has found that.
+    /// The awaited task. For a signal, this is the task that represents it, once a node has resolved the name.
     public var id: TaskID
     public var signal: String?
-    /// Nil: it has not ended, or had not when the wait was over.
+    /// The outcome, or nil if the task has not finished or had not when the wait ended.
     public var outcome: ParentOutcome?
-    /// It is waited for now.
+    /// Whether the wait is still in progress.
     public var isOpen: Bool
 
     public init(id: TaskID, signal: String? = nil, outcome: ParentOutcome? = nil, isOpen: Bool = true) {
@@ -17,7 +17,7 @@ public struct Awaited: Hashable, Sendable {
         self.isOpen = isOpen
     }
 
-    /// A later wait for the same stands for an earlier one.
+    /// Returns whether both values refer to the same task or signal, so that the later wait replaces the earlier one.
     fileprivate func hasSameTarget(_ other: Awaited) -> Bool {
         id == other.id || signal != nil && signal == other.signal
     }
@@ -25,15 +25,15 @@ public struct Awaited: Hashable, Sendable {
     var cost: Int { 64 + (signal?.utf8.count ?? 0) + (outcome?.cost ?? 0) }
 }
 
-/// How an attempt ends that is to be continued.
+/// An attempt's request to suspend its task until a delay has passed or other tasks or signals have finished.
 public struct Suspension: Hashable, Sendable {
-    /// Milliseconds after which the next attempt begins in any case; nil: a year.
+    /// Milliseconds after which the next attempt starts in any case. Nil means one year.
     public var delay: UInt64?
-    /// At most `Limits.awaited`.
+    /// The tasks and signals to wait for, at most `Limits.awaited`.
     public var awaited: [Awaited]
-    /// The first of them that ends is enough.
+    /// Whether the wait ends as soon as any one of them finishes.
     public var isAny: Bool
-    /// JSON that the next attempt gets; empty: nothing. Nil: as before.
+    /// JSON for the next attempt. Empty clears the checkpoint, and nil leaves it unchanged.
     public var checkpoint: [UInt8]?
 
     public init(
@@ -46,7 +46,7 @@ public struct Suspension: Hashable, Sendable {
         self.checkpoint = checkpoint
     }
 
-    /// What no reader of the ledger takes; nil: there is nothing.
+    /// A description of why the suspension is invalid and cannot be written to a ledger, or nil if it is valid.
     public var limitViolation: String? {
         if let delay, delay > Limits.horizonMilliseconds { return "a task cannot wait for more than a year" }
         if awaited.count > Limits.awaited {
@@ -66,15 +66,15 @@ public struct Suspension: Hashable, Sendable {
     var cost: Int { awaited.reduce(64 + (checkpoint?.count ?? 0)) { $0 + $1.cost } }
 }
 
-/// Attempts that end by waiting: for a time, for other tasks, for signals.
+/// Handles attempts that suspend their task to wait for a time, for other tasks or for signals.
 ///
-/// | it waits for | its status | it is ready again |
+/// | Waits for | Status | Becomes ready |
 /// | --- | --- | --- |
-/// | a time | `scheduled` | when that has come, as after any delay |
-/// | tasks or signals | `blocked` | by `dependencyEnded`, as in `Releasing`; or by `released` when its time is over |
+/// | a time | `scheduled` | at that time, as after any delay |
+/// | tasks or signals | `blocked` | through `dependencyEnded` entries, like a dependency; or through `released` when the wait times out |
 ///
-/// The attempt has not failed, so no retry is used. It came further, so earlier interruptions are pardoned. Each later attempt
-/// of the run is told all that was waited for, and how that ended.
+/// A suspension is not a failure, so it uses no retry. It counts as progress, so earlier interruptions no longer count
+/// toward the poison limit. Each later attempt of the run receives all awaited tasks and their outcomes.
 extension TaskOwner {
     mutating func suspend(
         _ record: TaskRecord, _ lease: Lease, _ suspension: Suspension, by executor: NodeName, in index: Int,
@@ -91,7 +91,7 @@ extension TaskOwner {
         self.record(.suspended(record.id, lease.token, suspension, due: due, at: timestamp), in: index)
     }
 
-    /// A task is blocked: its owner looks after what it waits for, and after the time.
+    /// Starts tracking the parents, signals and deadlines of a blocked task.
     mutating func trackBlockedTask(_ record: TaskRecord, in index: Int) {
         parents.add(blocked: record)
         signals.track(blocked: record)
@@ -99,7 +99,7 @@ extension TaskOwner {
         if record.needsExpiryTime { setTimer(at: record.enqueuedAt, for: record.id, in: index) }
     }
 
-    /// An alarm of a blocked task has come.
+    /// Handles a blocked task's timer: records the task's expiry time, or releases the task if its wait has timed out.
     mutating func handleBlockedTaskTimer(_ record: TaskRecord, in index: Int, at now: Instant, timestamp: Timestamp) {
         if record.needsExpiryTime, let expiry = record.spec.expiry {
             amend(record.id, Amendment(expiry: record.expiry(after: expiry, at: now)), in: index)
@@ -110,15 +110,15 @@ extension TaskOwner {
 }
 
 extension TaskRecord {
-    /// An attempt has ended by waiting for other tasks, and that goes on.
+    /// Whether the task is suspended and waits for other tasks or signals.
     public var isSuspended: Bool { status == .blocked && awaited.contains(where: \.isOpen) }
 
-    /// It stays blocked, whatever the tasks before it do.
+    /// Whether the task stays blocked even when its dependencies and its ordering key allow it to start.
     var staysBlocked: Bool {
         return spec.isExternalWait || spec.isWorkflow || isSuspended || awaitsGroup
     }
 
-    /// When a blocked task goes on without what it waits for.
+    /// When a blocked task stops waiting and continues without the missing outcomes. Nil if the wait has no timeout.
     var waitDeadline: Instant? {
         guard status == .blocked else { return nil }
         if isSuspended { return due }
@@ -141,7 +141,7 @@ extension TaskRecord {
         }
     }
 
-    /// Its lease has ended.
+    /// Applies a suspension after the attempt's lease has ended.
     mutating func suspend(_ suspension: Suspension, until due: Instant) {
         if let saved = suspension.checkpoint { checkpoint = saved }
         awaited = Array(awaited(after: suspension).suffix(Limits.awaited))
@@ -152,7 +152,7 @@ extension TaskRecord {
         status = suspension.awaited.isEmpty ? .scheduled : .blocked
     }
 
-    /// A task has ended that its last attempt waits for.
+    /// Records the outcome of an awaited task, and resumes this task if its wait is over.
     mutating func applyAwaitedOutcome(_ outcome: ParentOutcome, of task: TaskID, at: Timestamp) {
         var all = awaited
         guard let position = all.firstIndex(where: { $0.isOpen && $0.id == task }) else { return }
@@ -175,6 +175,6 @@ extension TaskRecord {
 }
 
 extension Limits {
-    /// Tasks and signals that the attempts of one run may wait for.
+    /// The maximum number of distinct tasks and signals that one run may wait for.
     public static let awaited = 100
 }

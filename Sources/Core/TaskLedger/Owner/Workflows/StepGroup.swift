@@ -1,21 +1,21 @@
 public import ApusPrimitives
 
-/// The steps of one group, by what has become of them.
+/// The number of steps of one group in each state.
 public struct GroupCounts: Hashable, Sendable {
     public var name: String
     public var waiting = 0
     public var running = 0
     public var completed = 0
-    /// Failed or expired.
+    /// The number of steps that have failed or expired.
     public var failed = 0
     public var cancelled = 0
 
     public init(name: String) { self.name = name }
 }
 
-/// The steps of one group of a workflow. There may be 100,000, so no decision goes through all of them.
+/// The index of one step group of a workflow. A group may have 100,000 steps, so no decision scans all of them.
 ///
-/// Memory only: a new owner makes it anew from the records before it decides anything.
+/// The index exists only in memory, and a new owner rebuilds it from the records before making any decision.
 struct StepGroup: Sendable {
     private struct Ref: Ordered {
         var key: String
@@ -24,20 +24,19 @@ struct StepGroup: Sendable {
 
     let name: String
     private(set) var members = SortedChunks<TaskID>()  // Bound: `Limits.groupedSteps`.
-    private var refs = SortedChunks<Ref>()  // Bound: `members`.
-    /// Those whose end is not committed.
-    private var uncommitted = SortedChunks<TaskID>()  // Bound: `members`.
-    /// Each member is in one of these four, or has completed.
-    private(set) var waiting = SortedChunks<TaskID>()  // Bound: `members`.
-    private var running = SortedChunks<TaskID>()  // Bound: `members`.
-    private var failed = SortedChunks<TaskID>()  // Bound: `members`.
-    private var cancelled = SortedChunks<TaskID>()  // Bound: `members`.
+    private var refs = SortedChunks<Ref>()  // Bound: the size of `members`.
+    /// The steps without a committed outcome.
+    private var uncommitted = SortedChunks<TaskID>()  // Bound: the size of `members`.
+    /// The steps that have not started. Every member that has not completed is in exactly one of these four lists.
+    private(set) var waiting = SortedChunks<TaskID>()  // Bound: the size of `members`.
+    private var running = SortedChunks<TaskID>()  // Bound: the size of `members`.
+    private var failed = SortedChunks<TaskID>()  // Bound: the size of `members`.
+    private var cancelled = SortedChunks<TaskID>()  // Bound: the size of `members`.
 
     init(name: String) { self.name = name }
 
-    /// All ends are committed.
+    /// Whether every step has a committed outcome.
     var isComplete: Bool { uncommitted.isEmpty }
-    /// Some have not ended.
     var hasUnfinishedSteps: Bool { !waiting.isEmpty || !running.isEmpty }
 
     var counts: GroupCounts {
@@ -50,21 +49,21 @@ struct StepGroup: Sendable {
         return counts
     }
 
-    /// Those that people look for first; `Limits.toldOfGroup` at most.
+    /// Up to `Limits.sampledStepsPerGroup` steps to display, with failed and running steps first.
     var samples: [TaskID] {
         let some = [failed, running, waiting, cancelled, members].flatMap { $0.prefix(Limits.sampledStepsPerGroup) }
         var seen: Set<TaskID> = []
         return Array(some.filter { seen.insert($0).inserted }.prefix(Limits.sampledStepsPerGroup))
     }
 
-    /// One that has ended without success, committed: rather one that has failed than one that was cancelled.
+    /// A step with a committed unsuccessful outcome, preferring a failed step to a cancelled one. Nil if there is none.
     var failure: TaskID? {
         failed.first { uncommitted.position(of: $0) == nil } ?? cancelled.first { uncommitted.position(of: $0) == nil }
     }
 
     func stepID(forRef ref: String) -> TaskID? { refs.position(of: ref).map { refs[$0].id } }
 
-    /// A step came, or changed its status.
+    /// Adds a step, or updates the lists after its status has changed.
     mutating func updateStep(_ record: TaskRecord) {
         let id = record.id
         if members.position(of: id) == nil {
@@ -108,9 +107,9 @@ extension TaskOwner.WorkflowIndex {
         change(&groups[position])
     }
 
-    /// The end of a task is committed.
+    /// Records that a task's outcome is committed.
     ///
-    /// - Returns: whether it was the last one of its group, or of those outside of groups.
+    /// - Returns: Whether the task was the last one of its group, or the last one outside of groups.
     mutating func markOutcomeCommitted(_ record: TaskRecord) -> Bool {
         guard let name = record.spec.group else {
             uncommitted.remove(record.id)
@@ -128,6 +127,6 @@ extension TaskOwner.WorkflowIndex {
 }
 
 extension Limits {
-    /// Steps of each group that are told with their workflow.
+    /// The number of steps of each group that are returned with their workflow.
     public static let sampledStepsPerGroup = 20
 }

@@ -1,10 +1,10 @@
 public import ApusPrimitives
 
-/// A task whose end another one asks for in pages.
+/// A parent task and its outcome, as listed in a `ParentPage`.
 public struct PagedParent: Hashable, Sendable {
     public var id: TaskID
     public var ref: String
-    /// Nil: it has not ended.
+    /// The outcome, or nil if the task has not finished.
     public var outcome: ParentOutcome?
 
     public init(id: TaskID, ref: String, outcome: ParentOutcome?) {
@@ -14,10 +14,10 @@ public struct PagedParent: Hashable, Sendable {
     }
 }
 
-/// Some of the tasks that a step has waited for, ascending.
+/// One page of the tasks that a step has waited for, sorted by ID.
 public struct ParentPage: Hashable, Sendable {
     public var parents: [PagedParent]
-    /// Where the next page begins; nil: this is the last.
+    /// The cursor for the next page, or nil if this is the last page.
     public var next: TaskID?
 
     public init(parents: [PagedParent], next: TaskID?) {
@@ -26,35 +26,36 @@ public struct ParentPage: Hashable, Sendable {
     }
 }
 
-/// Groups: steps of a workflow that are too many to be named one by one.
+/// Step groups: sets of workflow steps that are too large to list as individual dependencies.
 ///
-/// A step that waits for a group (`TaskSpec.Join`) has no entry for each of them. The owner counts, and writes one `released`.
+/// A step that waits for a group (`TaskSpec.Join`) gets no entry for each member. The owner counts the members, and
+/// writes one `released` entry. Once the step's own dependencies are met:
 ///
-/// | its own dependencies are met, no gate is open, and | then |
+/// | Condition | Result for the waiting step |
 /// | --- | --- |
-/// | a step of the group has ended without success, and its policy is not `run` | it is `cancelled`, or has `failed` |
-/// | else: all steps of the group have ended, committed | `released` |
+/// | a member finished unsuccessfully, and the policy is not `run` | `cancelled` or `failed` |
+/// | otherwise, all members have committed outcomes and no gate is pending | `released` |
 ///
-/// It is released as well when its patience is over. A *gate* is a step that a client completes when it has sent all parts of the
-/// workflow: until then no group is whole, and the workflow does not end.
+/// The step is also released when its wait times out. A *gate* is a step that a client completes after sending all
+/// parts of the workflow. Until then no group is complete, and the workflow does not finish.
 ///
 /// A step that finishes writes no entry for its group. The counts exist only in memory, so a new owner recounts the
 /// steps before it decides about a group.
 extension TaskOwner {
-    /// A step of each group that has one without success.
+    /// Returns one unsuccessful step from each group that has any.
     func groupFailures(of root: TaskID, in index: Int) -> [TaskRecord] {
         (ledgers[index].workflows[root]?.groups ?? []).compactMap(\.failure).compactMap {
             ledgers[index].primary.state[$0]
         }
     }
 
-    /// Releases, or ends, those of the steps whose groups have ended.
+    /// Releases each step whose group has finished, or fails or cancels the step if its group has failed.
     mutating func resolveGroupJoins(_ steps: [TaskRecord], of root: TaskID, in index: Int, _ timestamp: Timestamp) {
         let gate = steps.first { $0.spec.isGate && $0.status != .completed }
         for step in steps where step.awaitsGroup && step.dependencyState == .satisfied {
             guard let join = step.spec.join, let name = join.group else { continue }
             let group = ledgers[index].workflows[root]?.group(name)
-            // Without its last part a group is never whole.
+            // A gate that finished unsuccessfully means that the last part never arrives, so no group can complete.
             let failedGate = gate.flatMap { $0.status.isFinal ? $0.id : nil }
             let isComplete = group?.isComplete ?? true
             if let failure = failedGate ?? (join.onFailure == .run ? nil : group?.failure) {
@@ -78,7 +79,7 @@ extension TaskOwner {
         record(.failed(step.id, token, failure, by: nil, at: at), in: index, then: .ended(step.id))
     }
 
-    /// Cancels the steps of groups that no executor has: some now, and more when that is committed.
+    /// Cancels a batch of group steps that have no lease, and continues with the next batch after the commit.
     mutating func cancelGroupSteps(of root: TaskID, in index: Int, _ timestamp: Timestamp) {
         var remaining = entriesPerStep
         while let id = ledgers[index].workflows[root]?.groups.lazy.compactMap(\.waiting.first).first,
@@ -93,7 +94,7 @@ extension TaskOwner {
         }
     }
 
-    /// Each is an entry, and costs more than a look.
+    /// The number of entries that one step writes. Writing an entry costs more than reading a record.
     var entriesPerStep: Int { max(1, settings.tasksPerStep / 4) }
 
     func stepCount(of root: TaskRecord, in index: Int) -> UInt32 {
@@ -101,16 +102,19 @@ extension TaskOwner {
         return UInt32(clamping: grouped + members(of: root, in: index).count { $0.spec.workflow?.isStep == true })
     }
 
-    /// The steps of groups that are called so; nil: this node does not own the workflow, or does not know all of it yet.
+    /// Returns the ID of the group step with each ref. Returns nil if this node does not own the workflow, or has not
+    /// finished the recovery scan.
     public func groupedSteps(_ refs: [String], of root: TaskID) -> [TaskID?]? {
         guard let index = index(of: root), ledgers[index].recoveryScan == nil else { return nil }
         let groups = ledgers[index].workflows[root]?.groups ?? []
         return refs.map { ref in groups.lazy.compactMap { $0.stepID(forRef: ref) }.first }
     }
 
-    /// The steps of the group that a task has waited for; of a callback, all steps that no other one waits for.
+    /// Returns a page of the group that a step has waited for. For a callback, returns the steps on which no other step
+    /// depends.
     ///
-    /// - Returns: nil: this node does not own it, or does not know all of its workflow: not yet, or not any more.
+    /// - Returns: Nil if this node does not own the task, has not finished the recovery scan, or no longer retains the
+    ///   workflow's steps.
     public func pagedParents(of id: TaskID, after cursor: TaskID?) -> ParentPage? {
         guard let index = index(of: id), ledgers[index].recoveryScan == nil,
             let task = ledgers[index].primary.state[id],
@@ -147,7 +151,7 @@ extension TaskOwner {
 }
 
 extension TaskSpec {
-    /// How the step is called that keeps a workflow open for more parts.
+    /// The ref of the gate step, which keeps a workflow open for more parts.
     public static let gateRef = "(more)"
 
     public var isGate: Bool { isExternalWait && workflow?.ref.hasPrefix(Self.gateRef) == true }
@@ -156,7 +160,7 @@ extension TaskSpec {
 extension TaskRecord {
     public var awaitsGroup: Bool { status == .blocked && spec.join?.group != nil && !hasGroupWaitEnded }
 
-    /// It waits for its group no longer.
+    /// Ends the step's wait for its group, and unblocks the step if nothing else blocks it.
     mutating func endGroupWait(_ at: Timestamp) {
         guard awaitsGroup else { return }
         hasGroupWaitEnded = true

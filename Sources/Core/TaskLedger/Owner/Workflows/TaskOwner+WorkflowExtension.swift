@@ -1,32 +1,33 @@
 public import ApusPrimitives
 
-/// What came of more tasks for a workflow that is open.
+/// The result of adding steps to a running workflow.
 public enum ExtensionDecision: UInt8, Hashable, Sendable, CaseIterable {
     case done = 1
-    /// This node does not own it.
+    /// This node does not own the workflow.
     case unknown
-    /// It fails, is to be cancelled, or has ended all its steps: nothing more is begun.
+    /// The workflow starts no more steps, because it is failing, is being cancelled or has finished all its steps.
     case closed
     /// The node has no capacity now, or the workflow is changing: a later request may succeed.
     case full
-    /// A task of it is called so already.
+    /// The workflow already has a step with one of these refs.
     case duplicateRef
-    /// It would have too many steps or groups.
+    /// The workflow would have too many steps or groups.
     case tooLarge
 }
 
-/// Adding tasks to a workflow while it runs: what a step of it finds out may be what has to be done. As long as a step has not
-/// ended the workflow does not, so an executor that runs one can add to it.
+/// Adds steps to a running workflow, so that a step can decide at run time which work follows. A workflow does not
+/// finish while a step is running, so the step's executor can always add to it.
 ///
-/// A ref is given once: a handler that adds the same tasks again, since an answer was lost or an attempt is made again, adds
-/// nothing. What a deposed primary had accepted, and could not commit, is not adopted: its client was told nothing, and
-/// asks again.
+/// Each ref is used once. A handler that adds the same steps again, after a lost response or in a new attempt,
+/// therefore adds nothing. Steps that a deposed primary accepted but could not commit are not adopted, because their
+/// client got no response and retries.
 extension TaskOwner {
-    /// All of them or none. With none at all, what was added before is only awaited, whether or not more can be.
+    /// Adds all of the steps or none. With no steps, only waits for the commit of earlier additions, even if the
+    /// workflow is closed.
     ///
     /// - Parameters:
-    ///   - isLastPart: completes the step `(more)` in the same turn, before any of these steps can fail and cancel it.
-    ///   - request: `accepted(request)` follows once they are committed, if it is `done`.
+    ///   - isLastPart: Completes the step `(more)` in the same turn, before any of these steps can fail and cancel it.
+    ///   - request: If the result is `done`, the effect `accepted(request)` follows once the steps are committed.
     public mutating func extendWorkflow(
         _ root: TaskID, _ specs: [TaskSpec], ids: [TaskID], isLastPart: Bool = false, request: UInt64, at now: Instant,
         timestamp: Timestamp
@@ -54,7 +55,7 @@ extension TaskOwner {
                 return Acceptance(id: id, spec: spec, at: now)
             }
             acceptAtomically(acceptances, in: index)
-            // Its group may be over already.
+            // The group that a new step waits for may already have finished.
             if specs.contains(where: { $0.join != nil }) { dirtyWorkflows.insert(root) }
             meters.recordArrivals(specs, at: now)
         }

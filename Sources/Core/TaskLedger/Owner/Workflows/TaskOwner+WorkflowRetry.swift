@@ -1,8 +1,8 @@
 public import ApusPrimitives
 
-/// Another payload for a task that is run again.
+/// A replacement payload for a task that is retried.
 public struct NewPayload: Hashable, Sendable {
-    /// Of a step; empty: it is for the task itself.
+    /// The ref of a workflow step, or empty for the retried task itself.
     public var ref: String
     public var payload: [UInt8]
 
@@ -12,17 +12,21 @@ public struct NewPayload: Hashable, Sendable {
     }
 }
 
-/// Mending a workflow: what has not completed runs again, and the rest goes on from there.
+/// Retries a workflow: the steps that did not complete run again, and the workflow continues from there.
 ///
-/// 1. `amended` gives steps their new payloads, and `retried` of the workflow itself begins its next run. The client is answered then.
-/// 2. While the record of the workflow says `isMending`, its owner begins a new run of each step that has ended without success.
-///    `WorkflowRetry` says which other steps run again. Dependent steps stay blocked during this phase.
-/// 3. `released` of the workflow says that this is done. A new owner that finds it missing goes through the steps again.
+/// 1. `amended` entries give steps their new payloads, and a `retried` entry starts the workflow's next run. The client
+///    then gets its response.
+/// 2. While the workflow's record has `isRestartingSteps` set, the owner starts a new run of each unsuccessful step.
+///    `WorkflowRetry` determines which other steps run again. Dependent steps stay blocked during this phase.
+/// 3. A `released` entry for the workflow ends the phase. A new owner that does not find this entry scans the steps
+///    again.
 ///
-/// Compensations and callbacks name the run that has made them, so a second failure is undone and told anew.
+/// Compensations and callbacks record the run that created them, so a second failure runs its own compensations and
+/// callbacks.
 ///
-/// A workflow that has failed can be mended while its ledger has all its steps. These stay out of the line of what may be
-/// forgotten: for its `result_ttl`, within `Retention.mendableTasks`. One that pauses on failure is open, and keeps them in any case.
+/// A failed workflow can be retried while its ledger has all its steps. The steps are exempt from eviction for the
+/// workflow's `result_ttl`, up to `Retention.retryableWorkflowTasks`. A workflow that pauses on failure is unfinished,
+/// and always keeps its steps.
 ///
 /// The workflow's outcome records its number of steps, and a retry requires that the ledger still has that many.
 /// Because a new owner repeats the scan of phase 2, a step that has failed again in the meantime gets another run.
@@ -40,7 +44,7 @@ extension TaskOwner {
             guard isRetainedForRetry(root.id, in: index), root.stepCount == stepCount(of: root, in: index) else {
                 return .notRetryable
             }
-            // A compensation that was retried by hand has to end first.
+            // A manually retried compensation has to finish first.
             guard members.allSatisfy(\.status.isFinal) else { return .notEnded }
         case .blocked, .scheduled, .pending, .processing:
             let hasFailure =
@@ -84,12 +88,13 @@ extension TaskOwner {
         return .done
     }
 
-    /// Whether its end may be one of the past.
+    /// Returns whether the task's workflow is restarting its steps, in which case the task's outcome may be obsolete.
     func isInRetryingWorkflow(_ record: TaskRecord) -> Bool {
         record.spec.workflow.flatMap { part in find(part.workflow) { $0.isRestartingSteps }?.value } ?? false
     }
 
-    /// - Returns: whether it is done. If not, the workflow is stirred again.
+    /// Restarts the next batch of steps, and returns whether all steps are handled. If not, the workflow is marked
+    /// dirty again after the commit.
     mutating func continueWorkflowRetry(_ root: TaskID, in index: Int, at now: Instant, _ timestamp: Timestamp) -> Bool
     {
         guard restartSteps(of: root, in: index, at: now, timestamp) else {
@@ -103,9 +108,9 @@ extension TaskOwner {
         return true
     }
 
-    // MARK: Keeping what can be mended
+    // MARK: Retention of failed workflows
 
-    /// Whether it has failed, and its tasks stay out of the line of what may be forgotten.
+    /// Returns whether the workflow has failed and its steps are exempt from eviction.
     func isRetainedForRetry(_ root: TaskID, in index: Int) -> Bool {
         ledgers[index].retryableWorkflows.contains(root)
             || ledgers[index].unwritten.position(of: root) != nil
@@ -120,15 +125,15 @@ extension TaskOwner {
 
 }
 
-/// Workflows that have failed, and whose tasks are kept.
+/// The failed workflows whose steps are retained for a retry.
 struct RetryableWorkflows: Sendable {
     private struct Entry: Ordered {
         var key: TaskID
         var tasks: Int
     }
 
-    private var entries = SortedChunks<Entry>()  // Bound: `Retention.mendableTasks`.
-    /// Their steps, and themselves.
+    private var entries = SortedChunks<Entry>()  // Bound: `Retention.retryableWorkflowTasks`.
+    /// The number of retained records, counting both steps and workflows.
     private(set) var tasks = 0
 
     var oldest: TaskID? { entries.first?.key }
@@ -155,10 +160,11 @@ struct RetryableWorkflows: Sendable {
 }
 
 extension Limits {
-    /// How often one workflow may be mended.
+    /// The maximum number of retries of one workflow.
     public static let workflowRetries: UInt32 = 100
-    /// Steps that one request gives other payloads.
+    /// The maximum number of new payloads in one retry request.
     public static let newPayloads = 100
-    /// Tasks of failed workflows that a ledger keeps: those of the largest one, and half as many.
+    /// The number of tasks of failed workflows that a ledger keeps: 1.5 times the size of the largest possible
+    /// workflow.
     public static let retryableWorkflowTasks = 150_000
 }

@@ -1,46 +1,47 @@
 public import ApusPrimitives
 
-/// Workflows: tasks that belong together, in one ledger, accepted by one entry.
+/// Workflows: related tasks that one entry accepts into one ledger.
 ///
-/// A workflow is a record of its own (the *root*), never run, and its tasks are ordinary tasks of the same ledger that
-/// name it (`WorkflowPart`). What is to happen next is not kept anywhere: it is seen from the records, by `advance`,
-/// whenever the end of one of them is committed, and at a takeover. What it decides are entries, so that each decision
-/// is made once, by any owner.
+/// A workflow has its own record (the *root*), which never runs. Its steps are ordinary tasks in the same ledger that
+/// refer to the root (`WorkflowPart`). The next action is not stored: `advanceWorkflows` derives it from the records
+/// when a task's outcome is committed, and after a failover. Each decision is a ledger entry, so it is made once, by
+/// whichever node is the owner.
 ///
-/// | the records say | then |
+/// | State of the records | Action |
 /// | --- | --- |
-/// | a step has ended without success, its failure is not tolerated, and the plan stops on failure | `workflowFailing`: from then on it stays so |
-/// | it is failing, or is to be cancelled | steps that no executor has are `cancelled`; those that run go on |
-/// | all steps of a group have ended | steps that wait for it are `released`, or end: see `Groups` |
-/// | all steps have ended, some without success, and the plan pauses | nothing, until a client retries or cancels it |
-/// | all steps have ended, some without success | compensations, one after the other: that of the step that completed last comes first; the next is accepted when the end of the one before is committed |
-/// | that is over | the callbacks that fit are `accepted`, all at once |
-/// | these have ended | `workflowEnded`: completed, failed or cancelled |
+/// | a step finished unsuccessfully, its failure is not tolerated, and the plan stops on failure | `workflowFailing`, which holds for the rest of the run |
+/// | the workflow is failing or being cancelled | steps without a lease are `cancelled`; running steps continue |
+/// | all steps of a group have finished | steps that wait for the group are `released` or finish (see `TaskOwner+StepGroups.swift`) |
+/// | all steps have finished, some unsuccessfully, and the plan pauses | none, until a client retries or cancels the workflow |
+/// | all steps have finished, some unsuccessfully | compensations run one at a time, in reverse order of completion; each is accepted when the previous outcome is committed |
+/// | all steps and compensations have finished | the matching callbacks are all `accepted` at once |
+/// | the callbacks have finished | `workflowEnded`: completed, failed or cancelled |
 ///
-/// - Steps wait for each other as any tasks do (`Releasing`). In a workflow a step whose parent fails is cancelled.
-/// - A failure is tolerated if something depends on that step, and all that does needs only some of its parents, or its own
-///   failure is tolerated. In a group it is tolerated if every step that waits for the group has `wait_at_most`.
-/// - No end is earlier than one before it in the workflow, whatever the clocks of its owners say. Compensations are ordered by
-///   these times, so they and the steps that have one end strictly later.
-/// - A compensation and a callback wait for tasks that have ended (the step; the last steps), so they get their results, and
-///   start when their acceptance is committed. One that a deposed primary had accepted, and could not commit, is not adopted:
-///   its successor decides by itself. A compensation that fails for good does not stop the others; the workflow's error names
-///   it.
-/// - The records of an open workflow are kept, whether or not the registry has the outcomes of its tasks; and until the
-///   registry has the workflow's own. Until then they are not in the line of what may be forgotten, where they would hold up
-///   all others.
+/// - Steps wait for each other like any tasks (see `TaskOwner+Dependencies.swift`). A step whose parent fails is
+///   cancelled.
+/// - A step's failure is tolerated if the step has dependents, and each dependent either needs only some of its parents
+///   or has a tolerated failure itself. In a group, a failure is tolerated if every step that waits for the group has
+///   `wait_at_most`.
+/// - End times within a workflow never decrease, regardless of the owners' clocks. Compensations are ordered by these
+///   times, so compensations and the steps that have one get strictly increasing end times.
+/// - A compensation depends on its step, and a callback depends on the last steps. Both therefore receive those
+///   results, and start only when their acceptance is committed. One that a deposed primary could not commit is not
+///   adopted, because the new primary decides again. A compensation that fails permanently does not stop the others,
+///   and the workflow's error names it.
+/// - A workflow's records are kept until the workflow has finished and the registry has its outcome. Until then they
+///   are not in the eviction list, where they would block the eviction of other tasks.
 extension TaskOwner {
-    /// The tasks of one workflow: what would else be looked up in the records, at each of their ends.
+    /// An in-memory index of one workflow's tasks, which avoids scanning the records whenever a task finishes.
     struct WorkflowIndex: Sendable {
-        /// Those outside of groups.
-        var members: Set<TaskID> = []  // Bound: `Limits.workflowTasks`, and what each run adds to undo them.
-        /// Those whose end is not committed.
-        var uncommitted: Set<TaskID> = []  // Bound: `members`.
-        /// Milliseconds, of the latest end.
+        /// The tasks outside of groups.
+        var members: Set<TaskID> = []  // Bound: `Limits.workflowTasks`, plus each run's follow-up tasks.
+        /// The members without a committed outcome.
+        var uncommitted: Set<TaskID> = []  // Bound: the size of `members`.
+        /// The latest end time of any task of the workflow, in milliseconds since 1970.
         var latestEndMilliseconds = Int64.min
-        /// Set while its steps are being restarted.
+        /// The progress of a retry, while the workflow's steps are being restarted.
         var retry: WorkflowRetry?
-        /// Ascending by name; at most `Limits.workflowGroups`.
+        /// The step groups, sorted by name and at most `Limits.workflowGroups`.
         var groups: [StepGroup] = []
 
         mutating func indexWorkflowTask(_ record: TaskRecord) {
@@ -54,7 +55,7 @@ extension TaskOwner {
         }
     }
 
-    /// Accepts a workflow, its root first: all of it or nothing.
+    /// Accepts a workflow and its steps, or additional steps, with a single entry. A workflow's root must come first.
     mutating func acceptAtomically(_ acceptances: [Acceptance], in index: Int) {
         for acceptance in acceptances { ensureRecovered(acceptance.id, in: index) }
         let known = acceptances.map { ledgers[index].primary.state.status(of: $0.id) }
@@ -69,7 +70,7 @@ extension TaskOwner {
         ledgers[index].primary.state.status(of: root)?.isFinal == false
     }
 
-    /// A task of a workflow came, or changed its status.
+    /// Updates the workflow's index after one of its tasks was added or changed its status.
     mutating func indexWorkflowTask(_ record: TaskRecord, in index: Int) {
         guard let part = record.spec.workflow else { return }
         guard part.workflow != record.id else {
@@ -78,15 +79,16 @@ extension TaskOwner {
         }
         ledgers[index].workflows[part.workflow, default: WorkflowIndex()].indexWorkflowTask(record)
         guard let root = ledgers[index].primary.state[part.workflow] else { return }
-        // Only then something follows from what is no end.
+        // A status change without an outcome matters only to a workflow that is failing or being cancelled.
         if root.failedBy != nil || root.isCancelRequested { dirtyWorkflows.insert(part.workflow) }
     }
 
-    /// The end of a task of a workflow is committed.
+    /// Updates the workflow's index after a task's outcome is committed, and marks the workflow dirty if necessary.
     mutating func handleWorkflowTaskOutcome(_ record: TaskRecord, in index: Int) {
         guard let part = record.spec.workflow, part.workflow != record.id else { return }
         let wasLast = ledgers[index].workflows[part.workflow]?.markOutcomeCommitted(record)
-        // Its children are told by themselves: nothing else follows from a success but the last.
+        // Dependent steps are unblocked separately, so a success needs an evaluation only if it is the last one or a
+        // gate.
         if record.status != .completed || wasLast == true || record.spec.isGate {
             dirtyWorkflows.insert(part.workflow)
         }
@@ -104,13 +106,13 @@ extension TaskOwner {
         }
     }
 
-    /// Whether `advanceWorkflows` has something to do.
+    /// Whether `advanceWorkflows` has work to do.
     public var hasDirtyWorkflows: Bool { !dirtyWorkflows.isEmpty }
 
-    /// Decides what follows in workflows of which something has become known. Once a turn.
+    /// Evaluates each dirty workflow and records its next actions. Call this once per turn.
     public mutating func advanceWorkflows(at now: Instant, timestamp: Timestamp, microseconds: UInt64) {
         for root in dirtyWorkflows.sorted() {
-            // It has to know all of its tasks.
+            // A workflow can be evaluated only after the recovery scan has found all of its tasks.
             if let index = index(of: root), ledgers[index].recoveryScan != nil { continue }
             dirtyWorkflows.remove(root)
             guard let index = index(of: root), let record = ledgers[index].primary.state[root], !record.status.isFinal,
@@ -126,7 +128,8 @@ extension TaskOwner {
         }
     }
 
-    /// The end time to record for a task, in the order of its workflow's entries.
+    /// Returns the end time to record for a task, adjusted so that end times follow the order of its workflow's
+    /// entries.
     func endTime(of record: TaskRecord, in index: Int, _ timestamp: Timestamp) -> Timestamp {
         guard let part = record.spec.workflow else { return timestamp }
         let latest = ledgers[index].workflows[part.workflow]?.latestEndMilliseconds ?? .min
@@ -136,7 +139,8 @@ extension TaskOwner {
         return Timestamp(milliseconds: max(timestamp.milliseconds, latest &+ (isOrdered ? 1 : 0)))
     }
 
-    /// Whether the record has to stay, since a workflow is looked at by it.
+    /// Returns whether the record must not be evicted, because its workflow is unfinished or not yet stored in the
+    /// registry.
     func isRetainedByWorkflow(_ record: TaskRecord, in index: Int) -> Bool {
         guard let part = record.spec.workflow, part.workflow != record.id,
             let status = ledgers[index].primary.state.status(of: part.workflow)
@@ -144,14 +148,15 @@ extension TaskOwner {
         return !status.isFinal || settings.hasRegistry && !ledgers[index].storedWorkflows.contains(part.workflow)
     }
 
-    /// The tasks of a workflow outside of its groups, ascending. Of compensations and callbacks those of this run.
+    /// Returns a workflow's tasks outside of groups, sorted by ID. Includes only the compensations and callbacks of the
+    /// current run.
     func members(of root: TaskRecord, in index: Int) -> [TaskRecord] {
         (ledgers[index].workflows[root.id]?.members ?? []).sorted().compactMap { ledgers[index].primary.state[$0] }
             .filter { !$0.spec.isEnqueuedByWorkflow || $0.spec.round == root.run - 1 }
     }
 
-    /// What is known of a workflow, with a few steps of each group; nil: this node does not own it, or does not know all of its
-    /// tasks yet.
+    /// Returns a workflow's record, followed by its tasks with a sample of each group. Returns nil if this node does
+    /// not own the workflow, or has not finished the recovery scan.
     public func workflowRecords(_ root: TaskID) -> [TaskRecord]? {
         guard let index = index(of: root), var record = ledgers[index].primary.state[root], record.spec.isWorkflow,
             ledgers[index].recoveryScan == nil
@@ -165,7 +170,7 @@ extension TaskOwner {
         return [record] + (members + samples).sorted { $0.id < $1.id }
     }
 
-    /// One look at one workflow.
+    /// Evaluates one workflow once, and records the resulting entries.
     private struct WorkflowEvaluator {
         let root: TaskID
         let plan: WorkflowPlan
@@ -236,7 +241,8 @@ extension TaskOwner {
             return tolerated
         }
 
-        /// - Returns: whether all compensations have ended.
+        /// Accepts the next compensation if the previous one has finished, and returns whether all compensations have
+        /// finished.
         private func advanceCompensations(
             _ steps: [TaskRecord], _ members: [TaskRecord], _ hasEnded: (TaskRecord) -> Bool,
             on owner: inout TaskOwner
@@ -255,7 +261,7 @@ extension TaskOwner {
             return true
         }
 
-        /// - Returns: whether all callbacks have ended.
+        /// Accepts the callbacks that match the workflow's outcome, and returns whether all of them have finished.
         private func advanceCallbacks(
             _ steps: [TaskRecord], _ members: [TaskRecord], _ isFailed: Bool, _ hasEnded: (TaskRecord) -> Bool,
             on owner: inout TaskOwner
@@ -288,7 +294,7 @@ extension TaskOwner {
             spec.workflow = WorkflowPart(workflow: root, ref: ref, role: role)
             let workflow = owner.ledgers[index].primary.state[root]
             spec.round = (workflow?.run ?? 1) - 1
-            // It holds copies of its parents' results.
+            // The task holds copies of its parents' results, so it must not be kept longer than the workflow.
             spec.resultTTL = min(spec.resultTTL, workflow?.spec.resultTTL ?? .max)
             if case .callback = role, owner.ledgers[index].workflows[root]?.groups.isEmpty == false {
                 spec.join = TaskSpec.Join(group: nil, onFailure: .run)
@@ -326,8 +332,8 @@ extension TaskOwner {
                     type: failedCompensations.isEmpty ? "step_failed" : "compensation_failed",
                     message: message ?? "the workflow was cancelled", isRetryable: false)
             let at = owner.endTime(of: record, in: index, timestamp)
-            // The tasks of a message have nothing to do with each other: each is run again by itself.
-            // A nested workflow that was cancelled continues when its starting task is retried.
+            // The tasks of a topic message are independent, so each is retried on its own. A nested workflow that was
+            // cancelled continues when its starting task is retried.
             let isRetryable =
                 status == .failed && !members.contains(where: \.spec.isSubscriptionTask)
                 || status == .cancelled && record.spec.startingTask != nil

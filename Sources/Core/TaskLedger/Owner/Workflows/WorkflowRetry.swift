@@ -1,13 +1,16 @@
 import ApusPrimitives
 
-/// Progress of the retry of one workflow, which may have too many steps for one turn of the loop.
+/// The progress of one workflow's retry, which may have too many steps for one turn of the event loop.
 ///
-/// A step is *stale* if a compensation has undone it, if it depends on a stale step, or if it waits for a group with one.
+/// A step is *stale* if a compensation has undone it, if it depends on a stale step, or if it waits for a group with
+/// one.
 ///
 /// 1. `marking` finds the stale steps.
-/// 2. `restarting` starts a new run of each stale or unsuccessful step. It removes the steps that a stale step had added, because
-///    its next run adds its own, and failed compensations and callbacks, which must not run in the new run of the workflow.
-/// 3. The undone steps restart last. Until then a new owner, which starts over, derives the same stale steps from them.
+/// 2. `restarting` starts a new run of each stale or unsuccessful step. It removes the steps that a stale step had
+///    added, because that step's next run adds its own. It also removes failed compensations and callbacks, which must
+///    not run in the workflow's new run.
+/// 3. The compensated steps restart last. Until then a new owner, which starts over, derives the same stale steps from
+///    them.
 struct WorkflowRetry: Sendable {
     fileprivate enum Phase {
         case marking
@@ -18,16 +21,19 @@ struct WorkflowRetry: Sendable {
     fileprivate var phase: Phase
     fileprivate var cursor: TaskID?
     /// The tasks outside of groups.
-    fileprivate var members = SortedChunks<TaskID>()  // Bound: `Roster.members`.
-    /// Ordered by their ends. The latest restarts first.
+    fileprivate var members = SortedChunks<TaskID>()  // Bound: the size of `WorkflowIndex.members`.
+    /// The steps that a compensation has undone, ordered by finish time. The latest step restarts first.
     fileprivate var compensatedSteps: [TaskID]
-    fileprivate var stale: Set<TaskID>  // Bound: steps of the workflow.
+    fileprivate var stale: Set<TaskID>  // Bound: one entry per step of the workflow.
     fileprivate var staleGroups: Set<String> = []  // Bound: `Limits.workflowGroups`.
-    fileprivate var obsolete: Set<TaskID> = []  // Bound: steps of the workflow.
-    /// A step may depend on one with a greater id, so marking repeats until a pass finds nothing new.
+    fileprivate var obsolete: Set<TaskID> = []  // Bound: one entry per step of the workflow.
+    /// Whether the current pass has marked a step. A step may depend on one with a greater ID, so marking repeats until
+    /// a pass finds nothing new.
     fileprivate var hasMarked = false
 
-    /// - Parameter members: the tasks outside of groups, of all runs.
+    /// Creates the state for a retry, and finds the compensated steps.
+    ///
+    /// - Parameter members: The workflow's tasks outside of groups, from all runs.
     fileprivate init(members: [TaskRecord]) {
         var ends: [TaskID: Timestamp] = [:]
         for member in members {
