@@ -1,6 +1,6 @@
 import ApusCCrypto
 
-/// SHA-256, by OpenSSL.
+/// SHA-256, implemented by OpenSSL.
 public enum SHA256 {
     public static let length = 32
 
@@ -11,7 +11,7 @@ public enum SHA256 {
         }
     }
 
-    /// HMAC (RFC 2104): what only those can make who have `key`.
+    /// Returns the HMAC-SHA256 (RFC 2104) of `bytes` under `key`.
     public static func authenticationCode(of bytes: [UInt8], key: [UInt8]) -> [UInt8] {
         [UInt8](unsafeUninitializedCapacity: length) { code, count in
             var size: UInt32 = 0
@@ -21,7 +21,7 @@ public enum SHA256 {
     }
 }
 
-/// SHA-1: for protocols that name it, and nothing that has to be safe.
+/// SHA-1, for protocols that require it. Do not use it for security.
 public enum SHA1 {
     public static func digest(of bytes: [UInt8]) -> [UInt8] {
         [UInt8](unsafeUninitializedCapacity: 20) { digest, count in

@@ -1,49 +1,54 @@
 public import ApusEventLoop
 public import ApusPrimitives
 
-/// The durable memory of a node: records in the order in which they were appended, in segments on a volume.
+/// A node's write-ahead log: an ordered sequence of records, stored in segment files on a volume.
 ///
-/// **Group commit.** What is appended gathers in a group; one group at a time is written (and synced, with the policy
-/// `always`); all that came meanwhile is the next one. A group takes what was appended in one turn of the loop, or
-/// while another was on its way, up to `Limits.journalGroupBytes`.
+/// **Group commit.** Appended records are collected into a group. One group at a time is written and, with the policy
+/// `always`, synced. A group contains the records appended during one turn of the loop or during the previous write, up
+/// to `Limits.journalGroupBytes`.
 ///
-/// **One step at a time.** The journal does one of these, waits until the volume is done, and chooses again, in this
-/// order of preference:
-/// 1. *cut* what was written of a group that did not fit;
-/// 2. *remove* one superseded segment (between groups, not before each);
-/// 3. *prepare* the next segment: create it with its room reserved, write its header, sync it and the folder;
-/// 4. *rotate*, if the group that is next needs a new segment: cut the present one's zeros, sync it, go on in the prepared one;
-/// 5. write the next *group*;
-/// 6. *sync*, if the policy's interval is over;
-/// 7. *close*, if asked to.
+/// **One step at a time.** The journal performs one step, waits for the volume to complete it, and chooses the next, in
+/// this order of priority:
+/// 1. *Truncate* the partial data of a group that did not fit on the disk.
+/// 2. *Remove* one superseded segment. Removals alternate with pending groups.
+/// 3. *Prepare* the next segment: create it with reserved space, write its header, and sync the file and the directory.
+/// 4. *Rotate* if the next group needs a new segment: truncate the active segment's padding, sync it, and switch to the
+///    prepared segment.
+/// 5. *Write* the next group.
+/// 6. *Sync* if the policy's interval has elapsed.
+/// 7. *Close* if requested.
 ///
-/// **Padding.** With the policy `always` the present segment has zeros behind its end (`FileOperation.pad`). No other segment has any,
-/// and none of a closed journal. So every version opens what a kill leaves: those that know no padding cut it as a torn tail.
+/// **Padding.** With the policy `always`, the active segment is padded with zeros (`FileOperation.pad`). Other segments
+/// and cleanly closed journals have no padding. Every version can therefore open the journal of a killed process,
+/// because versions without padding support truncate the zeros as a torn tail.
 ///
-/// **Errors.** ENOSPC and EDQUOT: see below. Any other error of any step stops the journal for ever: after a failed
-/// sync nobody knows what the disk holds, and a second one may succeed without having written it (Rebello et al., "Can
-/// Applications Recover from fsync Failures?", ATC'20). All that wait are told so, the observer is told once, and the
-/// process should end. A sync that fails for lack of room is survived if all that was not synced is the group in
-/// memory, which is cut and written anew.
+/// **Errors.** Any error other than ENOSPC and EDQUOT stops the journal permanently. After a failed sync the disk's
+/// content is unknown, and a second sync may succeed without writing the data (Rebello et al., "Can Applications
+/// Recover from fsync Failures?", ATC'20). All waiters are notified, the observer is notified once, and the process
+/// should exit. A sync that fails for lack of space is recoverable if the only unsynced data is the group in memory,
+/// which is truncated and written again.
 ///
-/// **Disk full.** The next segment is prepared when the present one is half full. When there is no room for it,
-/// `isFull` becomes true while about half a segment is still reserved: enough for the outcomes of running work, if
-/// nothing new is taken. If that is used up as well, a group fails in part: it is cut off and stays in memory, nothing
-/// is acknowledged, appending goes on until the buffer is full. Every second all is tried again, and goes on by itself.
+/// **Disk full.** The next segment is prepared when the active segment is half full. If there is no space for it,
+/// `isFull` becomes true while about half a segment is still reserved. That is enough for the outcomes of running
+/// tasks, provided that no new work is accepted. If the reserve also runs out, a group's write fails partway. The
+/// partial data is truncated, the group stays in memory unacknowledged, and appends are accepted until the buffer is
+/// full. The journal retries every second and resumes automatically.
 ///
-/// **Snapshots** keep the disk in proportion to what lives: see `beginSnapshot`, `wantsSnapshot` and `JournalCheck`.
+/// **Snapshots** keep disk usage proportional to the live state. See `beginSnapshot`, `needsSnapshot` and
+/// `JournalCheck`.
 ///
-/// What is on the disk is specified by `SegmentHeader`, `GroupCodec` and `JournalCheck`.
+/// `SegmentHeader`, `GroupCodec` and `JournalCheck` specify the on-disk format.
 ///
-/// All functions only on the loop, where callbacks arrive, never from within a call of this type. `@unchecked`: after
-/// `init` only touched there.
+/// All methods must be called on the loop. Callbacks run on the loop, and never from within a call to this type.
+///
+/// `@unchecked`: after `init`, accessed only on the loop.
 public final class Journal: @unchecked Sendable {
-    /// Whether it is durable.
+    /// Receives whether the appended records are durable.
     public typealias Completion = @Sendable (Bool) -> Void
 
-    /// Between two attempts when there is no room.
+    /// The delay between attempts when the disk is full.
     static let retryDelay = Duration.seconds(1)
-    /// After this time without a group, the last one is named: see `JournalCheck`.
+    /// The idle time after which a watermark group is written to cover the last group (see `JournalCheck`).
     static let watermarkDelay = Duration.seconds(1)
 
     let volume: any Volume
@@ -54,9 +59,9 @@ public final class Journal: @unchecked Sendable {
     var disk: DiskState
     private var clock: JournalClock
     private var clockCorrections: ClockCorrections
-    /// Where this process goes on.
+    /// The position at which this process started appending.
     private let startPosition: JournalPosition
-    /// The first is being written if `isFirstSealed`.
+    /// The groups that wait to be written. The first one is being written if `isFirstFinalized` is true.
     var queue: [PendingGroup] = []
     var isFirstFinalized = false
     var bufferedBytes = 0
@@ -80,12 +85,12 @@ public final class Journal: @unchecked Sendable {
 
     enum Lifecycle {
         case open
-        /// Everything that waits is still written.
+        /// Queued groups are still written, but new appends are rejected.
         case closing
         case closed
     }
 
-    /// What is not tried before the next retry.
+    /// The kinds of step that are suspended until the next retry.
     struct DeferredSteps: OptionSet {
         let rawValue: UInt8
         static let write = DeferredSteps(rawValue: 1)
@@ -93,10 +98,12 @@ public final class Journal: @unchecked Sendable {
         static let remove = DeferredSteps(rawValue: 4)
     }
 
-    /// Opens what `recover` returned, and soon makes sure of the next segment's room. Before the loop runs, or on it.
+    /// Opens the journal that `recover` returned, and schedules the preparation of the next segment. Must be called on
+    /// the loop or before it starts.
+    ///
     /// - Parameters:
-    ///   - volume: the one that was recovered.
-    ///   - observe: see `JournalEvent`; called on the loop, never from within a call.
+    ///   - volume: The volume that was recovered.
+    ///   - observe: Receives journal events on the loop, never from within a call to the journal.
     public init(
         _ recovered: RecoveredJournal, on volume: any Volume, scheduler: any Scheduler, settings: JournalSettings,
         observe: @escaping @Sendable (JournalEvent) -> Void
@@ -119,10 +126,11 @@ public final class Journal: @unchecked Sendable {
 
     // MARK: - Records
 
-    /// Takes one record over, to be written with what else is appended in this turn of the loop, or while the group
-    /// before it is on its way. Order is kept.
-    /// - Returns: false if it was not taken, and never will be part of the journal: it is longer than
-    ///   `Limits.journalRecordBytes`, the buffer is at its limit (see `canAppend`), or the journal has failed or is closed.
+    /// Appends a record. It is written together with the other records appended during this turn or during the previous
+    /// write. Order is preserved.
+    ///
+    /// - Returns: False if the record was rejected and will never be written: it exceeds `Limits.journalRecordBytes`,
+    ///   the buffer is full (see `canAppend`), or the journal has failed or is closed.
     public func append(_ record: [UInt8]) -> Bool {
         guard record.count <= Limits.journalRecordBytes, canAppend(bytes: record.count) else { return false }
         let begunAt = epoch
@@ -135,24 +143,25 @@ public final class Journal: @unchecked Sendable {
         return true
     }
 
-    /// The last group, while records may join it.
+    /// The last queued group, if records can still be added to it.
     private var openGroup: PendingGroup? {
         queue.count > (isFirstFinalized ? 1 : 0) && queue[queue.count - 1].kind == .records ? queue.last : nil
     }
 
-    /// What the next record counts its ages from: `JournalItem.record` tells it as `writtenAt`.
+    /// The instant relative to which the next record encodes its ages. Recovery reports it as `writtenAt` in
+    /// `JournalItem.record`.
     public var epoch: Instant { openGroup?.begunAt ?? scheduler.now }
 
-    /// Whether `append` would take that many records with together that many bytes now. Ask before changing what the
-    /// records describe.
+    /// Returns whether `append` would currently accept `records` records with a total size of `bytes`. Call this before
+    /// changing the state that the records describe.
     public func canAppend(bytes: Int, records: Int = 1) -> Bool {
         let frames = records * (GroupCodec.headerBytes + GroupCodec.recordHeaderBytes)
         return failure == nil && lifecycle == .open && bufferedBytes + bytes + frames <= Limits.journalBufferBytes
     }
 
-    /// `completion` is called once, on the loop, never from within this call: with true as soon as everything appended
-    /// so far is durable as the policy says; with false if that will never be: the journal failed, or was closed before
-    /// it could be written. Completions are called in the order of the calls.
+    /// Calls `completion` with true once all records appended so far are durable under the sync policy, or with false
+    /// if the journal fails or closes first. Completions run once, on the loop, in registration order, and never from
+    /// within this call.
     public func whenDurable(_ completion: @escaping Completion) {
         if failure != nil || lifecycle == .closed {
             scheduler.execute { completion(false) }
@@ -164,37 +173,37 @@ public final class Journal: @unchecked Sendable {
         }
     }
 
-    /// More than a half of `Limits.journalBufferBytes` waits, or `Limits.journalWaiters` completions do: the one that makes
-    /// new work should be refused until it is false.
+    /// Whether more than half of `Limits.journalBufferBytes` is buffered, or `Limits.journalWaiters` completions are
+    /// waiting. Callers should reject new work while this is true.
     public var isCongested: Bool {
         bufferedBytes > Limits.journalBufferBytes / 2 || waiters >= Limits.journalWaiters
     }
 
-    /// There is no room to be reserved for the next segment, or none for the next group. As long as it is true refuse
-    /// new work: at first about half a segment is left for the outcomes of work that is running. Tried again every
-    /// second.
+    /// Whether the disk has no space for the next segment or the next group. Callers must reject new work while this is
+    /// true. Initially, about half a segment is still reserved for the outcomes of running tasks. The journal retries
+    /// every second.
     public var isFull: Bool { shortage.isFull }
 
-    // MARK: - The rest
+    // MARK: - Clock, status and closing
 
-    /// When a group is dated that was begun so long ago.
+    /// Returns the timestamp for a group that was started `age` ago, in microseconds since 1970.
     func timestamp(before age: Duration) -> UInt64 {
         clock.microseconds(at: scheduler.boottime) &- UInt64(max(0, age.nanoseconds) / 1000)
     }
 
-    /// Notes if the wall clock was set. To be called each second.
+    /// Persists a correction if the wall clock has been adjusted. Must be called every second.
     public func checkWallClock() {
         guard failure == nil, lifecycle == .open,
             let difference = clock.offsetToRecord(from: scheduler.microsecondsSince1970, at: scheduler.boottime)
         else { return }
         clockCorrections.add(difference, from: startPosition)
-        // Without it ages are as the clock had them: no reason to stop.
+        // A failed write is not fatal, because it only leaves the timestamps uncorrected.
         volume.replace(ClockCorrections.file, with: clockCorrections.bytes) { [observe] result in
             if case .failure(let error) = result { observe(.clockCorrectionFailed(error)) }
         }
     }
 
-    /// From handing groups and their sync to the volume until they were durable.
+    /// The times from submitting a write and its sync to the volume until the data was durable.
     public var syncTimes: Histogram { counters.syncTimes }
 
     public var status: JournalStatus {
@@ -208,7 +217,7 @@ public final class Journal: @unchecked Sendable {
             isSnapshotOpen: isSnapshotOpen, failure: failure)
     }
 
-    /// Bytes that are sure to fit, since their room is reserved.
+    /// The number of bytes that are guaranteed to fit, because their disk space is reserved.
     public var reservedBytesLeft: Int {
         let inActiveSegment =
             disk.isReserved ? settings.segmentBytes - (disk.activeSegment?.bytes ?? settings.segmentBytes) : 0
@@ -216,9 +225,10 @@ public final class Journal: @unchecked Sendable {
         return max(0, max(0, inActiveSegment) + inNextSegment - bufferedBytes)
     }
 
-    /// Writes and syncs what was appended, then closes; what is appended later is refused. `completion` is called once,
-    /// on the loop, never from within this call: with true if all is durable, with false if the journal failed or there
-    /// is no room.
+    /// Writes and syncs all appended records, then closes the journal. Later appends are rejected.
+    ///
+    /// `completion` runs once on the loop, never from within this call. It receives true if all records are durable,
+    /// and false if the journal has failed or the disk is full.
     public func close(_ completion: @escaping Completion) {
         guard failure == nil, lifecycle != .closed else {
             let isDurable = failure == nil && queue.isEmpty
@@ -226,7 +236,7 @@ public final class Journal: @unchecked Sendable {
         }
         closeCompletions.append(completion)
         lifecycle = .closing
-        deferredSteps = []  // A last attempt.
+        deferredSteps = []  // Retry the deferred steps one last time.
         scheduleFlush()
     }
 }

@@ -1,27 +1,30 @@
 public import ApusPrimitives
 
 extension Limits {
-    /// One record of the journal.
+    /// The maximum size of one journal record.
     public static let journalRecordBytes = 32 << 20
-    /// Records that wait to be written or are being written, with what frames them. From a half of it on the journal is
-    /// congested; beyond it records are refused.
+    /// The maximum size of the records that are queued or being written, including framing. Above half of this limit
+    /// the journal is congested, and beyond it appends are rejected.
     public static let journalBufferBytes = 128 << 20
-    /// A group of more than one record.
+    /// The maximum size of a group that contains more than one record.
     static let journalGroupBytes = 4 << 20
-    /// The setting of a segment's size. The least is for tests; below 1 MiB the reserve for outcomes is small.
+    /// The allowed segment sizes. The minimum is for tests; below 1 MiB, little space is reserved for task outcomes.
     public static let journalSegmentBytes = 1024...(1 << 30)
-    /// A segment as read: one may exceed its size by one record that alone is larger.
+    /// The maximum size of a segment file when reading. A segment can exceed its configured size by one oversized
+    /// record.
     static let journalFileBytes = (1 << 30) + journalRecordBytes + 4096
-    /// The file of corrected dates.
+    /// The maximum size of the file of clock corrections.
     static let journalClockFileBytes = 1 << 20
-    /// Completions that wait before the journal counts as congested.
+    /// The number of waiting completions at which the journal counts as congested.
     public static let journalWaiters = 65_536
-    /// Calls of `perform` that wait; beyond that they fail with EBUSY.
+    /// The maximum number of queued calls to `perform`. Further calls fail with EBUSY.
     static let volumeCalls = 4096
-    /// Bytes that are left to others when a file's room is reserved, or a sixteenth of that if it is less.
+    /// The free space left for other writers when reserving space for a file. Capped at one sixteenth of the
+    /// reservation.
     static let volumeMarginBytes = 4 << 20
-    /// Zeros that are written at a time behind the end of a segment. The group that brings them waits for them.
+    /// The number of zero bytes written at a time to pad a segment. The group that extends the padding waits for that
+    /// write.
     static let paddingBytes = 256 << 10
-    /// Files of a volume that are kept open.
+    /// The maximum number of file descriptors that a volume keeps open.
     static let volumeDescriptors = 4
 }

@@ -1,20 +1,22 @@
 public import ApusEventLoop
 public import ApusPrimitives
 
-/// When a record of the journal counts as durable.
+/// Determines when a journal record counts as durable.
 public enum SyncPolicy: Hashable, Sendable {
-    /// When its group is synced (fdatasync): survives a loss of power.
+    /// A record is durable once its group is synced (fdatasync), so it survives a power loss.
     case always
-    /// When its group is written: survives the end of the process. It is synced at the latest this much later, so a
-    /// loss of power loses at most what was written in that time. Above zero.
+    /// A record is durable once its group is written, so it survives a process crash. The group is synced within the
+    /// given positive interval, which bounds the data lost in a power failure.
     case interval(Duration)
-    /// When its group is written. Synced only when a segment ends, a snapshot ends, or the journal is closed.
+    /// A record is durable once its group is written. The journal syncs only at the end of a segment or snapshot, and
+    /// when it closes.
     case never
 }
 
 public struct JournalSettings: Hashable, Sendable {
     public var sync: SyncPolicy
-    /// When the next segment begins, and the room that is reserved for one: within `Limits.journalSegmentBytes`.
+    /// The size at which a new segment starts, which is also the disk space reserved for each segment. Must be within
+    /// `Limits.journalSegmentBytes`.
     public var segmentBytes: Int
 
     public init(sync: SyncPolicy = .always, segmentBytes: Int = 64 << 20) {
@@ -23,9 +25,9 @@ public struct JournalSettings: Hashable, Sendable {
     }
 }
 
-/// A place in the journal: a byte of a segment's file.
+/// A position in the journal: a byte offset in a segment file.
 public struct JournalPosition: Hashable, Comparable, Sendable, CustomStringConvertible {
-    /// From 1.
+    /// The segment number, starting at 1.
     public var segment: UInt64
     public var offset: Int
 
@@ -40,54 +42,54 @@ public struct JournalPosition: Hashable, Comparable, Sendable, CustomStringConve
     public var description: String { "\(SegmentName.fileName(for: segment)) offset \(offset)" }
 }
 
-/// What the journal tells its observer, on the loop.
+/// An event that the journal reports to its observer, on the loop.
 public enum JournalEvent: Sendable {
-    /// The journal has stopped for ever; told once. What was not yet told to be durable never will be, though it may be
-    /// found at the next start. The process has to end: after a failed sync nothing is known of what the disk holds,
-    /// and another attempt would only hide it.
+    /// The journal has stopped permanently. Reported once. Records that were not yet confirmed as durable never will
+    /// be, although recovery may still find them. The process must exit, because the disk's content is unknown after a
+    /// failed sync and a retry would only hide the problem.
     case failed(SystemError)
-    /// No room could be reserved for the next segment, or a group did not fit: `isFull` is true from now on.
+    /// The next segment could not be reserved, or a group did not fit on the disk. `isFull` is now true.
     case full(SystemError)
-    /// There is room: `isFull` is false again.
+    /// Disk space is available again. `isFull` is now false.
     case spaceAvailable
-    /// What the wall clock was set by cannot be noted: after a restart ages are as the clock has them.
+    /// A wall-clock correction could not be saved. After a restart, ages are computed from uncorrected timestamps.
     case clockCorrectionFailed(SystemError)
-    /// A snapshot is durable, and this many segments before it are being removed.
+    /// A snapshot is durable, and `superseded` earlier segments are being removed.
     case snapshotEnded(superseded: Int)
 }
 
-/// What a journal knows of itself, since this process opened it unless said otherwise.
+/// The state and statistics of a journal. Counters start when this process opens the journal.
 public struct JournalStatus: Hashable, Sendable {
-    /// Everything before it is durable.
+    /// The position before which all data is durable.
     public var durable: JournalPosition
-    /// Where the next group goes.
+    /// The position at which the next group will be written.
     public var written: JournalPosition
-    /// Bytes of all segments, whenever they were written. Room that is reserved but empty is not counted.
+    /// The total size of all segments, including data from earlier processes. Excludes reserved but unused space.
     public var bytesOnDisk: Int
     public var segments: Int
-    /// Bytes that wait to be written or are being written.
+    /// The number of bytes that are queued or being written.
     public var bufferedBytes: Int
-    /// Bytes that are sure to fit, since their room is reserved.
+    /// The number of bytes that are guaranteed to fit, because their disk space is reserved.
     public var reservedBytesLeft: Int
     public var bytesWritten: UInt64 = 0
-    /// Groups of records; marks are not counted.
+    /// The number of record groups written, excluding markers.
     public var groups: UInt64 = 0
     public var records: UInt64 = 0
     public var syncs: UInt64 = 0
     public var snapshots: UInt64 = 0
-    /// Attempts at writing or at reserving that failed for lack of room.
+    /// The number of writes and reservations that failed because the disk was full.
     public var outOfSpaceErrors: UInt64 = 0
-    /// When the last sync ended; nil before the first.
+    /// When the last sync completed. Nil before the first sync.
     public var lastSync: Instant?
-    /// From handing a group and its sync to the volume until it was durable. Zero before the first.
+    /// The longest time from submitting a write and its sync until the data was durable. Zero before the first sync.
     public var maxSyncTime: Duration = .zero
-    /// The same, a mean of the last ones.
+    /// The moving average of recent sync times.
     public var averageSyncTime: Duration = .zero
     public var isFull: Bool
     public var isSnapshotOpen: Bool
-    /// Why the journal has stopped; nil while it works.
+    /// The error that stopped the journal. Nil while the journal is healthy.
     public var failure: SystemError?
 
-    /// Zero before the first group.
+    /// The average number of records per group. Zero before the first group is written.
     public var meanRecordsPerGroup: Double { groups == 0 ? 0 : Double(records) / Double(groups) }
 }

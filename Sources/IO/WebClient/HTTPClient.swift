@@ -3,29 +3,32 @@ public import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
-/// Asks servers over HTTP and HTTPS, by libcurl, on a loop of its own: neither encryption nor a slow server holds anybody up.
+/// An HTTP and HTTPS client based on libcurl. It runs on its own event loop, so that neither TLS nor a slow server
+/// blocks other work.
 ///
-/// Connections are kept for the next question. Nothing is ever sent twice, follows a redirect by itself, or goes by a proxy
-/// that an environment variable names.
+/// Connections are reused. The client never resends a request, never follows redirects, and ignores proxy environment
+/// variables.
 ///
-/// `@unchecked`: only touched on its loop, but for `init` and `ask`.
+/// `@unchecked`: accessed only on its loop, except for `init` and `send`.
 public final class HTTPClient: @unchecked Sendable {
-    /// Why no connection may be made to an address, as the end of a sentence that names it; nil: it may.
+    /// Returns why connections to an address are forbidden, or nil if they are allowed. The text completes a sentence
+    /// that starts with the address.
     public typealias AddressFilter = @Sendable (SocketIP) -> String?
 
     let rule: AddressFilter?
     private let authorities: String?
     private let loop: EventLoop
     private let multi: UnsafeMutableRawPointer
-    private var transfers: [UnsafeMutableRawPointer: HTTPTransfer] = [:]  // Bound: requests that are under way.
-    private var watchers: [Int32: SocketWatcher] = [:]  // Bound: their sockets.
+    private var transfers: [UnsafeMutableRawPointer: HTTPTransfer] = [:]  // Bound: requests in progress.
+    private var watchers: [Int32: SocketWatcher] = [:]  // Bound: the sockets of those requests.
     private var timer: (any ScheduledAction)?
 
     /// - Parameters:
-    ///   - name: of its thread.
-    ///   - rule: which connections may be made; nil: all.
-    ///   - connections: at a time; others wait, and their limits count that.
-    ///   - authorities: a file with certificates to believe.
+    ///   - name: The name of the client's thread.
+    ///   - rule: Filters the addresses that the client may connect to. Nil allows all addresses.
+    ///   - connections: The maximum number of concurrent connections. Further requests wait, and the wait counts toward
+    ///     their timeout.
+    ///   - authorities: The path of a file with the CA certificates to trust.
     public init(
         name: String, rule: AddressFilter? = nil, authorities: String? = nil,
         connections: Int = OpenFileLimit.current.maxOutboundConnections
@@ -57,7 +60,7 @@ public final class HTTPClient: @unchecked Sendable {
         return Unmanaged<HTTPClient>.fromOpaque(pointer).takeUnretainedValue()
     }
 
-    /// Ends all connections; what is under way has no answer. Nothing may be asked after this.
+    /// Closes all connections and cancels the requests in progress. No request may be sent afterwards.
     public func shutdown() async {
         await withCheckedContinuation { continuation in
             loop.execute { [self] in
@@ -72,7 +75,7 @@ public final class HTTPClient: @unchecked Sendable {
         await loop.shutdown()
     }
 
-    // MARK: Questions
+    // MARK: Requests
 
     public func send(_ request: OutboundRequest) async throws(TransferError) -> OutboundResponse {
         let cancellation = CancellationHandle()
@@ -86,7 +89,7 @@ public final class HTTPClient: @unchecked Sendable {
         return try result.get()
     }
 
-    /// `@unchecked`: only touched on the loop.
+    /// Links a request to its transfer for cancellation. `@unchecked`: accessed only on the loop.
     private final class CancellationHandle: @unchecked Sendable {
         var easy: UnsafeMutableRawPointer?
         var isCancelled = false
@@ -133,7 +136,7 @@ public final class HTTPClient: @unchecked Sendable {
                     performSocketAction(descriptor, events)
                 }
             } catch {
-                // Its exchange ends at its limit.
+                // Without a watcher, the transfer ends at its timeout.
                 return
             }
         }
@@ -147,7 +150,7 @@ public final class HTTPClient: @unchecked Sendable {
         timer?.cancel()
         timer = nil
         guard milliseconds >= 0 else { return }
-        // Never from within a call of libcurl.
+        // Always go through a timer, because libcurl must not be called from within its own callback.
         timer = loop.schedule(after: .milliseconds(milliseconds)) { [self] in
             performSocketAction(CURL_SOCKET_TIMEOUT, 0)
         }

@@ -3,7 +3,7 @@ import ApusPrimitives
 import Glibc
 import HTTPTypes
 
-/// One question on its way, as libcurl has it: its handle, and what that points to.
+/// One HTTP request in progress. Owns the libcurl easy handle and the memory that the handle references.
 final class HTTPTransfer {
     let easy: UnsafeMutableRawPointer
     let completion: (Result<OutboundResponse, TransferError>) -> Void
@@ -14,7 +14,7 @@ final class HTTPTransfer {
     private let errorDetail = UnsafeMutablePointer<CChar>.allocate(capacity: Int(CURL_ERROR_SIZE))
     private var sentBytes = 0
     private var abortError: TransferError?
-    /// Header lines of the current response, including continuation lines.
+    /// The number of header lines in the current response, including continuation lines.
     private var headerLines = 0
 
     init?(
@@ -44,15 +44,15 @@ final class HTTPTransfer {
         return Unmanaged<HTTPTransfer>.fromOpaque(pointer).takeUnretainedValue()
     }
 
-    // MARK: The question
+    // MARK: Request
 
     private func configureHandle(_ easy: UnsafeMutableRawPointer) {
         let context = Unmanaged.passUnretained(self).toOpaque()
         apus_curl_set_text(easy, CURLOPT_URL, request.url)
         apus_curl_set_text(easy, CURLOPT_PROXY, "")
         apus_curl_set_long(easy, CURLOPT_NOSIGNAL, 1)
-        // Else the end of a request waits for the thread that still looks up its name, and with it everybody's: for ten
-        // seconds if a name server is silent. The thread ends by itself.
+        // Without this option, ending a request waits for its DNS resolver thread and blocks all other requests, for
+        // ten seconds if a name server does not respond. The thread exits on its own.
         apus_curl_set_long(easy, CURLOPT_QUICK_EXIT, 1)
         apus_curl_set_long(easy, CURLOPT_TIMEOUT_MS, Int(max(1, request.timeout.milliseconds)))
         apus_curl_set_long(
@@ -60,7 +60,7 @@ final class HTTPTransfer {
             Int(max(1, min(request.connectTimeout, request.timeout).milliseconds)))
         apus_curl_set_pointer(easy, CURLOPT_ERRORBUFFER, errorDetail)
         apus_curl_set_transfer(easy, CURLOPT_HEADERFUNCTION) { bytes, size, count, transfer in
-            // Anything but their number ends the exchange.
+            // Returning anything but the byte count aborts the transfer.
             HTTPTransfer.fromPointer(transfer).handleHeaderLine(
                 UnsafeRawBufferPointer(start: bytes, count: size * count))
                 ? size * count : 0
@@ -75,7 +75,7 @@ final class HTTPTransfer {
         apus_curl_set_text(easy, CURLOPT_PROTOCOLS_STR, "http,https")
         configureBody(easy, context)
         var lines: [String] = request.headers.map { $0.value.isEmpty ? "\($0.name);" : "\($0.name): \($0.value)" }
-        // What libcurl would add by itself.
+        // Suppress the headers that libcurl would add by default.
         for name in ["Accept", "Content-Type", "Expect"] {
             if !request.headers.contains(where: { $0.name.rawName == name }) { lines.append("\(name):") }
         }
@@ -94,8 +94,11 @@ final class HTTPTransfer {
         apus_curl_set_pointer(easy, CURLOPT_OPENSOCKETDATA, context)
     }
 
-    /// libcurl repeats a question on a new connection when a kept one ends without an answer. It cannot repeat a body that it
-    /// has to ask for and cannot ask for twice; a question without a body gets a connection of its own if it changes something.
+    /// Configures the method and body so that libcurl cannot send a mutating request twice.
+    ///
+    /// libcurl resends a request on a new connection if a reused connection closes without a response. It cannot resend
+    /// a body that comes from a read callback without a seek callback. A mutating request without a body gets a fresh
+    /// connection instead.
     private func configureBody(_ easy: UnsafeMutableRawPointer, _ context: UnsafeMutableRawPointer) {
         let isMutating = ![.get, .head, .options].contains(request.method)
         if let body = request.body, !body.isEmpty {
@@ -135,12 +138,12 @@ final class HTTPTransfer {
             target.pointee.family, target.pointee.socktype | Int32(SOCK_CLOEXEC.rawValue), target.pointee.protocol)
     }
 
-    // MARK: The answer
+    // MARK: Response
 
-    /// - Returns: false: the answer has more of them than may be.
+    /// Parses one header line. Returns false if the response has too many header lines.
     private func handleHeaderLine(_ bytes: UnsafeRawBufferPointer) -> Bool {
         let line = String(decoding: bytes, as: UTF8.self)
-        // A head of its own for each part of an exchange: `100 Continue` comes before the answer.
+        // Each status line starts a new header, because `100 Continue` can precede the final response.
         if line.hasPrefix("HTTP/") {
             (response.headers, headerLines) = (HTTPFields(), 0)
             return true
@@ -155,7 +158,7 @@ final class HTTPTransfer {
             return true
         }
         headerLines += 1
-        // `HTTPFields` traps at some 65,000.
+        // `HTTPFields` traps at about 65,000 fields.
         guard headerLines <= Limits.responseHeaderLines else {
             abortError = .broken("the response has more than \(Limits.responseHeaderLines) header lines")
             return false
@@ -172,11 +175,12 @@ final class HTTPTransfer {
         response.body.append(contentsOf: bytes.prefix(remainingBytes))
         guard bytes.count > remainingBytes else { return bytes.count }
         response.isTruncated = true
-        // Anything but their number ends the exchange.
+        // Returning anything but the byte count aborts the transfer.
         return bytes.count + 1
     }
 
-    /// Some servers compress what nobody has asked them to. Who asks for that by himself gets it as it is.
+    /// Decompresses the body, because some servers compress responses unrequested. If the request set
+    /// `Accept-Encoding`, the body is left as is.
     private func decompressBody() {
         guard !response.body.isEmpty, !request.headers.contains(.acceptEncoding),
             let coding = response.headers[.contentEncoding]?.lowercased(),
@@ -184,7 +188,7 @@ final class HTTPTransfer {
         else { return }
         var isTruncated: Int32 = 0
         var count = -1
-        // One more, to see the end of what just fits.
+        // The extra byte distinguishes a body that fits exactly from one that is too long.
         var body = [UInt8](unsafeUninitializedCapacity: request.maxResponseBytes + 1) { buffer, initialized in
             count = apus_unpack(response.body, response.body.count, buffer.baseAddress, buffer.count, &isTruncated)
             initialized = max(0, count)
@@ -194,7 +198,7 @@ final class HTTPTransfer {
         (response.body, response.isTruncated) = (
             body, response.isTruncated || isTruncated != 0 || count > request.maxResponseBytes
         )
-        // They tell of what came over the network.
+        // These headers describe the compressed body.
         response.headers[.contentEncoding] = nil
         response.headers[.contentLength] = nil
     }
@@ -225,6 +229,6 @@ extension String {
 }
 
 extension Limits {
-    /// Header lines of one answer.
+    /// The maximum number of header lines in one response.
     static let responseHeaderLines = 1000
 }

@@ -3,12 +3,12 @@ import ApusPrimitives
 import Dispatch
 import Foundation
 
-/// Gives mails to their servers (SMTP), by libcurl. Each has a connection and a thread of its own: libcurl waits for the end of a mail
-/// where it is called, and a server may take minutes for that.
+/// Sends email over SMTP with libcurl. Each message gets its own connection and thread, because libcurl blocks until
+/// the server accepts the message, which can take minutes.
 ///
-/// No connection is used again. After a mail that went wrong nobody knows whose answers are still to come.
+/// Connections are never reused, because replies to a failed message may still be outstanding.
 public enum MailClient {
-    /// At a time; the files that this process may have open are for others as well.
+    /// Limits concurrent SMTP connections, to leave file descriptors for other uses.
     static let connectionSlots = DispatchSemaphore(value: max(1, OpenFileLimit.current.maxOutboundConnections / 2))
 
     public static func send(_ mail: Mail) async throws(TransferError) -> MailReply {
@@ -24,22 +24,24 @@ public enum MailClient {
     }
 }
 
-/// A mail, and what its server is told beside it.
+/// An email message with its SMTP envelope and server settings.
 public struct Mail: Sendable {
-    /// `smtp://HOST:PORT`, or `smtps:` for one that is encrypted from its first byte. An optional path is the EHLO name.
+    /// The server's URL: `smtp://HOST:PORT`, or `smtps://HOST:PORT` for implicit TLS. An optional path is the EHLO
+    /// name.
     public var server: String
     public var sender: String
     public var recipients: [String]
     public var message: [UInt8]
-    /// For its login. Nothing is sent without encryption then, nor to a server that cannot prove who it is.
+    /// The login name. If set, the message is sent only over TLS with a verified certificate.
     public var user: String?
     public var password: String?
-    /// A file with the only CA certificates to trust, which makes TLS mandatory. Nil: those of the system.
+    /// The path of a file with the only CA certificates to trust, which makes TLS mandatory. Nil uses those of the
+    /// system.
     public var certificates: String?
     public var connectTimeout = Duration.seconds(10)
-    /// For each of the server's answers, and for each part of the mail.
+    /// The timeout for each server reply, and for sending each part of the message.
     public var replyTimeout: Duration
-    /// For the last one, by which it takes the mail.
+    /// The timeout for the final reply, with which the server accepts the message.
     public var finalReplyTimeout: Duration
 
     public init(
@@ -60,10 +62,11 @@ public struct Mail: Sendable {
 
 public enum MailReply: Hashable, Sendable {
     case accepted
-    /// - Parameter text: all that the server says of it, with its code; and whom it concerns, if that is one recipient.
+    /// The server rejected the message. `text` is the full reply with its code, and names the recipient if only one was
+    /// rejected.
     case rejected(code: Int, text: String)
-    /// The server rejected the connection, the EHLO name or the login, which says nothing about this mail.
+    /// The server rejected the connection, the EHLO name or the login. The message itself may be fine.
     case sessionRejected(String)
-    /// It got nothing, since its certificate does not prove who it is; why.
+    /// Nothing was sent, because the server's certificate could not be verified. The value is the reason.
     case untrustedCertificate(String)
 }

@@ -4,29 +4,30 @@ import Dispatch
 import Foundation
 import Synchronization
 
-/// One mail on its way, as libcurl has it.
+/// The libcurl transfer of one email message.
 ///
-/// `@unchecked`: only touched on the thread that runs it, but for `cancel`.
+/// `@unchecked`: accessed only on the thread that runs it, except for `cancel`.
 final class MailTransfer: @unchecked Sendable {
     private let mail: Mail
     private let isCancelled = Atomic(false)
     private var sentBytes = 0
-    /// When the server last said something, or took a part of the mail.
+    /// When the server last replied or accepted part of the message.
     private var lastProgressAt = ContinuousClock.now
-    /// The last command.
+    /// The last SMTP command sent.
     private var command = ""
-    /// The lines of the answer that is being read.
+    /// The lines received so far of the current reply.
     private var replyLines: [String] = []
     private var rejection: MailReply?
-    /// Whether `MAIL FROM` was sent. Earlier replies cannot concern the mail.
+    /// Whether `MAIL FROM` has been sent. Earlier replies apply to the session, not to the message.
     private var hasStartedTransaction = false
 
     init(_ mail: Mail) { self.mail = mail }
 
-    /// Noticed within a second.
+    /// Cancels the transfer, which stops within a second. Thread-safe.
     func cancel() { isCancelled.store(true, ordering: .relaxed) }
 
-    /// - Parameter done: called once, when it is known what has become of the mail. The goodbyes come after that.
+    /// Sends the message, blocking the calling thread. Calls `completion` once, as soon as the result is known and
+    /// before `QUIT` is sent.
     func run(_ completion: (Result<MailReply, TransferError>) -> Void) {
         while MailClient.connectionSlots.wait(timeout: .now() + 0.25) == .timedOut {
             if isCancelled.load(ordering: .relaxed) { return completion(.failure(.cancelled)) }
@@ -38,7 +39,7 @@ final class MailTransfer: @unchecked Sendable {
         var recipients: UnsafeMutablePointer<curl_slist>?
         for recipient in mail.recipients { recipients = curl_slist_append(recipients, "<\(recipient)>") }
         defer { curl_slist_free_all(recipients) }
-        // Its cleanup is the first one: it still says goodbye.
+        // The handle is created last so that it is cleaned up first, because cleanup still sends `QUIT`.
         guard let easy = curl_easy_init() else { return completion(.failure(.unreachable("libcurl is out of memory"))) }
         defer { curl_easy_cleanup(easy) }
         apus_curl_set_pointer(easy, CURLOPT_ERRORBUFFER, errorDetail)
@@ -48,14 +49,14 @@ final class MailTransfer: @unchecked Sendable {
         lastProgressAt = .now
         var result = curl_easy_perform(easy)
         if result == CURLE_SSL_CONNECT_ERROR, allowsPlaintext {
-            // It offers an encryption that is none here.
+            // The server offers STARTTLS, but the handshake failed. Retry without TLS.
             apus_curl_set_long(easy, CURLOPT_USE_SSL, apus_curl_tls_none)
             result = curl_easy_perform(easy)
         }
         completion(makeResult(result, String(cString: errorDetail)))
     }
 
-    /// Encryption is welcome, and nobody has asked for it.
+    /// Whether TLS is opportunistic, because no setting requires it.
     private var allowsPlaintext: Bool { mail.user == nil && mail.certificates == nil && mail.server.hasPrefix("smtp:") }
 
     private static func fromPointer(_ pointer: UnsafeMutableRawPointer?) -> MailTransfer {
@@ -70,7 +71,7 @@ final class MailTransfer: @unchecked Sendable {
         apus_curl_set_text(easy, CURLOPT_PROXY, "")
         apus_curl_set_long(easy, CURLOPT_NOSIGNAL, 1)
         apus_curl_set_long(easy, CURLOPT_CONNECTTIMEOUT_MS, Int(mail.connectTimeout.milliseconds))
-        // Ours are kept by `watch`: this one would end each answer after two minutes.
+        // `shouldContinue` enforces the timeouts. libcurl's default would abort each reply after two minutes.
         let longest = max(mail.replyTimeout, mail.finalReplyTimeout)
         apus_curl_set_long(easy, CURLOPT_SERVER_RESPONSE_TIMEOUT, Int(longest.components.seconds) + 10)
         apus_curl_set_text(easy, CURLOPT_MAIL_FROM, "<\(mail.sender)>")
@@ -109,7 +110,7 @@ final class MailTransfer: @unchecked Sendable {
         }
     }
 
-    // MARK: What libcurl calls
+    // MARK: libcurl callbacks
 
     private func readMessage(_ buffer: UnsafeMutableRawBufferPointer) -> Int {
         let count = min(buffer.count, mail.message.count - sentBytes)
@@ -119,7 +120,7 @@ final class MailTransfer: @unchecked Sendable {
         return count
     }
 
-    /// - Returns: false: it has taken too long, or nobody wants it any more.
+    /// Returns false if the transfer has timed out or was cancelled.
     private func shouldContinue() -> Bool {
         let limit =
             command == Self.quitCommand
@@ -135,16 +136,16 @@ final class MailTransfer: @unchecked Sendable {
         if command.hasPrefix("MAIL FROM:") { hasStartedTransaction = true }
     }
 
-    /// A line of an answer: `550-5.1.1 There is`, and in the last one a blank after the code.
+    /// Handles one line of a server reply. A hyphen after the code, as in `550-5.1.1`, means that more lines follow.
     private func handleReplyLine(_ bytes: UnsafeRawBufferPointer) {
         lastProgressAt = .now
         let line = String(decoding: bytes.prefix { $0 != 0x0D && $0 != 0x0A }, as: UTF8.self)
         replyLines.append(line)
         guard !line.dropFirst(3).hasPrefix("-") else { return }
         defer { replyLines = [] }
-        // What is said to the goodbye tells nothing of the mail.
+        // The reply to `QUIT` does not affect the message.
         guard command != Self.quitCommand, let code = Int(line.prefix(3)) else { return }
-        // Not each refusal ends it: after that of EHLO comes HELO.
+        // Not every rejection is final. For example, libcurl falls back to HELO if EHLO is rejected.
         rejection = nil
         guard code >= 400 else { return }
         var text = "\(code) " + replyLines.map { $0.dropFirst(4) }.joined(separator: " ")
@@ -153,14 +154,16 @@ final class MailTransfer: @unchecked Sendable {
         rejection = isSessionRejection(code, text) ? .sessionRejected(text) : .rejected(code: code, text: text)
     }
 
-    /// Servers also reject a session late: with 530 if it lacks a login or TLS (RFC 4954, RFC 3207), and Postfix and Exim
-    /// report a bad EHLO name in their reply to `MAIL` or `RCPT`.
+    /// Returns whether an error reply rejects the session instead of the message.
+    ///
+    /// Servers can also reject a session late: with 530 if it lacks a login or TLS (RFC 4954, RFC 3207). Postfix and
+    /// Exim report a bad EHLO name in their reply to `MAIL` or `RCPT`.
     private func isSessionRejection(_ code: Int, _ text: String) -> Bool {
         !hasStartedTransaction || code == 530
             || text.lowercased().split(separator: " ").contains { ["helo", "ehlo", "helo/ehlo"].contains($0) }
     }
 
-    // MARK: The end
+    // MARK: Result
 
     private func makeResult(_ result: CURLcode, _ errorDetail: String) -> Result<MailReply, TransferError> {
         let text = errorDetail.isEmpty ? String(cString: curl_easy_strerror(result)) : errorDetail

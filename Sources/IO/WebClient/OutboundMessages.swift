@@ -1,18 +1,19 @@
 public import HTTPTypes
 
-/// What is asked of a server.
+/// An HTTP request that `HTTPClient` sends.
 public struct OutboundRequest: Sendable {
     public var method: HTTPRequest.Method
     public var url: String
     public var headers: HTTPFields
     public var body: [UInt8]?
-    /// For everything, from the look-up of the name to the last byte of the answer.
+    /// The timeout for the whole request, from the DNS lookup to the last byte of the response.
     public var timeout: Duration
-    /// For the connection alone.
+    /// The timeout for establishing the connection.
     public var connectTimeout = Duration.seconds(10)
-    /// Bytes of the answer's body that are wanted; what comes after them is not waited for.
+    /// The maximum number of response body bytes to read. The transfer ends without waiting for the remainder.
     public var maxResponseBytes: Int
-    /// Takes the parts of the answer's body as they come, on the client's loop: the answer has none then. For streams.
+    /// Receives the chunks of a streamed response body, on the client's loop. If set, the returned response has an
+    /// empty body.
     public var onBody: (@Sendable ([UInt8]) -> Void)?
 
     public init(
@@ -32,23 +33,23 @@ public struct OutboundResponse: Sendable {
     public var status = 0
     public var headers = HTTPFields()
     public var body: [UInt8] = []
-    /// There was more of it.
+    /// Whether the body was longer than `maxResponseBytes`.
     public var isTruncated = false
 }
 
-/// Why there is no answer.
+/// The reason why an HTTP or SMTP transfer produced no response.
 public enum TransferError: Error, Hashable, Sendable {
     /// The caller's task was cancelled.
     case cancelled
     case unknownHost
-    /// Nobody took the connection; why, in the system's words.
+    /// The connection could not be established. The value is libcurl's error message.
     case unreachable(String)
-    /// Somebody took it, but there was no TLS with him, or his certificate is refused; why.
+    /// The TLS handshake failed, or the server's certificate was rejected. The value is the reason.
     case insecure(String)
-    /// The client's own rules forbid a connection to this address.
+    /// The client's address filter forbids connections to this address.
     case refused(address: String, reason: String)
-    /// - Parameter sent: the question may have arrived.
+    /// The transfer timed out. If `sent` is true, the server may have received the request.
     case timedOut(sent: Bool)
-    /// The connection broke, or what came is not HTTP. The question may have arrived.
+    /// The connection broke, or the response was not valid HTTP. The server may have received the request.
     case broken(String)
 }

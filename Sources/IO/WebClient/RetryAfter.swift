@@ -2,12 +2,13 @@ package import ApusPrimitives
 import Glibc
 package import HTTPTypes
 
-/// The rest that a server asks for: `Retry-After`, in seconds or as a date (RFC 9110, section 10.2.3); at most a day.
+/// Parses the `Retry-After` header, given in seconds or as a date (RFC 9110, section 10.2.3). The delay is capped at
+/// one day.
 package enum RetryAfter {
     package static func parse(_ headers: HTTPFields, now: Timestamp) -> Duration? {
         guard let text = headers[.retryAfter] else { return nil }
         let longest = Duration.milliseconds(Int64(Limits.retryAfterMilliseconds))
-        // Whole seconds by the RFC, and some servers send parts of them.
+        // The RFC requires whole seconds, but some servers send fractions.
         if text.utf8.allSatisfy({ (0x30...0x39).contains($0) || $0 == UInt8(ascii: ".") }), let seconds = Double(text) {
             return min(.milliseconds(Int64(min(seconds * 1000, 1e12).rounded(.up))), longest)
         }
@@ -15,7 +16,7 @@ package enum RetryAfter {
         return min(max(time - now, .zero), longest)
     }
 
-    /// The wall clock.
+    /// The current wall-clock time.
     package static var now: Timestamp {
         var time = timespec()
         clock_gettime(CLOCK_REALTIME, &time)

@@ -1,11 +1,11 @@
 import Glibc
 
-/// The address that a connection is about to be made to.
+/// The IP address of a connection that is about to be opened.
 public struct SocketIP: Hashable, Sendable, CustomStringConvertible {
-    /// Four, or sixteen.
+    /// The address in network byte order: 4 bytes for IPv4, or 16 for IPv6.
     public let bytes: [UInt8]
 
-    /// Nil for anything but digits.
+    /// Parses a numeric IPv4 or IPv6 address. Returns nil for any other text.
     public init?(_ text: String) {
         var bytes = [UInt8](repeating: 0, count: 16)
         if inet_pton(AF_INET, text, &bytes) == 1 {
@@ -17,7 +17,7 @@ public struct SocketIP: Hashable, Sendable, CustomStringConvertible {
         }
     }
 
-    /// Nil for anything but IPv4 and IPv6.
+    /// Returns nil unless the address is IPv4 or IPv6.
     init?(_ address: UnsafePointer<sockaddr>) {
         let raw = UnsafeRawPointer(address)
         switch Int32(address.pointee.sa_family) {

@@ -1,16 +1,16 @@
 import ApusPrimitives
 
-/// Who gets a connection, and room for a body, when there is too little for all.
+/// Decides which clients get a connection, and memory for a request body, when the server is at capacity.
 ///
-/// One address may take everything while nobody else needs it: all clients behind a proxy have the same one. Its share counts only
-/// when the server is full.
+/// A single address may use all capacity while no other address needs it, because all clients behind a proxy share one
+/// address. Per-address quotas apply only when the server is full.
 ///
-/// | full of | who gives way | if nobody does |
+/// | Exhausted resource | Evicted first | If nothing can be evicted |
 /// | --- | --- | --- |
-/// | connections | the one that is idle for the longest time; else one of another address that has more than half of them | the new one is refused |
-/// | bodies | the largest of an address that has more than a quarter, to an address that stays within its quarter | the one that grows is dropped |
+/// | Connections | The connection idle the longest, else one from another address that has more than half of all connections | The new connection is rejected |
+/// | Body memory | The largest body from an address that uses more than a quarter, in favor of an address within its quarter | The growing body is dropped |
 ///
-/// Only touched on the loop.
+/// Accessed only on the loop.
 final class AdmissionControl {
     private struct HostUsage {
         var connections = 0
@@ -18,13 +18,15 @@ final class AdmissionControl {
     }
 
     private let settings: ServerSettings
-    /// Without those that linger: they are bounded by time, and must not keep a new client out.
+    /// The connections that count toward the limit. Lingering connections are excluded, because they time out and must
+    /// not block new clients.
     private var admitted: [ObjectIdentifier: ServerConnection] = [:]  // Bound: `ServerSettings.connections`.
-    private var usageByHost: [String?: HostUsage] = [:]  // Bound: `counted`.
-    /// Large bodies that are being received, and what has come of each.
-    private var bodies: [ObjectIdentifier: Int] = [:]  // Bound: `counted`.
+    private var usageByHost: [String?: HostUsage] = [:]  // Bound: one entry per admitted connection.
+    /// The bytes received so far for each large request body.
+    private var bodies: [ObjectIdentifier: Int] = [:]  // Bound: one entry per admitted connection.
     private var bodyBytes = 0
-    /// Those that could give way at `lookedAt`, the next one last. To look at all takes long, so it is done when no idle one is left.
+    /// The eviction candidates found at `lastScanAt`, with the next victim last. A full scan is slow, so it runs only
+    /// when no idle candidate is left.
     private var idleCandidates: [ObjectIdentifier] = []
     private var overQuotaCandidates: [ObjectIdentifier] = []
     private var lastScanAt: Instant?
@@ -33,7 +35,7 @@ final class AdmissionControl {
 
     // MARK: Connections
 
-    /// Whether it may stay. It has to `leave` in either case.
+    /// Registers a connection and returns whether it may stay. The caller must call `remove` later in either case.
     func admit(_ connection: ServerConnection, at now: Instant) -> Bool {
         let hasCapacity = admitted.count < settings.connections || evictConnection(for: connection.host, at: now)
         admitted[ObjectIdentifier(connection)] = connection
@@ -83,7 +85,8 @@ final class AdmissionControl {
 
     // MARK: Bodies
 
-    /// Whether there is room for a body of which so many bytes have come. If not, it has none any more.
+    /// Reserves memory for a body of which `bytes` have been received. Returns false, and releases the body's
+    /// reservation, if there is not enough.
     func reserveBodyBytes(_ bytes: Int, for connection: ServerConnection) -> Bool {
         guard bytes > settings.limits.smallBodyBytes else { return true }
         releaseBodyBytes(connection)
@@ -102,7 +105,7 @@ final class AdmissionControl {
         return true
     }
 
-    /// Its body is whole, or is not kept.
+    /// Releases the reservation of a body that is complete or was dropped.
     func releaseBodyBytes(_ connection: ServerConnection) {
         guard !bodies.isEmpty, let bytes = bodies.removeValue(forKey: ObjectIdentifier(connection)) else { return }
         bodyBytes -= bytes

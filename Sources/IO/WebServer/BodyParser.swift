@@ -1,6 +1,6 @@
 import HTTPTypes
 
-/// Reads the body of a request: as long as its header says, or in chunks.
+/// Parses a request body that has a `Content-Length` or uses chunked encoding.
 struct BodyParser {
     private enum State {
         case length(Int)
@@ -11,20 +11,21 @@ struct BodyParser {
         case done
     }
 
-    /// A chunk's size with its extensions, or a line of the trailer.
+    /// The maximum length of a chunk size line, including extensions, or of a trailer line.
     private static let lineBytes = 4096
 
     private let limit: Int
     private var state: State
     private(set) var body: [UInt8] = []
-    /// Bytes of the body that have come; `body` has fewer if they are dropped.
+    /// The number of body bytes received. `body` is empty if the body was dropped.
     private(set) var count = 0
-    /// Whether nothing is kept: the request has its answer.
+    /// Whether the body is discarded instead of stored, because the request will get an error response.
     var isDropped = false { didSet { if isDropped { body = [] } } }
-    /// By the header; nil: in chunks.
+    /// The length from the request's header. Nil if the body is chunked.
     let declaredLength: Int?
 
-    /// Throws for a header that says two things at once: another program on the way could believe the other one.
+    /// Throws if the framing headers are ambiguous, because a proxy might interpret them differently (request
+    /// smuggling).
     init(_ head: RequestHead, limit: Int) throws(RequestFault) {
         self.limit = limit
         let lengths = head.headers[values: .contentLength]
@@ -48,7 +49,7 @@ struct BodyParser {
         guard lengths.allSatisfy({ $0 == text }), !text.isEmpty, text.utf8.allSatisfy({ (48...57).contains($0) }) else {
             throw .malformed("Content-Length is not a number")
         }
-        // One with more digits than an Int is too large, too.
+        // A length that overflows `Int` is also too large.
         guard let length = Int(text), length <= limit else { throw .bodyTooLarge }
         declaredLength = length
         state = length == 0 ? .done : .length(length)
@@ -56,7 +57,7 @@ struct BodyParser {
 
     var isDone: Bool { if case .done = state { true } else { false } }
 
-    /// Takes what belongs to the body off the begin of `bytes`.
+    /// Consumes the body's bytes from the start of `bytes`.
     mutating func parse(_ bytes: inout ArraySlice<UInt8>) throws(RequestFault) {
         while !bytes.isEmpty {
             switch state {
@@ -98,7 +99,7 @@ struct BodyParser {
         return part.count
     }
 
-    /// The next line without its end; nil if it has not come whole.
+    /// Consumes and returns the next line without its CRLF. Returns nil if the line is incomplete.
     private func nextLine(_ bytes: inout ArraySlice<UInt8>) throws(RequestFault) -> ArraySlice<UInt8>? {
         let end = bytes.firstIndex(of: 10) ?? bytes.endIndex
         guard end - bytes.startIndex <= Self.lineBytes else {

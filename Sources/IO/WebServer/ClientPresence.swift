@@ -1,7 +1,7 @@
 import Synchronization
 
-/// Whether anybody still waits for the answer to a request, for routes that hold it back until there is news; what keeps a proxy
-/// from giving up meanwhile; and whether there is room for the answer.
+/// A route's handle to the client of a request. It reports whether the client is still waiting for a long poll, keeps
+/// proxies from timing out meanwhile, and reserves memory for the response.
 public final class ClientPresence: Sendable {
     private struct State {
         var hasLeft = false
@@ -9,19 +9,19 @@ public final class ClientPresence: Sendable {
         var earlyResponse: EarlyResponse?
     }
 
-    /// What an answer begins with that takes long.
+    /// The status and headers to send early if the real response takes a long time.
     struct EarlyResponse: Sendable {
         let response: Response
-        /// Not before so many times `ServerSettings.quietTime` have passed.
+        /// The number of `ServerSettings.keepAliveInterval` periods that must pass before the early response is sent.
         let afterKeepAliveIntervals: Int
     }
 
     private let state = Mutex(State())
 
-    /// Nil: there is room for anything.
+    /// Reserves memory from the server's response budget. Nil if memory is unlimited.
     private let requestReservation: (@Sendable (Int, @escaping ResponseBudget.Grant) -> Void)?
 
-    /// Where the connection comes from; nil: the system does not tell.
+    /// The client's IP address. Nil if unknown.
     public let host: String?
 
     public init(host: String? = nil) {
@@ -34,9 +34,10 @@ public final class ClientPresence: Sendable {
         self.requestReservation = requestReservation
     }
 
-    /// To be asked before a large answer is made. Waits while clients have too much that they do not read.
+    /// Reserves memory for a large response, and returns whether that succeeded. Call this before building the
+    /// response. Waits while unread responses use too much memory.
     ///
-    /// - Parameter bytes: what it takes to make it.
+    /// - Parameter bytes: The memory needed to build the response.
     public func reserveResponseBytes(_ bytes: Int) async -> Bool {
         guard let requestReservation else { return true }
         return await withCheckedContinuation { continuation in
@@ -44,11 +45,11 @@ public final class ClientPresence: Sendable {
         }
     }
 
-    /// The client has ended its side, or the server wants to end.
+    /// Whether the client has closed its side of the connection, or the server is shutting down.
     public var hasLeft: Bool { state.withLock { $0.hasLeft } }
 
-    /// - Parameter action: called once when the client has ended its side, or the server wants to end; at once if that was
-    ///   before. Nil takes it back.
+    /// Sets an action that is called once when the client closes its side or the server shuts down, or immediately if
+    /// that has already happened. Nil removes the action.
     public func onDisconnect(_ action: (@Sendable () -> Void)?) {
         let hasAlreadyLeft = state.withLock { state in
             state.action = state.hasLeft ? nil : action
@@ -57,20 +58,21 @@ public final class ClientPresence: Sendable {
         if hasAlreadyLeft { action?() }
     }
 
-    /// Lets the answer begin before it is there, for clients behind proxies: with the status and the header of `response`, and with
-    /// spaces, which JSON may have before it. The last word counts until then.
+    /// Allows the server to start the response before it is ready, so that proxies do not time out. The server sends
+    /// the status and headers of `response`, followed by spaces, which JSON allows before a value. Until then, a later
+    /// call replaces an earlier one.
     ///
-    /// A status that was sent cannot be taken back. So if the route ends with an error after that, the client gets the body of
+    /// A status that has been sent cannot be changed. If the route fails afterwards, the client gets the body of
     /// `response`.
     ///
-    /// - Parameter quietTimes: how often `ServerSettings.quietTime` has to pass before.
+    /// - Parameter intervals: The number of `ServerSettings.keepAliveInterval` periods that must pass first.
     public func allowEarlyResponse(with response: Response, afterKeepAliveIntervals intervals: Int = 1) {
         state.withLock { $0.earlyResponse = EarlyResponse(response: response, afterKeepAliveIntervals: intervals) }
     }
 
     var earlyResponse: EarlyResponse? { state.withLock { $0.earlyResponse } }
 
-    /// Ends the waiting as if the client had left. It still gets its answer.
+    /// Ends a long poll as if the client had disconnected. The client still gets its response.
     public func stopWaiting() { markLeft() }
 
     func markLeft() {

@@ -1,30 +1,30 @@
 import ApusPrimitives
 
-/// When a connection has taken too long: a machine, told what happens and when. A request that is being answered may take as long
-/// as its route lets it, but its client is not to be left without a word.
+/// A state machine that tracks a connection's phase and computes its timeouts. Handling a request has no timeout, but
+/// the client must get keep-alive bytes meanwhile.
 struct ConnectionClock {
     enum Timeout: Hashable {
-        /// Nothing to do for too long.
+        /// The connection has been idle for too long.
         case idle
-        /// The header of a request has not arrived.
+        /// The request header did not arrive in time.
         case slowHead
-        /// A body arrives too slowly.
+        /// The request body is arriving too slowly.
         case slowBody
-        /// The client does not read the response.
+        /// The client is not reading the response.
         case slowReader
-        /// Nothing has been said to the client for a while: its answer is being made.
+        /// The route is still handling the request, and nothing has been sent to the client for a while.
         case keepAliveDue
     }
 
     enum Phase: Hashable {
         case idle
         case head
-        /// So many bytes have come.
+        /// The body is being received. The value is the number of bytes so far.
         case body(Int)
         case handling
-        /// A response without an end.
+        /// An open-ended response is being streamed.
         case streaming
-        /// So many bytes are to be read by the client.
+        /// The response is being written. The value is the number of bytes that the client has yet to read.
         case writing(Int)
     }
 
@@ -42,10 +42,10 @@ struct ConnectionClock {
         since = now
     }
 
-    /// More of a body has come: it began when it began.
+    /// Updates the number of body bytes received, without resetting the start time of the phase.
     mutating func recordBodyProgress(to bytes: Int) { phase = .body(bytes) }
 
-    /// When it is next due to be asked for its verdict; nil if nothing can be late.
+    /// When `expiredTimeout` must be checked next. Nil if the current phase has no timeout.
     var deadline: Instant? {
         switch phase {
         case .idle: since + settings.idleTimeout

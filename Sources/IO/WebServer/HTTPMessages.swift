@@ -1,6 +1,6 @@
 public import HTTPTypes
 
-/// A request, whole.
+/// A complete HTTP request, including its body.
 public struct Request: Sendable {
     public let head: RequestHead
     public let body: [UInt8]
@@ -16,15 +16,15 @@ public struct Request: Sendable {
     public var headers: HTTPFields { head.headers }
 }
 
-/// The first line of a request, and its header.
+/// The request line and the header fields of a request.
 public struct RequestHead: Hashable, Sendable {
     public var method: HTTPRequest.Method
-    /// As it was sent, without the scheme and the host that some clients put before it.
+    /// The request target as sent, without the scheme and host that some clients prepend.
     public var target: String
     public var headers: HTTPFields
-    /// Whether the client expects the connection to stay open afterwards.
+    /// Whether the client expects the connection to stay open after the response.
     public var isKeepAlive: Bool
-    /// By HTTP/1.0: chunks, and answers before the answer, are unknown to it. Some proxies ask so.
+    /// Whether the request uses HTTP/1.0, which has no chunked encoding and no interim responses. Some proxies use it.
     public var isHTTP10 = false
 
     public init(_ method: HTTPRequest.Method, _ target: String, headers: HTTPFields = [:], isKeepAlive: Bool = true) {
@@ -34,17 +34,17 @@ public struct RequestHead: Hashable, Sendable {
         self.isKeepAlive = isKeepAlive
     }
 
-    /// Whom the client means; a name and mostly a port.
+    /// The value of the Host header: a host name, usually with a port.
     public var host: String? {
         get { Self.hostField.flatMap { headers[$0] } }
         set { if let field = Self.hostField { headers[field] = newValue } }
     }
     static let hostField = HTTPField.Name("Host")
 
-    /// The target before its query. Nothing in it is decoded.
+    /// The target without its query. Not percent-decoded.
     public var path: String { String(target.prefix { $0 != "?" && $0 != "#" }) }
 
-    /// What follows the question mark; nil if there is none.
+    /// The part of the target after `?`. Nil if there is no query.
     public var query: Substring? {
         guard let mark = target.firstIndex(of: "?") else { return nil }
         return target[target.index(after: mark)...].prefix { $0 != "#" }
@@ -55,7 +55,7 @@ public struct Response: Sendable {
     public var status: HTTPResponse.Status
     public var headers: HTTPFields
     public var body: [UInt8]
-    /// Called on the loop once `body` is on its way: the rest is made as time goes by.
+    /// Produces the rest of a streamed response. Called on the loop after `body` has been written.
     public var stream: (@Sendable (ResponseStream) -> Void)?
 
     public init(
@@ -68,26 +68,26 @@ public struct Response: Sendable {
         self.stream = stream
     }
 
-    /// How the client finds the end of the body.
+    /// How the end of the response body is indicated.
     enum Framing {
-        /// `HEAD` tells it without sending it.
+        /// A `Content-Length` header. A response to `HEAD` has the header but no body.
         case length(Int)
         case chunks
-        /// There never is one, or it ends with the connection.
+        /// The response has no body, or the body ends when the connection closes.
         case none
     }
 
-    /// What is told of the connection.
+    /// What happens to the connection after the response.
     enum ConnectionDisposition {
         case keepAlive
-        /// It stays, which HTTP/1.0 has to be told.
+        /// The connection stays open, and the response states this explicitly for an HTTP/1.0 client.
         case explicitKeepAlive
         case close
-        /// It goes on as something else.
+        /// The connection switches to another protocol.
         case upgrade
     }
 
-    /// The first line and the header.
+    /// Returns the encoded status line and header fields.
     func encodedHead(_ framing: Framing, _ disposition: ConnectionDisposition, date: String) -> [UInt8] {
         var bytes: [UInt8] = []
         bytes.reserveCapacity(512)

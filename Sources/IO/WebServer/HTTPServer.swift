@@ -1,12 +1,12 @@
 public import ApusEventLoop
 public import ApusPrimitives
 
-/// An HTTP/1.1 server on a loop.
+/// An HTTP/1.1 server that runs on an event loop.
 ///
-/// Requests reach their handler whole. What is wrong with one before that is answered by what `describe` says, and most of
-/// it ends the connection.
+/// The handler receives only complete requests. An invalid request gets the response from `faultResponse` instead,
+/// which in most cases also closes the connection.
 ///
-/// `@unchecked`: only touched on the loop, but for `init`, `start` and `shutdown`.
+/// `@unchecked`: accessed only on the loop, except for `init`, `start` and `shutdown`.
 public final class HTTPServer: @unchecked Sendable {
     public typealias Handler = @Sendable (Request) async -> Response
 
@@ -17,20 +17,21 @@ public final class HTTPServer: @unchecked Sendable {
     private let runsInline: @Sendable (Request) -> Bool
     private let handler: Handler
     private var listener: (any StreamListener)?
-    /// Also those that linger.
-    private var connections: [ObjectIdentifier: ServerConnection] = [:]  // Bound: `Settings.connections`.
+    /// All open connections, including lingering ones.
+    private var connections: [ObjectIdentifier: ServerConnection] = [:]  // Bound: `ServerSettings.connections`.
     let admission: AdmissionControl
     private var responseBudget: ResponseBudget
     private var budgetTimer: (any ScheduledAction)?
-    /// Connections that wait for the rest of a request that has its answer.
+    /// The number of connections that are draining the body of a request that already has its response.
     private var bodyLingerCount = 0
     private var date = (second: UInt64.max, text: "")
     private(set) var isShuttingDown = false
     private var onShutdownComplete: (@Sendable () -> Void)?
 
     /// - Parameters:
-    ///   - isQuick: whether the handler computes so little that it may run on the loop; others run on Swift's pool.
-    ///   - describe: the answer to what no handler gets to see.
+    ///   - runsInline: Returns whether a request is cheap enough to handle on the loop. Other requests run on Swift's
+    ///     global pool.
+    ///   - faultResponse: Builds the response to a request that never reaches the handler.
     public init(
         on network: any StreamNetwork, scheduler: any Scheduler, settings: ServerSettings,
         runsInline: @escaping @Sendable (Request) -> Bool,
@@ -47,8 +48,9 @@ public final class HTTPServer: @unchecked Sendable {
         self.handler = handler
     }
 
-    /// - Parameter onFailure: connections could not be taken; the port stays open.
-    /// - Returns: where it listens.
+    /// Starts listening, and returns the bound address.
+    ///
+    /// - Parameter onFailure: Called if a connection could not be accepted. The port stays open.
     public func start(
         at address: Address, onFailure: @escaping @Sendable (SystemError) -> Void
     ) async throws(SystemError) -> Address {
@@ -67,7 +69,7 @@ public final class HTTPServer: @unchecked Sendable {
         return try result.get()
     }
 
-    /// Takes no more connections, answers what it has begun, and returns when all are closed.
+    /// Stops accepting connections, completes the requests in progress, and returns once all connections are closed.
     public func shutdown() async {
         await withCheckedContinuation { continuation in
             scheduler.execute { [self] in
@@ -98,7 +100,8 @@ public final class HTTPServer: @unchecked Sendable {
         }
     }
 
-    /// Whether one more may wait for the rest of its request. It says so when it does not any more.
+    /// Returns whether another connection may linger to drain its request body. If so, the connection must call
+    /// `endBodyLinger` later.
     func beginBodyLinger() -> Bool {
         guard bodyLingerCount < settings.maxBodyLingerConnections else { return false }
         bodyLingerCount += 1
@@ -114,21 +117,21 @@ public final class HTTPServer: @unchecked Sendable {
         onShutdownComplete()
     }
 
-    /// The time, as each answer tells it: caches count its age from there.
+    /// The value of the `Date` header, from which caches compute the age of a response.
     var currentDate: String {
         let second = scheduler.microsecondsSince1970 / 1_000_000
         if date.second != second { date = (second, Timestamp(milliseconds: Int64(second) * 1000).httpDate) }
         return date.text
     }
 
-    // MARK: Room for answers
+    // MARK: Response budget
 
     func reserveResponseBytes(_ bytes: Int, for connection: ServerConnection, _ grant: @escaping ResponseBudget.Grant) {
         guard bytes > settings.limits.smallBodyBytes else { return grant(true) }
         responseBudget.requestReservation(for: bytes, until: scheduler.now + settings.responseBudgetTimeout) {
             [self] isGranted in
             guard isGranted else { return grant(false) }
-            // Who has left while he waited needs none.
+            // The client disconnected while it waited, so release the reservation.
             guard !connection.isClosed else {
                 responseBudget.addUsage(-bytes)
                 return grant(false)
@@ -139,13 +142,13 @@ public final class HTTPServer: @unchecked Sendable {
         grantWaitingReservations()
     }
 
-    /// Whether an answer may be kept that nobody has asked room for.
+    /// Returns whether a response of this size may be buffered without a reservation.
     func canBufferResponse(_ bytes: Int) -> Bool {
         bytes <= settings.limits.smallBodyBytes
             || responseBudget.usedBytes + bytes <= settings.limits.maxBufferedResponseBytes
     }
 
-    /// A connection has another part of the room than before.
+    /// Applies a change in a connection's share of the response budget, and grants the reservations that now fit.
     func adjustResponseBudget(by bytes: Int) {
         guard bytes != 0 else { return }
         responseBudget.addUsage(bytes)
@@ -153,7 +156,7 @@ public final class HTTPServer: @unchecked Sendable {
     }
 
     private func grantWaitingReservations() {
-        // A server that ends keeps nobody waiting.
+        // During shutdown, all waiters time out immediately.
         for (grant, isGranted) in responseBudget.resolveWaiters(at: isShuttingDown ? .distantFuture : scheduler.now) {
             grant(isGranted)
         }
@@ -166,7 +169,7 @@ public final class HTTPServer: @unchecked Sendable {
     }
 
     func dispatchRequest(_ request: Request, on connection: ServerConnection) {
-        // From the loop to the pool and back costs more than most answers.
+        // For most requests, hopping to the global pool and back costs more than handling them.
         Task.detached(executorPreference: runsInline(request) ? scheduler.taskExecutor : nil) { [scheduler, handler] in
             let response = await handler(request)
             scheduler.execute { connection.respond(response) }

@@ -1,17 +1,17 @@
 import HTTPTypes
 
-/// Reads the first line of a request and its header (RFC 9112), as strictly as it is written: what two programs could read
-/// in two ways is refused.
+/// Parses the request line and the header fields strictly (RFC 9112). Rejects any input that two parsers could
+/// interpret differently.
 struct HeadParser {
     let limits: ServerLimits
-    /// Up to here there is no end of the header.
+    /// The number of bytes already searched for the end of the header.
     private var searchedBytes = 0
 
     init(_ limits: ServerLimits) { self.limits = limits }
 
-    /// The head at the begin of `bytes`, and how many of them it takes; nil if it has not come whole.
+    /// Returns the request head at the start of `bytes` and its length in bytes, or nil if the head is incomplete.
     mutating func parse(_ bytes: ArraySlice<UInt8>) throws(RequestFault) -> (RequestHead, length: Int)? {
-        // Some clients end a body with a line of its own.
+        // Some clients send an extra CRLF after a body.
         let start = bytes.firstIndex { $0 != UInt8(ascii: "\r") && $0 != UInt8(ascii: "\n") } ?? bytes.endIndex
         guard start - bytes.startIndex <= 16 else { throw .malformed("too many empty lines before the request line") }
         let text = bytes[start...]
@@ -20,7 +20,7 @@ struct HeadParser {
                 throw .malformed("lines must end with CRLF")
             }
             searchedBytes = max(0, bytes.count - 3)
-            // Its last three bytes may be of the empty line, which does not count.
+            // The last three bytes may belong to the terminating empty line, which does not count toward the limit.
             try checkLength(text.dropLast(3))
             return nil
         }
@@ -30,7 +30,7 @@ struct HeadParser {
         return (try Self.parseHead(head, limits), end + 4 - bytes.startIndex)
     }
 
-    /// Where the empty line begins, with the end of the line before it.
+    /// Returns the index of the CRLF CRLF that ends the head, or nil if there is none.
     private func endOfHead(_ bytes: ArraySlice<UInt8>, from start: Int) -> Int? {
         bytes.withUnsafeBufferPointer { buffer in
             var index = start - bytes.startIndex
@@ -48,7 +48,8 @@ struct HeadParser {
         }
     }
 
-    /// Whether a client that ends lines with LF alone has said all that it wanted, and waits.
+    /// Returns whether `bytes` contain two consecutive LFs, which means that a client with bare LF line endings has
+    /// finished its head.
     private static func hasEmptyLine(_ bytes: ArraySlice<UInt8>) -> Bool {
         zip(bytes, bytes.dropFirst()).contains { $0 == 10 && $1 == 10 }
     }
@@ -56,7 +57,7 @@ struct HeadParser {
     private func checkLength(_ head: ArraySlice<UInt8>) throws(RequestFault) {
         guard head.count > min(limits.headerBytes, limits.targetBytes) else { return }
         let line = head.firstIndex(of: UInt8(ascii: "\r")) ?? head.endIndex
-        // The method and the version are short.
+        // Allow 64 bytes for the method and the version.
         guard line - head.startIndex <= limits.targetBytes + 64 else { throw .targetTooLong }
         guard head.endIndex - line <= limits.headerBytes + 4 else { throw .headerTooLarge }
     }
@@ -92,13 +93,14 @@ struct HeadParser {
         guard headers.count(where: { $0.name == RequestHead.hostField }) <= 1 else {
             throw .malformed("the request has more than one Host header")
         }
-        // Who names it twice means the one in the target (RFC 9112, section 3.2.2).
+        // A host in the request target overrides the Host header (RFC 9112, section 3.2.2).
         if let host { head.host = host }
         guard head.host?.utf8.allSatisfy(isHostCharacter) ?? true else {
             throw .malformed("the Host header must be a host name or IP address, with an optional port")
         }
         head.isHTTP10 = !isHTTP11
-        // Chunks are unknown to HTTP/1.0, so something on the way may have taken them for the body.
+        // HTTP/1.0 has no chunked encoding, so a proxy may have framed such a request differently. Do not reuse the
+        // connection.
         head.isKeepAlive =
             isKeepAlive(headers, isHTTP11: isHTTP11) && (isHTTP11 || !headers.contains(.transferEncoding))
         return head
@@ -108,7 +110,7 @@ struct HeadParser {
         guard let colon = line.firstIndex(of: UInt8(ascii: ":")) else {
             throw .malformed("a header line has no colon")
         }
-        // A name that is a token has no space in it either: not before the colon, nor at the begin of a folded line.
+        // A field name is a token, so this also rejects whitespace before the colon and folded lines.
         guard let name = HTTPField.Name(text(line[..<colon])) else {
             throw .malformed("a header name contains invalid characters")
         }
@@ -128,7 +130,7 @@ struct HeadParser {
         return isHTTP11 ? !options.contains("close") : options.contains("keep-alive")
     }
 
-    /// Clients of proxies send scheme and host with it.
+    /// Splits an absolute-form target, as sent by proxy clients, into the path and the host.
     private static func splitTarget(_ text: String) -> (target: String, host: String?) {
         guard !text.hasPrefix("/"), let scheme = text.range(of: "://") else { return (text, nil) }
         let remaining = text[scheme.upperBound...]
@@ -137,7 +139,8 @@ struct HeadParser {
         return (path.hasPrefix("/") ? String(path) : "/" + path, String(remaining[..<end]))
     }
 
-    /// Two that a program on the way has joined by a comma are none.
+    /// Returns whether `byte` is allowed in a Host header. Commas are not, because a proxy may have joined two Host
+    /// headers.
     private static func isHostCharacter(_ byte: UInt8) -> Bool {
         switch byte {
         case 0x30...0x3A, 0x61...0x7A, 0x2D, 0x2E: true
@@ -152,7 +155,7 @@ struct HeadParser {
 
     private static func text(_ bytes: ArraySlice<UInt8>) -> String { String(decoding: bytes, as: UTF8.self) }
 
-    /// Lines that end with CR LF; neither stands alone.
+    /// Iterates over lines that end with CRLF, and rejects a bare CR or LF.
     private struct Lines {
         var remaining: ArraySlice<UInt8>
         var isAtEnd = false
@@ -175,6 +178,6 @@ struct HeadParser {
 }
 
 extension String {
-    /// The first place of `other`.
+    /// Returns the range of the first occurrence of `other`.
     fileprivate func range(of other: String) -> Range<String.Index>? { firstRange(of: other) }
 }

@@ -1,14 +1,14 @@
-/// What is wrong with a request, or with its client, before any route has seen it. The connection is closed after the
-/// answer.
+/// An error that the server itself detects in a request or its client, independently of any route. Unless a case states
+/// otherwise, the connection is closed after the response.
 public enum RequestFault: Error, Hashable, Sendable {
-    /// Not HTTP/1.1; why, in words.
+    /// The request is not valid HTTP/1.1. The value is the reason.
     case malformed(String)
     case headerTooLarge
     case targetTooLong
     case bodyTooLarge
-    /// Too much is being received from others: there is no room for this body now. The connection stays.
+    /// Other request bodies are using all available memory. The connection stays open.
     case bodyBudgetExhausted
-    /// Clients do not read what they have asked for: there is no memory for this answer now. The connection stays.
+    /// Unread responses are using all available memory. The connection stays open.
     case responseBudgetExhausted
     case slowHead
     case slowBody

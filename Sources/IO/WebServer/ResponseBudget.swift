@@ -1,9 +1,9 @@
 import ApusPrimitives
 
-/// What clients have asked for and not read: it takes memory, and all of it together has a bound.
+/// Bounds the total memory used by responses that clients have not read yet.
 ///
-/// Who is about to make a large answer asks first, and waits in line until there is room. What is made without asking is counted as
-/// well, and holds up those who ask.
+/// A route reserves memory before it builds a large response, and waits in a FIFO queue until enough is available.
+/// Responses built without a reservation also count toward the limit, and delay the waiters.
 struct ResponseBudget {
     typealias Grant = @Sendable (_ isGranted: Bool) -> Void
 
@@ -19,17 +19,18 @@ struct ResponseBudget {
 
     init(limit: Int) { self.limit = limit }
 
-    /// Whether somebody waits, or more is taken than should be: then clients that do not read have to go.
+    /// Whether there are waiters or usage exceeds the limit. Clients that do not read are then disconnected.
     var isUnderPressure: Bool { !waiters.isEmpty || usedBytes > limit }
 
     mutating func requestReservation(for bytes: Int, until: Instant, _ grant: @escaping Grant) {
         waiters.append(Waiter(bytes: bytes, until: until, grant: grant))
     }
 
-    /// - Parameter bytes: below 0: they are given back.
+    /// Adds `bytes` to the usage. A negative value releases memory.
     mutating func addUsage(_ bytes: Int) { usedBytes += bytes }
 
-    /// Whom to tell now, and what. What is larger than all the room gets it alone.
+    /// Removes and returns the waiters that are granted or have timed out. A request larger than the limit is granted
+    /// when no memory is in use.
     mutating func resolveWaiters(at now: Instant) -> [(grant: Grant, isGranted: Bool)] {
         var decided: [(Grant, Bool)] = []
         while let first = waiters.first {

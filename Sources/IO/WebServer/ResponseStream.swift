@@ -1,26 +1,27 @@
-/// A body that is made while it is sent: it ends with its connection. Only on the loop.
+/// A response body that is produced while it is sent, and ends when its connection closes. Must be used on the loop.
 ///
-/// What the client does not take yet waits in memory, so the one who writes looks at `isBehind` first.
+/// Data that the client has not read is buffered in memory, so check `isBehind` before writing.
 public final class ResponseStream: @unchecked Sendable {
     private weak var connection: ServerConnection?
-    /// Called once, when nothing more can be sent: the client has left, or is given up.
+    /// Called once when no more data can be sent, because the stream has ended or the client has disconnected or timed
+    /// out.
     public var onEnd: (@Sendable () -> Void)?
-    /// The client has taken all that was written.
+    /// Called when the client has accepted all written data.
     public var onCaughtUp: (@Sendable () -> Void)?
-    /// What the client sends; dropped if nobody wants it. The bytes are lent for the call.
+    /// Receives data from the client. The buffer is valid only during the call. If nil, the data is discarded.
     public var onReceive: (@Sendable (UnsafeRawBufferPointer) -> Void)?
-    /// The server ends: called once, for a last word before `end`. Without it the stream just ends.
+    /// Called once when the server shuts down, to allow a final message before `end`. If nil, the stream simply ends.
     public var onServerShutdown: (@Sendable () -> Void)?
 
     init(_ connection: ServerConnection) { self.connection = connection }
 
     public var isOpen: Bool { connection != nil }
-    /// Something that was written still waits for the client.
+    /// Whether written data is still buffered for the client.
     public var isBehind: Bool { connection?.hasQueuedBytes ?? false }
 
     public func write(_ bytes: [UInt8]) { connection?.writeStreamBytes(bytes) }
 
-    /// Closes the connection once the client has taken everything.
+    /// Closes the connection once all buffered data has been sent.
     public func end() { connection?.endStream() }
 
     func handleStreamEnded() {

@@ -2,39 +2,43 @@ import ApusEventLoop
 import ApusPrimitives
 import HTTPTypes
 
-/// One client's connection. One request at a time: what comes behind it waits unparsed until the answer has left.
+/// The server's side of one client connection. It handles one request at a time, and pipelined input stays unparsed
+/// until the response has been sent.
 ///
-/// - head: waits for a request, or reads its header.
-/// - body: reads the body.
-/// - answering: the request is with its route. If that takes long, the answer may begin meanwhile: see `ClientPresence.mayBegin`.
-/// - writing: the system has not taken the whole answer.
-/// - streaming: an answer without an end; what the client sends is dropped.
-/// - lingering: our side is ended; what still comes is dropped, until the client ends its side or the time is up.
-/// - closed.
+/// The connection has these states:
+/// - head: Waits for a request, or reads its header.
+/// - body: Reads the request body.
+/// - handling: The route is processing the request. If that takes long, the response may start early (see
+///   `ClientPresence.allowEarlyResponse`).
+/// - writing: The kernel has not yet accepted the whole response.
+/// - streaming: Sends an open-ended response. Input goes to `ResponseStream.onReceive`, or is discarded.
+/// - lingering: The server has closed its sending side, and discards input until the client closes or a timeout
+///   expires.
+/// - closed: The final state.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the loop.
 final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     private enum State {
         case head
         case body(RequestHead, BodyParser)
         case handling(RequestHead, ClientPresence)
-        /// - Parameter hasMore: the client has not sent all of its request.
+        /// The response is being written. `hasUnreadRequest` is true if the client may not have sent its whole request.
         case writing(isLast: Bool, hasUnreadRequest: Bool = false)
         case streaming(ResponseStream)
         case lingering(LingerState)
         case closed
     }
 
-    /// What a client still sends after its last answer.
+    /// Tracks the input that a client still sends after its last response.
     private struct LingerState {
         let since: Instant
-        /// When something came last.
+        /// When data was last received.
         var lastReceivedAt: Instant
-        /// It had not sent all of its request.
+        /// Whether the client had not finished sending its request, so that the longer body linger timeouts apply.
         let isDrainingBody: Bool
     }
 
-    /// Where its client is.
+    /// The client's IP address. Nil if unknown.
     let host: String?
     private let server: HTTPServer
     private let stream: any ByteStream
@@ -43,18 +47,18 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     private var timer: (any ScheduledAction)?
     private var timerDue: Instant?
     private var headParser: HeadParser
-    /// Has come, and is not parsed.
+    /// Received bytes that have not been parsed yet.
     private var input: ArraySlice<UInt8> = []
     private var hasClientFinished = false
-    /// How long the client has heard nothing of its answer, in `ServerSettings.quietTime`.
+    /// The number of `ServerSettings.keepAliveInterval` periods that have passed while handling the current request.
     private var keepAliveIntervals = 0
-    /// The answer has begun, and its route is still at work.
+    /// Whether the response head has been sent while the route is still running.
     private var hasSentEarlyResponse = false
-    /// It has given way: the answer that is being made is its last.
+    /// Whether the connection was evicted, so that the current response is its last.
     private var isEvicted = false
-    /// Its part of the server's room for answers.
+    /// This connection's share of the server's response budget.
     var reservedResponseBytes = 0
-    /// How much of the answer the client had left when it last took something, and when that was seen.
+    /// The number of unsent response bytes when the client last made progress, and when that was observed.
     private var progress: (left: Int, since: Instant)?
 
     init(_ stream: any ByteStream, from host: String?, server: HTTPServer) {
@@ -66,11 +70,11 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     }
 
     private var now: Instant { server.scheduler.now }
-    /// No further request is read.
+    /// Whether the connection accepts no further requests.
     private var isClosing: Bool { hasClientFinished || isEvicted || server.isShuttingDown }
     var isClosed: Bool { if case .closed = state { true } else { false } }
     var isIdle: Bool { clock.phase == .idle }
-    /// When it began what it does now.
+    /// When the connection entered its current phase.
     var since: Instant { clock.since }
 
     func start() {
@@ -79,14 +83,15 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         scheduleTimeoutCheck()
     }
 
-    /// One too many.
+    /// Sends an error response and closes the connection, because the server is at its connection limit.
     func rejectOverCapacity() {
         stream.setDelegate(self)
         stream.setReading(true)
         respondAndClose(with: server.faultResponse(.tooManyConnections))
     }
 
-    /// Another client needs its place. A request that has reached its route is still answered, a long poll at once.
+    /// Closes the connection to admit another client. A request that has reached its route still gets a response, and a
+    /// long poll ends immediately.
     func evict() {
         isEvicted = true
         switch state {
@@ -98,7 +103,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         }
     }
 
-    /// Another client needs the room of its body. It is told so when it has sent the rest.
+    /// Discards the request body to free memory for another client. The error response is sent once the rest of the
+    /// body has arrived.
     func dropBody() {
         guard case .body(let head, var body) = state else { return }
         body.isDropped = true
@@ -107,7 +113,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
 
     // MARK: ByteStreamDelegate
 
-    /// Only those are asked for that others have made.
+    /// Never called, because the server only has inbound connections.
     func didConnect() {}
 
     func didReceive(_ bytes: UnsafeRawBufferPointer) {
@@ -129,7 +135,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     func remoteDidFinish() {
         hasClientFinished = true
         switch state {
-        // Half a request is none.
+        // An incomplete request is discarded.
         case .head, .body, .streaming, .lingering: close()
         case .handling(_, let client): client.markLeft()
         case .writing, .closed: break
@@ -159,7 +165,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
                 case .body: guard try readBody() else { return scheduleTimeoutCheck() }
                 case .handling, .writing:
                     scheduleTimeoutCheck()
-                    // More than a few requests ahead is not read, and slows the client down.
+                    // Stop reading if the client pipelines too far ahead, to apply backpressure.
                     if input.count > server.settings.limits.readAheadBytes { stream.setReading(false) }
                     return
                 case .streaming, .lingering, .closed: return
@@ -170,7 +176,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         }
     }
 
-    /// - Returns: whether it has come whole.
+    /// Parses the request head, and returns whether it is complete.
     private func readHead() throws(RequestFault) -> Bool {
         guard !input.isEmpty else { return false }
         if clock.phase == .idle { clock.enter(.head, at: now) }
@@ -187,7 +193,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
 
     private func readBody() throws(RequestFault) -> Bool {
         guard case .body(let head, var body) = state else { return false }
-        // One owner, or each part that comes would copy the whole.
+        // Keep the body uniquely referenced, or each append would copy the whole buffer.
         state = .closed
         do throws(RequestFault) {
             try body.parse(&input)
@@ -195,7 +201,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
             state = .head
             throw error
         }
-        // It takes room as it comes: to announce a large one costs a client nothing.
+        // Reserve memory as the data arrives, because declaring a large body costs a client nothing.
         if !body.isDropped, !server.admission.reserveBodyBytes(body.count, for: self) { body.isDropped = true }
         guard body.isDone else {
             clock.recordBodyProgress(to: body.count)
@@ -220,7 +226,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     // MARK: Responses
 
     func respond(_ response: Response) {
-        // Its client may have left while the answer was made.
+        // The client may have disconnected while the request was being handled.
         guard case .handling(let head, let client) = state else { return setReservedResponseBytes(0) }
         if hasSentEarlyResponse {
             return finishEarlyResponse(response, for: head, fallback: client.earlyResponse?.response)
@@ -235,7 +241,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
             response, hasBody: head.method != .head, isLast ? .close : head.isHTTP10 ? .explicitKeepAlive : .keepAlive)
     }
 
-    /// Answers what cannot be answered by a route, and ends the connection.
+    /// Sends an error response for a request that cannot reach a route, and closes the connection.
     private func respondAndClose(with response: Response) {
         server.admission.releaseBodyBytes(self)
         write(response, hasBody: true, .close, hasUnreadRequest: true)
@@ -259,7 +265,9 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         handleResponseQueued(hasBody ? response.body.count : 0, isLast: isLast, hasUnreadRequest: hasUnreadRequest)
     }
 
-    /// - Parameter bytes: of the body.
+    /// Moves on to the next request if the response has been sent, and otherwise waits for it to drain.
+    ///
+    /// - Parameter bytes: The size of the response body.
     private func handleResponseQueued(_ bytes: Int, isLast: Bool, hasUnreadRequest: Bool = false) {
         guard stream.queuedBytes > 0 else {
             return handleResponseSent(isLast: isLast, hasUnreadRequest: hasUnreadRequest)
@@ -270,7 +278,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         setReservedResponseBytes(bytes > server.settings.limits.smallBodyBytes ? bytes : 0)
     }
 
-    /// Its route is at work, and the client has heard nothing for a while.
+    /// Starts the early response, or sends a space, when the route is still running and the client has received nothing
+    /// for a while.
     private func sendKeepAlivePadding() {
         keepAliveIntervals += 1
         clock.enter(.handling, at: now)
@@ -281,7 +290,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         else { return }
         if !hasSentEarlyResponse {
             hasSentEarlyResponse = true
-            // Without chunks the end of the connection is that of the answer.
+            // HTTP/1.0 has no chunked encoding, so closing the connection marks the end of the response.
             let isLast = !head.isKeepAlive || head.isHTTP10
             stream.write(
                 earlyResponse.response.encodedHead(
@@ -290,12 +299,12 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         stream.write(Array((head.isHTTP10 ? " " : "1\r\n \r\n").utf8))
     }
 
-    /// The rest of an answer that has begun.
+    /// Sends the body of a response whose head was sent early.
     private func finishEarlyResponse(_ response: Response, for head: RequestHead, fallback other: Response?) {
         hasSentEarlyResponse = false
         let body = response.status.kind == .successful ? response.body : other?.body ?? []
         guard !body.isEmpty, reservedResponseBytes > 0 || server.canBufferResponse(body.count) else {
-            // Half an answer says that there is none.
+            // The status has already been sent, so an incomplete response is the only way to signal the failure.
             setReservedResponseBytes(0)
             return close()
         }
@@ -316,7 +325,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         server.adjustResponseBudget(by: change)
     }
 
-    /// There is no room for others, and this client does not read.
+    /// Closes the connection if the client has stopped reading a large response. Called while the response budget is
+    /// under pressure.
     func closeIfStalled() {
         guard case .writing = state, reservedResponseBytes > 0 else { return }
         if progress?.left != stream.queuedBytes { progress = (stream.queuedBytes, now) }
@@ -331,9 +341,9 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         clock.enter(.streaming, at: now)
         let early = input
         input = []
-        // Its machine may vanish without a word.
+        // Detect a client machine that disappears without closing the connection.
         stream.setAcknowledgementTimeout(server.settings.transferGrace)
-        // Only to hear that the client leaves.
+        // Keep reading to detect when the client disconnects.
         stream.setReading(true)
         let disposition: Response.ConnectionDisposition = response.status == .switchingProtocols ? .upgrade : .close
         writeStreamBytes(response.encodedHead(.none, disposition, date: server.currentDate) + response.body)
@@ -348,7 +358,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         guard case .streaming = state else { return }
         let wasBehind = hasQueuedBytes
         stream.write(bytes)
-        // From the first byte that the client does not take: it has to catch up in the time of an answer.
+        // Start the timeout at the first unsent byte. The client must catch up within the time allowed for a response.
         guard hasQueuedBytes, !wasBehind else { return }
         clock.enter(.writing(stream.queuedBytes), at: now)
         scheduleTimeoutCheck()
@@ -370,15 +380,15 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         clock.enter(input.isEmpty ? .idle : .head, at: now)
         stream.setReading(true)
         guard !input.isEmpty else {
-            // An empty slice still holds the bytes of the last request.
+            // An empty slice would still retain the buffer of the last request.
             input = []
             return scheduleTimeoutCheck()
         }
-        // Not from here: a client that sends many requests at once would never let the others have a turn.
+        // Parse the next request in a new job, so that a client that pipelines many requests cannot starve the others.
         server.scheduler.execute { [self] in parseInput() }
     }
 
-    // MARK: The end
+    // MARK: Closing
 
     private func beginLingering(hasUnreadRequest: Bool = false) {
         guard !hasClientFinished else {
@@ -421,12 +431,12 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         }
         server.admission.remove(self)
         stream.close()
-        // A route that is still at work may have made what it has asked room for.
+        // A route that is still running may be using its reserved memory, so the reservation lasts until it responds.
         if case .handling = last {} else { setReservedResponseBytes(0) }
         server.handleConnectionClosed(self)
     }
 
-    /// The server wants to end: who waits for nothing is let go, who waits for news gets what there is.
+    /// Closes an idle connection, and ends long polls and streams, because the server is shutting down.
     func handleServerShutdown() {
         switch state {
         case .head where input.isEmpty: beginLingering()
@@ -442,10 +452,10 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         }
     }
 
-    // MARK: The time
+    // MARK: Timeouts
 
-    /// Sees to it that the timer fires no later than the clock's deadline. It may fire earlier, and is set again then: so
-    /// that most requests set none.
+    /// Ensures that the timer fires no later than the current deadline. An earlier timer is kept and rescheduled when
+    /// it fires, so most requests do not set a timer.
     private func scheduleTimeoutCheck() {
         switch state {
         case .closed, .lingering: return

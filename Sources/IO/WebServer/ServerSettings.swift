@@ -1,38 +1,42 @@
 import ApusPrimitives
 
-/// What the server allows a connection.
+/// The limits and timeouts of the HTTP server.
 ///
-/// A transfer (of a request's body, of a response) may take `transferGrace` plus its bytes at `minimumRate`: a fixed
-/// deadline would cut off large bodies, a pure rate would cut off those that stall for a moment.
+/// Transferring a request body or a response may take `transferGrace` plus the time for its bytes at `minimumRate`. A
+/// fixed deadline would abort large bodies, and a pure rate limit would abort transfers that stall briefly.
 public struct ServerSettings: Sendable {
-    /// Connections at a time; one more is answered 503 and closed, unless another gives way: see `Admission`.
+    /// The maximum number of concurrent connections. A further connection gets a 503 and is closed, unless another one
+    /// can be evicted (see `AdmissionControl`).
     public var connections = 4096
-    /// A connection that is idle for so long gives way to a new one. Before that, its request may just be on its way.
+    /// How long a connection must be idle before it can be evicted. Before that, its request may still be in transit.
     public var minIdleBeforeEviction: Duration = .milliseconds(250)
-    /// How often at most a full server looks for connections that could give way.
+    /// The minimum time between two scans for connections to evict.
     var evictionScanInterval: Duration = .milliseconds(250)
-    /// How long a connection may stay open with nothing to do.
+    /// How long an idle connection stays open.
     public var idleTimeout: Duration = .seconds(75)
-    /// From the first byte of a request to the end of its header.
+    /// The timeout from the first byte of a request to the end of its header.
     public var headTimeout: Duration = .seconds(10)
     public var transferGrace: Duration = .seconds(30)
-    /// Bytes a second.
+    /// The minimum transfer rate, in bytes per second.
     public var minimumRate = 16 << 10
-    /// After so long without a byte an answer that is still made begins, if its route knows how, or goes on with a space: many
-    /// proxies give up a server that is silent for 50 or 60 s, some after 30.
+    /// The time without output after which a pending response is started early, if its route allows that, or continued
+    /// with a space. Many proxies time out after 50 or 60 seconds of silence, and some after 30.
     public var keepAliveInterval: Duration = .seconds(15)
-    /// How long the end of the client's side is waited for after the last answer. What it still sends is read and dropped:
-    /// closed at once, the system would reset the connection, and the client would never see the answer.
+    /// How long the server waits for the client to close after the last response, discarding any input. Closing
+    /// immediately could reset the connection, and the client would never see the response.
     public var linger: Duration = .seconds(1)
-    /// The same for a client that has not sent all of its request: it reads the answer after that. A pause of so long ends it.
+    /// The idle timeout while lingering for a client that is still sending its request. Such a client reads the
+    /// response only afterwards.
     public var bodyLinger: Duration = .seconds(5)
-    /// How long it may go on sending.
+    /// The maximum total time for which such a client may continue to send.
     public var maxBodyLinger: Duration = .seconds(300)
-    /// So many at a time, since they are not counted as connections; others get `linger`.
+    /// The maximum number of connections that linger for a request body, since they do not count toward `connections`.
+    /// Others get only `linger`.
     public var maxBodyLingerConnections = 100
-    /// How long a large answer waits for room: see `ServerLimits.answersBytes`.
+    /// How long a large response waits for memory (see `ServerLimits.responseBudgetBytes`).
     public var responseBudgetTimeout: Duration = .seconds(30)
-    /// While there is too little, a client is given up that has taken nothing of its answer for so long.
+    /// How long a client may go without reading its response before it is disconnected. Applies only while the response
+    /// budget is exhausted.
     public var stallTimeout: Duration = .seconds(15)
     public var limits = ServerLimits()
 
@@ -40,20 +44,21 @@ public struct ServerSettings: Sendable {
 }
 
 public struct ServerLimits: Sendable {
-    /// Names and values of all header fields of one request.
+    /// The maximum total size of the names and values of one request's header fields.
     public var headerBytes = 16 << 10
     public var headerFields = 100
     public var targetBytes = 8 << 10
     public var bodyBytes = 16 << 20
-    /// What has come of bodies that are being read, all together, but for the small ones: clients with large ones cannot keep the others out.
+    /// The maximum total size of the request bodies being received. Small bodies are exempt, so that clients with large
+    /// bodies cannot lock out the others.
     public var totalBodyBytes = 256 << 20
-    /// Smaller ones, and smaller answers, are not counted.
+    /// The size up to which request bodies and responses do not count toward the memory limits.
     public var smallBodyBytes = 64 << 10
-    /// Answers that clients have not read, all together: further large ones wait.
+    /// The total size of unread responses at which further large responses have to wait.
     public var responseBudgetBytes = 64 << 20
-    /// Beyond this, answers to questions that could not wait are replaced by an error.
+    /// The total size of unread responses beyond which large responses without a reservation are replaced by an error.
     public var maxBufferedResponseBytes = 256 << 20
-    /// What is read ahead while a request is answered.
+    /// The maximum number of pipelined bytes to buffer while a request is being handled.
     public var readAheadBytes = 64 << 10
 
     public init() {}

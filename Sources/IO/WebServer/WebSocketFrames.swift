@@ -1,13 +1,14 @@
-/// What a client sends over a WebSocket (RFC 6455), as far as this server needs it: texts that are short.
+/// Parses the WebSocket frames that a client sends (RFC 6455). Supports only what this server needs: short text
+/// messages and control frames.
 public struct WebSocketParser: Sendable {
     public enum Message: Hashable, Sendable {
         case text([UInt8])
         case ping([UInt8])
-        /// The code that it gives, if any.
+        /// A close frame, with its status code if present.
         case close(UInt16?)
     }
 
-    /// Why the connection is ended, as the protocol counts it.
+    /// A protocol violation, identified by the status code with which the connection is closed.
     public struct Violation: Error, Hashable {
         public let code: UInt16
 
@@ -17,16 +18,16 @@ public struct WebSocketParser: Sendable {
         public static let tooLong = Violation(code: 1009)
     }
 
-    /// Bytes of a message.
+    /// The maximum size of a message, in bytes.
     public static let limit = 4096
 
     private var input: [UInt8] = []
-    /// The parts of a text that has more.
+    /// The fragments received so far of an incomplete text message.
     private var text: [UInt8]?
 
     public init() {}
 
-    /// - Returns: the messages that are whole now. Answers to pings are dropped.
+    /// Consumes `bytes` and returns the messages that are now complete. Pong frames are discarded.
     public mutating func parse(_ bytes: some Sequence<UInt8>) throws(Violation) -> [Message] {
         input.append(contentsOf: bytes)
         var messages: [Message] = []
@@ -44,7 +45,7 @@ public struct WebSocketParser: Sendable {
 
     private mutating func nextFrame() throws(Violation) -> Frame? {
         guard input.count >= 2 else { return nil }
-        // No extension was agreed on, and clients mask what they send.
+        // The reserved bits must be zero because no extension was negotiated, and clients must mask their frames.
         guard input[0] & 0x70 == 0, input[1] & 0x80 != 0 else { throw .protocolError }
         let lengthField = Int(input[1] & 0x7F)
         let isControl = input[0] & 0x08 != 0
@@ -85,7 +86,7 @@ public struct WebSocketParser: Sendable {
     }
 }
 
-/// What the server sends: never masked, one frame for each message.
+/// Encodes the frames that the server sends. They are never masked or fragmented.
 public enum WebSocketFrame {
     public static func text(_ payload: some Collection<UInt8>) -> [UInt8] { encodeFrame(1, payload) }
     public static func ping() -> [UInt8] { encodeFrame(9, []) }

@@ -3,13 +3,15 @@ import Foundation
 
 /// The task types that every node serves.
 public enum BuiltinHandlers {
+    /// Returns the built-in task handlers.
+    ///
     /// - Parameters:
-    ///   - http: what those ask with that ask others; it is the caller's, and outlives them.
-    ///   - secrets: what callbacks are signed with; nil: this node delivers none.
-    ///   - mail: what takes the mails; nil: they go into the outbox.
-    ///   - programs: the folder of those that tasks may run; nil: none.
-    ///   - named: the secrets that tasks may name; nil: none.
-    ///   - outside: what runs attempts in processes of their own; nil: nothing.
+    ///   - http: The client for handlers that send HTTP requests. The caller owns it, and it must outlive the handlers.
+    ///   - secrets: The secrets with which callbacks are signed. If nil, this node delivers no callbacks.
+    ///   - mail: The SMTP server. If nil, email is written to the outbox directory.
+    ///   - programs: The directory of the programs that tasks may run. If nil, tasks cannot run programs.
+    ///   - secretDirectory: The secrets that tasks may reference. If nil, there are none.
+    ///   - subprocess: The command that runs an attempt in a subprocess. If nil, attempts cannot be isolated.
     public static func all(
         http: OutboundHTTP, secrets: WebhookSecrets? = nil, mail: MailServer? = nil, programs: String? = nil,
         secretDirectory: SecretDirectory? = nil, subprocess: SubprocessCommand? = nil
@@ -24,7 +26,8 @@ public enum BuiltinHandlers {
         #if DEBUG
         if getenv(TrapHandler.environmentVariable) != nil { isolable.append(TrapHandler()) }
         #endif
-        // These do next to nothing, and programs of the operator run outside in any case.
+        // These handlers need no isolation: they are trivial, and the operator's programs always run in their own
+        // process.
         let others: [any TaskHandler] =
             [EchoHandler(), NoopHandler(), SleepHandler(), FailHandler()]
             + (programs.map { [ProgramHandler(directory: $0, secrets: secretDirectory)] } ?? [])

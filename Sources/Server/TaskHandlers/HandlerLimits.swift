@@ -1,114 +1,114 @@
 import ApusPrimitives
 
-/// Bounds of the built-in handlers. Each has a test that meets it.
+/// The limits of the built-in handlers. Each limit has a test that reaches it.
 enum HandlerLimits {
-    /// `sleep`, in seconds (a day).
+    /// The maximum duration of a `sleep` task (one day).
     static let sleepSeconds: Double = 86_400
-    /// `fail` with `times`.
+    /// The maximum value of `times` in a `fail` task.
     static let failures = 1000
-    /// A file of run records; a run that would go beyond fails.
+    /// The maximum size of a run record file. A run that would exceed it fails.
     static let recordFileBytes = 16 << 20
 
-    /// Components of a path under the work folder.
+    /// The maximum number of components in a path inside the work directory.
     static let pathComponents = 16
-    /// A file that is read as a whole.
+    /// The maximum size of a file that is read into memory as a whole.
     static let inputFileBytes = 32 << 20
 
-    /// Payloads up to here are looked through in a few microseconds.
+    /// The maximum payload size for running a handler inline. Scanning such a payload takes a few microseconds.
     static let inlinePayloadBytes = 4096
 
-    /// Jobs that wait for a thread of the offload pool, or have one.
+    /// The maximum number of queued and running jobs in the offload pool.
     static let offloadedJobs = 256
 
-    /// `for_each`: between its tries to add one part of a group.
+    /// The delays between the attempts of `for_each` to add one batch of tasks to a group.
     static let batchRetryDelays: [Duration] = [50, 100, 200, 400, 800, 1600, 3200, 6400].map { .milliseconds($0) }
-    /// The header that tells an endpoint what its task has waited for: half of what common servers take.
+    /// The maximum size of the `Apus-Awaited` header: half of what common servers accept.
     static let awaitedHeaderBytes = 4096
 
-    /// Recipients of one email, all kinds together.
+    /// The maximum number of recipients of one email, counting To, Cc and Bcc.
     static let recipients = 100
     static let attachments = 32
     static let customHeaders = 32
-    /// A subject, or the value of a custom header.
+    /// The maximum size of a subject or of a custom header's value.
     static let headerBytes = 2000
-    /// A display name, or the name of an attached file.
+    /// The maximum size of a display name or an attachment's file name.
     static let displayNameBytes = 255
-    /// A finished message: what most mail servers take at most is ten times that.
+    /// The maximum size of an encoded email message. Most mail servers accept up to ten times as much.
     static let messageBytes = 4 << 20
 
-    /// For each answer of a mail server, and for the last one, by which it takes a message (RFC 5321, section 4.5.3.2). Who gives
-    /// up before that sends the mail again, though it is delivered.
+    /// The timeout for each SMTP reply. The final reply, which accepts the message, gets longer (RFC 5321, section
+    /// 4.5.3.2), because giving up early would resend a message that was delivered.
     static let mailReplyTimeout = Duration.seconds(300)
     static let mailFinalReplyTimeout = Duration.seconds(600)
 
-    /// Of an answer to a request: what comes after that is not read.
+    /// The maximum number of bytes read from an HTTP response body.
     static let responseBytes = 512 << 10
-    /// Of the result that tells of it: an answer that takes more as a JSON text is told in base64.
+    /// The maximum size of an `http` task's result. A body that would exceed it as a JSON string is returned in base64.
     static let httpResultBytes = 1 << 20
-    /// Names and values of an answer's headers that are kept.
+    /// The maximum total size of the response header names and values that are kept.
     static let responseHeaderBytes = 16 << 10
-    /// Of an answer, in the error that tells of it.
+    /// The maximum number of response body bytes quoted in an error message.
     static let quotedResponseBytes = 200
-    /// Tasks that a node posts to endpoints at a time.
+    /// The maximum number of tasks that a node posts to endpoints concurrently.
     static let concurrentEndpointRequests = 64
-    /// How often a node looks which types have an endpoint.
+    /// How often a node checks which task types have an endpoint.
     static let endpointInterval = Duration.seconds(1)
-    /// How long a node that leaves waits for their answers.
+    /// How long a node that is shutting down waits for responses from endpoints.
     static let endpointShutdownTimeout = Duration.seconds(10)
     static let requestHeaders = 64
     static let expectedStatuses = 32
     static let redirects = 5
-    /// That are in force at a time.
+    /// The maximum number of webhook secrets that are active at the same time.
     static let webhookSecrets = 8
 
-    /// The file of a secret, and the file `allow`.
+    /// The maximum size of a secret's file, and of the `allow` file.
     static let secretBytes = 64 << 10
     static let secretNameBytes = 100
-    /// A header of a request that has a secret: signed tokens are long.
+    /// The maximum size of a request header that contains a secret. Signed tokens are long.
     static let secretHeaderBytes = 8 << 10
-    /// Shorter secrets are not masked: they would be found in what only looks like them.
+    /// The minimum length of a secret that is masked. Shorter secrets would match unrelated text.
     static let minMaskedSecretBytes = 8
 
-    /// Secrets in the environment of a program.
+    /// The maximum number of secrets in a program's environment.
     static let programVariables = 16
-    /// Of a program of the operator.
+    /// The maximum number of arguments of a program run by `exec`.
     static let programArguments = 100
-    /// What it says of its progress: a checkpoint, and what stands around it.
+    /// The maximum length of a program's progress line, which must fit a checkpoint and the surrounding JSON.
     static let programLineBytes = 16 << 10
     static let programLines = 100
-    /// How often one that waits for its turn looks whether its task is still wanted, in seconds.
+    /// How often a program that is waiting for a run slot checks whether its task was cancelled.
     static let programCancellationPollSeconds = 0.25
-    /// It has so long to end before it is killed: less than the node waits for a handler.
+    /// The time between SIGTERM and SIGKILL. Shorter than the time for which the node waits for a cancelled handler.
     static let programGracePeriod = Duration.seconds(3)
-    /// A task waits so long for a program that is being written.
+    /// How long a task waits for a program whose file is still being written.
     static let programBusyTimeout = Duration.seconds(5)
 
-    /// Rows that are kept at a time; CSV of any size is gone through.
+    /// The maximum number of rows held in memory. CSV input is streamed, and can have any size.
     static let dataRows = 500_000
     static let dataColumns = 1000
-    /// Cells that are kept at a time: what bounds the memory of one task (24 bytes each and the longer texts).
+    /// The maximum number of cells held in memory. This bounds a task's memory at 24 bytes per cell, plus long strings.
     static let dataCells = 2_000_000
-    /// One record of CSV.
+    /// The maximum size of one CSV record.
     static let recordBytes = 16 << 20
-    /// A text is read in chunks: an even number of bytes.
+    /// The size of the chunks in which text input is read. Must be even, for UTF-16.
     static let inputChunkBytes = 256 << 10
-    /// Records by which the delimiter is found, in so many bytes.
+    /// The number of records sampled to detect the CSV delimiter. They are taken from the first `dialectBytes` bytes.
     static let dialectRecords = 20
     static let dialectBytes = 64 << 10
     static let skippedLines = 1000
     static let dataGroups = 50_000
-    /// Different cells of a column that a message names.
+    /// The maximum number of distinct cells of a column that are quoted in a message.
     static let exampleCells = 5
-    /// Clauses of one list of a query: filters, aggregates, sort keys, columns to select or to group by.
+    /// The maximum length of each list in a query: filters, aggregates, sort keys, and columns to select or group by.
     static let dataClauses = 100
 
-    /// Pixels of an image as stored; more is refused before anything is decoded.
+    /// The maximum number of pixels in an input image. Larger images are rejected before decoding.
     static let inputPixels = 64_000_000
-    /// Pixels of an image as written.
+    /// The maximum number of pixels in an output image.
     static let outputPixels = 16_000_000
-    /// Width or height of an image as written.
+    /// The maximum width or height of an output image.
     static let outputSide = 8192
-    /// An encoded image that may be returned inside a result: with base64's third more it stays below
-    /// `Limits.resultBytes`.
+    /// The maximum size of an encoded image that is returned inside a result. With the base64 overhead of one third, it
+    /// stays below `Limits.resultBytes`.
     static let inlineImageBytes = 700 << 10
 }

@@ -3,21 +3,21 @@ import ApusTaskExecution
 import Foundation
 import Synchronization
 
-/// Threads for work that blocks or computes for long (decoding images, reading tables, writing files), so that Swift's
-/// cooperative pool stays free for what awaits. They are threads of their own: on Linux, Dispatch's queues share their
-/// threads with that pool, and busy ones would starve it.
+/// A thread pool for blocking or CPU-intensive work, such as decoding images, reading tables and writing files. It
+/// keeps Swift's cooperative pool free for asynchronous work. The pool has dedicated threads, because on Linux,
+/// Dispatch queues share their threads with the cooperative pool and would starve it.
 ///
-/// As many jobs run at a time as there are cores; others wait in order, at most `HandlerLimits.offloadedJobs` with
-/// those that run, and one more fails with `busy`, which is retried.
+/// One job runs per core, and the others wait in FIFO order. Beyond `HandlerLimits.offloadedJobs` queued and running
+/// jobs, a job fails with the retryable error `busy`.
 ///
-/// A job whose Swift task is cancelled finds its flag set, and throws as soon as it looks; one that still waits does
-/// not start. `run` returns when the job has ended, so nothing of an attempt goes on behind its back.
+/// Cancelling a job's Swift task sets the job's flag. A running job throws when it next checks the flag, and a queued
+/// job does not start. `run` returns only after the job has ended, so no work outlives its attempt.
 final class OffloadPool: Sendable {
     static let shared = OffloadPool(width: Processors.available)
 
     private let queue: JobQueue
     private let width: Int
-    /// Jobs that wait or run.
+    /// The number of queued and running jobs.
     private let jobs = Atomic(0)
 
     init(width: Int) {
@@ -31,7 +31,7 @@ final class OffloadPool: Sendable {
         }
     }
 
-    /// Nothing waits then: who runs a job holds the pool.
+    /// The queue is empty at this point, because every caller of `run` retains the pool.
     deinit { queue.close(threads: width) }
 
     func run<Value: Sendable>(
@@ -61,7 +61,7 @@ final class OffloadPool: Sendable {
     }
 }
 
-/// Whether a job should stop. Set once, from any thread; read by the job now and then.
+/// Signals that a job should stop. Any thread can set the flag, and the job polls it.
 final class CancellationFlag: Sendable {
     private let flag = Atomic(false)
 
@@ -74,12 +74,12 @@ final class CancellationFlag: Sendable {
     }
 }
 
-/// First in, first out, between any threads. Its length is bounded by who adds.
+/// A thread-safe FIFO queue of jobs. The caller bounds its length.
 private final class JobQueue: Sendable {
     typealias Job = @Sendable () -> Void
 
     private let waiting = Mutex<[Job]>([])
-    /// Counts jobs that wait; more than there are once the queue is closed.
+    /// Counts the queued jobs. Closing the queue adds one extra signal per thread.
     private let available = DispatchSemaphore(value: 0)
 
     func add(_ job: @escaping Job) {
@@ -87,7 +87,7 @@ private final class JobQueue: Sendable {
         available.signal()
     }
 
-    /// Waits for a job. Nil: the queue is closed, and the thread should end.
+    /// Blocks until a job is available. Returns nil if the queue is closed and the thread should exit.
     func next() -> Job? {
         available.wait()
         return waiting.withLock { $0.isEmpty ? nil : $0.removeFirst() }

@@ -1,14 +1,15 @@
 import Glibc
 
-/// The right to use a directory alone, held until `release` or the end of the process.
+/// An exclusive lock on a directory, held until `release` is called or the process exits.
 public final class DirectoryLock: Sendable {
-    /// The file in the directory whose lock is taken; it stays there.
+    /// The name of the lock file in the directory. The file is never deleted.
     public static let fileName = "lock"
 
     private let descriptor: Int32
     private let releaseOnce = Once()
 
-    /// Throws `Conflict` if another holds the directory, `SystemError` if it cannot be used at all.
+    /// Acquires the lock. Throws `Conflict` if the directory is already locked, or `SystemError` if it cannot be used
+    /// at all.
     public init(_ directory: String) throws {
         let path = directory + "/" + Self.fileName
         descriptor = try DurableFile.open(path, O_RDWR | O_CREAT | O_CLOEXEC)
@@ -28,13 +29,13 @@ public final class DirectoryLock: Sendable {
 
     deinit { release() }
 
-    /// Harmless when repeated.
+    /// Releases the lock. Idempotent.
     public func release() { if releaseOnce.claim() { close(descriptor) } }
 
-    /// Another process, or another lock of this one, holds the directory.
+    /// The directory is locked by another process, or by another lock in this process.
     public struct Conflict: Error, Hashable, Sendable, CustomStringConvertible {
         public let directory: String
-        /// Nil if the holder has not yet written who it is.
+        /// The ID of the process that holds the lock. Nil if the holder has not yet written its ID to the lock file.
         public let holderPID: Int32?
 
         public var description: String {
@@ -45,7 +46,7 @@ public final class DirectoryLock: Sendable {
     }
 
     private static func readHolderPID(_ path: String) -> Int32? {
-        // Dropped: the conflict is told without its name as well.
+        // Dropped: the conflict can be reported without the holder's process ID.
         guard let bytes = try? DurableFile.read(path, upTo: 32) else { return nil }
         return Int32(String(decoding: bytes.prefix { $0 != UInt8(ascii: "\n") }, as: UTF8.self))
     }

@@ -1,19 +1,21 @@
 import ApusCLibuv
 import Glibc
 
-/// Small files that are replaced as a whole and survive a loss of power, by calls that block.
+/// Blocking operations on small files that are replaced atomically and survive a power loss.
 public enum DurableFile {
-    /// Appended to the name while the new content is written.
+    /// The suffix of the temporary file to which new content is written.
     public static let temporarySuffix = ".new"
 
-    /// How much room a file that is replaced with `keepsRoom` has for its next content, at least.
+    /// The minimum disk space reserved for the next version of a file that is replaced with `reservesSpace`.
     package static let reservedBytes = 64 << 10
 
-    /// Replaces or creates the file. When this returns, `bytes` are durable; if it throws, the old content is, unless
-    /// only the directory's sync failed: then either is. Two threads may not replace one file at a time.
+    /// Atomically replaces or creates a file.
     ///
-    /// - Parameter keepsRoom: the file with the old content stays under the temporary name, with its room on the disk: the next
-    ///   content goes there, also when the disk has become full.
+    /// On return, `bytes` are durable. If this function throws, the old content remains, unless only the directory sync
+    /// failed; in that case either version may survive. Two threads must not replace the same file concurrently.
+    ///
+    /// - Parameter reservesSpace: Keeps the old file and its disk space under the temporary name, so that the next
+    ///   replacement succeeds even on a full disk.
     public static func replace(_ path: String, with bytes: [UInt8], reservesSpace: Bool = false) throws(SystemError) {
         let temporary = path + temporarySuffix
         let descriptor = try open(temporary, O_WRONLY | O_CREAT | (reservesSpace ? 0 : O_TRUNC) | O_CLOEXEC)
@@ -22,7 +24,7 @@ public enum DurableFile {
                 try write(bytes, to: descriptor, path: temporary)
                 if reservesSpace {
                     try truncateIfLonger(descriptor, to: bytes.count, path: temporary)
-                    // Where there is none, what is written is enough for now.
+                    // A failed reservation is harmless, because the current content is already written.
                     _ = reserveSpace(max(reservedBytes, 2 * bytes.count), for: descriptor)
                 }
                 try checkedSystemCall("sync \(temporary)") { fdatasync(descriptor) }
@@ -30,13 +32,13 @@ public enum DurableFile {
                 close(descriptor)
                 throw error
             }
-            // Late errors of a network file system come here.
+            // Network file systems may report write errors only on close.
             try checkedSystemCall("close \(temporary)") { close(descriptor) }
             if !reservesSpace || apus_exchange(temporary, path) != 0 {
                 try checkedSystemCall("rename \(temporary) to \(path)") { rename(temporary, path) }
             }
         } catch {
-            // The room is for the next attempt.
+            // With `reservesSpace`, the temporary file keeps its disk space for the next attempt.
             if !reservesSpace { unlink(temporary) }
             throw error
         }
@@ -44,7 +46,7 @@ public enum DurableFile {
         if reservesSpace, access(temporary, F_OK) != 0 { createReservedFile(temporary) }
     }
 
-    /// To make a file shorter gives room back: not if it has the right length.
+    /// Truncates the file only if it is longer than `length`, because truncation also releases reserved disk space.
     private static func truncateIfLonger(_ descriptor: Int32, to length: Int, path: String) throws(SystemError) {
         var status = stat()
         try checkedSystemCall("stat \(path)") { fstat(descriptor, &status) }
@@ -53,7 +55,8 @@ public enum DurableFile {
         }
     }
 
-    /// Best effort: a disk that is full now may have room when it matters.
+    /// Creates an empty file with reserved disk space. Failures are ignored, because the disk may have space again when
+    /// it is needed.
     private static func createReservedFile(_ path: String) {
         let descriptor = Glibc.open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else { return }
@@ -61,7 +64,8 @@ public enum DurableFile {
         close(descriptor)
     }
 
-    /// The content, or nil if there is no such file. A file of more than `limit` bytes is refused with EFBIG.
+    /// Returns the file's content, or nil if the file does not exist. Throws EFBIG if the file is larger than `limit`
+    /// bytes.
     public static func read(_ path: String, upTo limit: Int) throws(SystemError) -> [UInt8]? {
         let descriptor: Int32
         do throws(SystemError) { descriptor = try open(path, O_RDONLY | O_CLOEXEC) } catch {
@@ -110,26 +114,26 @@ public enum DurableFile {
         }
     }
 
-    /// Makes the name of a file durable.
+    /// Syncs the directory that contains `path`, which makes the file's name durable.
     package static func syncDirectory(of path: String) throws(SystemError) {
         try sync(directory: path.lastIndex(of: "/").map { $0 == path.startIndex ? "/" : String(path[..<$0]) } ?? ".")
     }
 
-    /// Makes creations, renames and removals in it durable.
+    /// Makes file creations, renames and removals in `directory` durable.
     package static func sync(directory: String) throws(SystemError) {
         let descriptor = try open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
         defer { close(descriptor) }
         try checkedSystemCall("sync \(directory)") { sync(openDirectory: descriptor) }
     }
 
-    /// `fsync` for a directory: returns 0, or -1 and sets errno. A file system that cannot sync directories counts as success,
-    /// because it offers no other way to make a name durable.
+    /// Calls `fsync` on a directory. Returns 0, or returns -1 and sets errno. A file system that cannot sync
+    /// directories counts as success, because it offers no other way to make a name durable.
     package static func sync(openDirectory descriptor: Int32) -> Int32 {
         fsync(descriptor) == 0 || [EINVAL, EOPNOTSUPP, ENOSYS].contains(errno) ? 0 : -1
     }
 
-    /// Reserves room on the disk for the file's first `bytes` bytes; its length stays. As a call of the system: 0, or -1
-    /// and errno: ENOSPC, EDQUOT; EOPNOTSUPP where the file system cannot.
+    /// Reserves disk space for the first `bytes` bytes of a file, without changing its length. Returns 0, or returns -1
+    /// and sets errno to ENOSPC, EDQUOT, or EOPNOTSUPP if the file system does not support reservations.
     package static func reserveSpace(_ bytes: Int, for descriptor: Int32) -> Int32 { apus_reserve(descriptor, bytes) }
 
     package static func checkedSystemCall(_ operation: @autoclosure () -> String, _ body: () -> Int32)

@@ -1,15 +1,16 @@
 import Glibc
 
-/// Replaces small durable files without holding up the loop: what a node has to remember before it may answer.
+/// Replaces small durable files without blocking the loop. Stores the state that a node must persist before it
+/// responds.
 ///
-/// Writes to one file follow each other. What is handed over while one is under way is written next, and only the
-/// newest of it: all that wait are told together, when their bytes *or later ones* are durable.
+/// Writes to the same file are serialized and coalesced: of the contents submitted during a write, only the newest is
+/// written next. All waiting callers are notified together, once their bytes *or newer bytes* are durable.
 ///
-/// All functions only on the loop. `@unchecked`: only touched there.
+/// `@unchecked`: all methods must be called on the loop.
 public final class FileStore: @unchecked Sendable {
     public typealias Completion = @Sendable (Result<Void, SystemError>) -> Void
 
-    /// Calls that wait for one file at most; beyond that they fail with EBUSY.
+    /// The maximum number of calls that can wait for one file. Further calls fail with EBUSY.
     public static let maxWaiters = 4096
 
     private struct File {
@@ -17,12 +18,13 @@ public final class FileStore: @unchecked Sendable {
     }
 
     private let loop: EventLoop
-    /// The files that are being written. Never iterated.
-    private var files: [String: File] = [:]  // Bound: files that are being replaced.
+    /// The files that are being written, by path. Never iterated.
+    private var files: [String: File] = [:]  // Bound: files being replaced.
 
     public init(on loop: EventLoop) { self.loop = loop }
 
-    /// As `DurableFile.replace` with `keepsRoom`, on libuv's pool. `completion` runs once on the loop, never before this returns.
+    /// Runs `DurableFile.replace` with `reservesSpace` on libuv's thread pool. `completion` runs once on the loop,
+    /// after this method returns.
     public func replaceFile(_ path: String, with bytes: [UInt8], completion: @escaping Completion) {
         loop.assertCurrent()
         guard var file = files[path] else {

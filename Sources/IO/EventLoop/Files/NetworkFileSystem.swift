@@ -1,13 +1,14 @@
 import ApusCLibuv
 
-/// Whether a folder is on a disk of another machine.
+/// Detects whether a directory is on a network file system.
 public enum NetworkFileSystem {
-    /// What it is called; nil: the folder is on this machine, as far as its kind tells.
+    /// Returns the name of the network file system that holds `directory`, or nil if the file system type is not a
+    /// known network type.
     public static func name(of directory: String) -> String? {
         magicNumber(of: directory).flatMap { namesByMagicNumber[$0] }
     }
 
-    /// Of any kind of file system, as `statfs(2)` lists them; nil: it cannot be told.
+    /// Returns the file system's magic number as listed in `statfs(2)`, or nil if it cannot be determined.
     public static func magicNumber(of directory: String) -> UInt64? {
         var request = uv_fs_t()
         defer { uv_fs_req_cleanup(&request) }
@@ -15,7 +16,7 @@ public enum NetworkFileSystem {
         return statistics.assumingMemoryBound(to: uv_statfs_t.self).pointee.f_type
     }
 
-    /// By the numbers of `statfs(2)`.
+    /// The names of network file systems, keyed by their `statfs(2)` magic number.
     private static let namesByMagicNumber: [UInt64: String] = [
         0x6969: "NFS", 0xFF53_4D42: "CIFS", 0xFE53_4D42: "SMB", 0x517B: "SMB", 0x0102_1997: "9P", 0x00C3_6400: "Ceph",
         0x5346_414F: "AFS",

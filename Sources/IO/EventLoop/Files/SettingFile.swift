@@ -1,10 +1,11 @@
 import Glibc
 
-/// A file that a setting names, or that has settings. A wrong name may lead to one without an end, so it is read up to a bound.
+/// Reads a configuration file, or a file that a setting names. The size is limited because a wrong path may point to an
+/// endless file.
 public enum SettingFile {
     public static let maxBytes = 64 << 10
 
-    /// Why it cannot be read.
+    /// The reason why a file cannot be read.
     public struct ReadError: Error, CustomStringConvertible {
         public let description: String
         public var isTooLarge = false
@@ -15,7 +16,7 @@ public enum SettingFile {
         }
     }
 
-    /// It may be a pipe, too.
+    /// Returns the content of the file or pipe at `path`.
     public static func read(at path: String) throws(ReadError) -> [UInt8] {
         guard let file = fopen(path, "re") else { throw ReadError(description: String(cString: strerror(errno))) }
         defer { fclose(file) }

@@ -1,26 +1,28 @@
 import ApusCLibuv
 import Glibc
 
-/// Durable writes through io_uring, one at a time.
+/// Performs durable writes through io_uring, one at a time.
 ///
-/// A kernel worker performs each write, so a stalled disk never blocks the loop. A write and its sync take one system call.
+/// A kernel worker performs each write, so a stalled disk never blocks the loop. A write and its sync take one system
+/// call.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the loop.
 package final class WriteRing: @unchecked Sendable {
-    /// `O_DIRECT`, which files for this are opened with.
+    /// The `O_DIRECT` flag, with which files written through the ring are opened.
     package static let directFlag = apus_direct
 
     private let loop: EventLoop
     private var ring = apus_ring()
-    /// Nil: the ring is closed.
+    /// Watches the ring for completions. Nil once the ring is closed.
     private var watcher: SocketWatcher?
     private var completion: ((Int) -> Void)?
 
-    /// Nil: the system refuses one, as many containers do. It stays open until the loop shuts down.
+    /// Opens a ring, which stays open until the loop shuts down. Returns nil if io_uring is unavailable, as in many
+    /// containers.
     package init?(on loop: EventLoop) {
         self.loop = loop
         guard apus_ring_open(&ring) else { return nil }
-        // Dropped: who gets no ring writes without one.
+        // Dropped: the caller falls back to ordinary writes.
         watcher = try? SocketWatcher(on: loop, descriptor: ring.descriptor) { [self] _ in handleCompletion() }
         guard let watcher else {
             apus_ring_close(&ring)
@@ -30,10 +32,12 @@ package final class WriteRing: @unchecked Sendable {
         loop.addShutdownHook { [self] in closeIfShuttingDown() }
     }
 
+    /// Starts a durable write.
+    ///
     /// - Parameters:
-    ///   - bytes: have to stay as they are until the completion.
-    ///   - completion: gets how many were written, or an errno below zero.
-    /// - Returns: false if the write has not begun: no completion comes then.
+    ///   - bytes: The data, which must stay valid and unchanged until `completion` is called.
+    ///   - completion: Receives the number of bytes written, or a negated errno.
+    /// - Returns: False if the write was not started, in which case `completion` is never called.
     package func write(
         _ bytes: UnsafeRawBufferPointer, to descriptor: Int32, at offset: Int, completion: @escaping (Int) -> Void
     ) -> Bool {
@@ -51,7 +55,8 @@ package final class WriteRing: @unchecked Sendable {
         closeIfShuttingDown()
     }
 
-    /// A write that is under way keeps the loop alive: the kernel still reads its bytes.
+    /// Closes the ring during shutdown, once no write is in flight. A pending write keeps the loop alive, because the
+    /// kernel is still reading its buffer.
     private func closeIfShuttingDown() {
         guard loop.isShuttingDown, completion == nil, let watcher = watcher.take() else { return }
         watcher.close()

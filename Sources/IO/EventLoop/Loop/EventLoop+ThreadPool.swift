@@ -2,8 +2,9 @@ import ApusCLibuv
 import Glibc
 
 extension EventLoop {
-    /// Runs `work` on libuv's pool and then `completion` on the loop, always once and never before this returns. Only
-    /// on the loop. The pool has four threads and runs at most two lookups of names at a time.
+    /// Runs `work` on libuv's thread pool, then `completion` on the loop. `completion` runs exactly once, after this
+    /// method returns. Must be called on the loop. The pool has four threads and runs at most two DNS lookups at a
+    /// time.
     public func offload<Value: Sendable>(
         _ work: @escaping @Sendable () -> Result<Value, SystemError>,
         completion: @escaping @Sendable (Result<Value, SystemError>) -> Void
@@ -13,7 +14,7 @@ extension EventLoop {
             return execute { completion(.failure(SystemError(operation: "use the thread pool", code: ESHUTDOWN))) }
         }
         let job = PoolJob(loop: self)
-        // Written by the pool, then read by the loop; libuv hands the request over in between.
+        // A pool thread writes this variable and the loop then reads it. libuv synchronizes the handover.
         nonisolated(unsafe) var outcome: Result<Value, SystemError>?
         job.work = { outcome = work() }
         job.completion = {
@@ -22,8 +23,8 @@ extension EventLoop {
         job.start(on: uv)
     }
 
-    /// The addresses of a host name, or of a numeric address, in the order of preference. A lookup may take many
-    /// seconds: it runs on libuv's pool. Only on the loop; `completion` as in `offload`.
+    /// Resolves a host name or numeric address to IP addresses, in order of preference. A lookup can take many seconds,
+    /// so it runs on libuv's thread pool. Must be called on the loop. `completion` is called as in `offload`.
     public func resolve(
         _ host: String, completion: @escaping @Sendable (Result<[String], SystemError>) -> Void
     ) {
@@ -35,8 +36,9 @@ extension EventLoop {
     }
 }
 
-/// Work of which libuv holds the request. `@unchecked`: the pool runs `work`, then the loop `completion`; libuv hands
-/// the request from one to the other.
+/// A job on libuv's thread pool, retained by its libuv request.
+///
+/// `@unchecked`: a pool thread runs `work`, then the loop runs `completion`. libuv synchronizes the handover.
 private final class PoolJob: @unchecked Sendable {
     var work: () -> Void = {}
     var completion: () -> Void = {}
@@ -49,7 +51,7 @@ private final class PoolJob: @unchecked Sendable {
 
     func start(on uv: UnsafeMutablePointer<uv_loop_t>) {
         request.pointee.data = Unmanaged.passRetained(self).toOpaque()
-        // Fails only without a work callback.
+        // This call fails only if the work callback is missing.
         uv_queue_work(
             uv, request, { PoolJob.fromRequest($0)?.takeUnretainedValue().work() },
             { request, _ in
@@ -64,7 +66,7 @@ private final class PoolJob: @unchecked Sendable {
     }
 }
 
-/// One lookup of a name. Only touched on the loop.
+/// A DNS lookup in progress. Accessed only on the loop.
 private final class DNSLookup {
     private let host: String
     private let loop: EventLoop

@@ -3,25 +3,30 @@ public import ApusPrimitives
 import Dispatch
 import Glibc
 
-/// One libuv loop on one thread: where a node's actors run, and where its sockets, timers and files call back.
+/// A libuv loop on a dedicated thread. A node's actors run on it, as do the callbacks of its sockets, timers and files.
 ///
-/// Life: `init` -> `start` -> `shutdown` (or `stop`). Jobs may be handed over at any time: before `start` they wait,
-/// after the shutdown they run on a serial queue. One turn of the loop is: the callbacks of I/O, a batch of jobs, timers,
-/// a batch of jobs, the phases of `TurnEnd`, waiting for I/O. While jobs remain it does not wait.
+/// The lifecycle is `init`, `start`, then `shutdown` or `shutdownAndWait`. Jobs can be submitted at any time: before
+/// `start` they are queued, and after shutdown they run on a serial dispatch queue. One turn of the loop runs I/O
+/// callbacks, a batch of jobs, timers, another batch of jobs and the phases of `TurnEnd`, and then waits for I/O. The
+/// loop does not block while jobs remain.
 ///
-/// Shutdown, in this order: hooks run in the order in which they were added, in which components close what they have;
-/// what is in flight in libuv's pool ends and calls back; timers that did not fire never will; jobs that were handed
-/// over run; the loop closes; the thread ends. After its start only a shutdown ends a loop: its thread keeps it alive.
+/// Shutdown proceeds in this order:
+/// 1. Shutdown hooks run in registration order, and components close their handles.
+/// 2. Work in libuv's thread pool finishes and calls back. Pending timers never fire.
+/// 3. Queued jobs run.
+/// 4. The loop closes and the thread exits.
 ///
-/// SIGPIPE is blocked on the loop's thread (C libraries that write to sockets raise it), and so is in children that
-/// are spawned from it.
+/// A started loop is retained by its thread, so only a shutdown ends it.
 ///
-/// `@unchecked`: `uv` and the stored variables are touched only by the loop's thread, before `start` only by `init`,
-/// and in `deinit`, if the loop never started, only by the last owner. The rest is atomic or behind a lock.
+/// SIGPIPE is blocked on the loop's thread, because C libraries that write to sockets raise it. Child processes spawned
+/// from the thread inherit the signal mask.
+///
+/// `@unchecked`: `uv` and the stored variables are accessed only by the loop's thread, by `init` before `start`, and by
+/// `deinit` if the loop never started. All other state is atomic or protected by a lock.
 public final class EventLoop: Scheduler, @unchecked Sendable {
-    /// The loop turns at least this often unless something holds it up.
+    /// The maximum time between two turns, unless the loop is blocked.
     public static let heartbeatInterval: Duration = .milliseconds(100)
-    /// How long jobs run before sockets are looked at again, though more wait.
+    /// How long jobs may run before the loop polls its sockets again, even if more jobs are queued.
     static let jobTimeSlice = Duration.milliseconds(2)
 
     public let name: String
@@ -29,7 +34,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     public var serialExecutor: UnownedSerialExecutor { actorExecutor.asUnownedSerialExecutor() }
 
     let uv: UnsafeMutablePointer<uv_loop_t>
-    /// Lent to every stream that reads: what it has read is taken before the next one does.
+    /// The read buffer shared by all streams. Each stream consumes its bytes before the next stream reads.
     let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: 64 << 10, alignment: 16)
     private let actorExecutor: LoopSerialExecutor
     private let queue: JobQueue
@@ -44,15 +49,15 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     private var isTurnRecorded = false
     private var turnEnd = TurnEnd()
-    /// By CLOCK_BOOTTIME; nil: it waits.
+    /// The start of the current turn, on CLOCK_BOOTTIME. Nil while the loop waits for I/O.
     private var turnStartedAt: Instant?
-    /// What the thread had worked when that was last read. It waits without work.
+    /// The thread's CPU time at the last measurement. Waiting for I/O adds no CPU time.
     private var lastCPUTime = Instant.zero
-    /// How long the turns since then have lasted.
+    /// The total duration of the turns since the thread's CPU time was last read.
     private var unmeasuredTime = Duration.zero
-    /// Only on the loop.
+    /// Turn duration statistics. Must be read on the loop.
     public private(set) var turnStats = LoopTurnStats()
-    /// By CLOCK_BOOTTIME.
+    /// When the loop last started a job, a callback or a wait, on CLOCK_BOOTTIME.
     private var lastActivityAt = LoopClock.boottime()
     private var isClosing = false
     private var hooks: [(id: Int, run: @Sendable () -> Void)] = []
@@ -60,14 +65,14 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     private var pauseObserver: (threshold: Duration, report: @Sendable (Duration) -> Void)?
 
     private enum Lifecycle {
-        /// Not started. Who waits for the shutdown is kept in each state but the last.
+        /// The loop has not started. Every state except `closed` holds the callbacks that wait for shutdown.
         case idle([@Sendable () -> Void])
         case running([@Sendable () -> Void])
         case closing([@Sendable () -> Void])
         case closed
     }
 
-    /// - Parameter name: of the thread, for debuggers; the system keeps its first 15 bytes.
+    /// - Parameter name: The thread name shown in debuggers. The kernel keeps only the first 15 bytes.
     public init(name: String) throws(SystemError) {
         self.name = name
         queue = JobQueue()
@@ -88,7 +93,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
             Self.deallocate(uv, wake, prepareHandle, checkHandle, idleHandle, heartbeatTimer)
             throw error
         }
-        // These cannot fail.
+        // These initializers cannot fail.
         uv_prepare_init(uv, prepareHandle)
         uv_check_init(uv, checkHandle)
         uv_idle_init(uv, idleHandle)
@@ -103,7 +108,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     }
 
     deinit {
-        // The thread holds the loop, so either it has closed or it never was.
+        // The thread retains the loop, so at this point the loop has either closed or never started.
         let neverStarted = lifecycle.withLock { if case .idle = $0 { true } else { false } }
         if neverStarted {
             closeHandles()
@@ -116,7 +121,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     // MARK: - Scheduler
 
     public var now: Instant { LoopClock.monotonic() }
-    /// CLOCK_BOOTTIME, which goes on while the machine sleeps. From any thread.
+    /// The time on CLOCK_BOOTTIME, which keeps running while the machine is suspended. Thread-safe.
     public var boottime: Instant { LoopClock.boottime() }
     public var microsecondsSince1970: UInt64 { LoopClock.microsecondsSince1970() }
 
@@ -127,9 +132,12 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         turnEnd.add(job, to: phase)
     }
 
-    /// Never early; late by at most a millisecond if the loop is free. Actions that are due in the same millisecond
-    /// run in the order of the calls. With a delay of zero or less the action runs after the jobs that are there, so
-    /// one that schedules itself again lets I/O through. During a shutdown the action never runs.
+    /// Schedules `action` to run after `delay`.
+    ///
+    /// The action never runs early, and runs at most a millisecond late on an idle loop. Actions that are due in the
+    /// same millisecond run in scheduling order. If `delay` is zero or negative, the action runs after the jobs already
+    /// queued, so an action that reschedules itself does not starve I/O. An action scheduled during shutdown never
+    /// runs.
     public func schedule(after delay: Duration, _ action: @escaping @Sendable () -> Void) -> any ScheduledAction {
         assertCurrent()
         let timer = LoopTimer(action)
@@ -147,16 +155,16 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     // MARK: - For components and watchdogs
 
-    /// Whether the caller runs on the loop.
+    /// Whether the caller is running on this loop.
     public var isCurrent: Bool { queue.isCurrent }
 
-    /// When the loop last turned. From any thread.
+    /// The number and time of the most recent turn. Thread-safe.
     public var lastTurn: LoopTurn { clock.lastTurn }
 
-    /// `report` is told of every gap of CLOCK_BOOTTIME between two signs of life that exceeds `threshold`, before the next
-    /// callback or job runs, whichever it is. A sign of life is the beginning of a job or a callback, or of a wait. (So one
-    /// that takes longer than `threshold` is a pause like any other.) `threshold` has to exceed `heartbeat`. Only on the
-    /// loop.
+    /// Calls `report` whenever the loop was paused for longer than `threshold`, before the next callback or job runs.
+    ///
+    /// A pause is the time on CLOCK_BOOTTIME between two consecutive starts of a job, a callback or a wait, so a slow
+    /// job also counts as a pause. `threshold` must exceed `heartbeatInterval`. Must be called on the loop.
     public func observePauses(longerThan threshold: Duration, _ report: @escaping @Sendable (Duration) -> Void) {
         assertCurrent()
         precondition(
@@ -165,7 +173,8 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         lastActivityAt = LoopClock.boottime()
     }
 
-    /// `hook` runs on the loop when it begins to shut down. Only on the loop, and not during a shutdown.
+    /// Registers `hook` to run on the loop when shutdown begins, and returns its ID. Must be called on the loop, before
+    /// shutdown.
     @discardableResult
     public func addShutdownHook(_ hook: @escaping @Sendable () -> Void) -> Int {
         assertCurrent()
@@ -180,12 +189,12 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         hooks.removeAll { $0.id == id }
     }
 
-    /// Whether the shutdown has begun, so that nothing new can be opened. Only on the loop.
+    /// Whether shutdown has begun, after which no new handles can be opened. Must be read on the loop.
     public var isShuttingDown: Bool { isClosing }
 
     func assertCurrent() { precondition(isCurrent, "Must be called on the event loop: use `execute`.") }
 
-    /// Called first by every callback of libuv.
+    /// Records the start of a turn and checks for pauses. Every libuv callback calls this first.
     func beginTurn() {
         guard !isTurnRecorded else { return checkForPause() }
         isTurnRecorded = true
@@ -197,10 +206,10 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         checkForPause(at: clock.recordActivity(isNewTurn: isNewTurn))
     }
 
-    /// In the middle of a turn: the process may be stopped between two jobs of one batch.
+    /// Checks for a pause in the middle of a turn, because the process can be suspended between two jobs of a batch.
     private func checkForPause() { checkForPause(at: LoopClock.boottime()) }
 
-    /// Runs jobs that were handed over, for a moment: then it is the sockets' turn. Returns whether some remain.
+    /// Runs queued jobs for up to `jobTimeSlice`. Returns whether jobs remain.
     private func runJobs() -> Bool {
         checkForPause()
         let startedAt = lastActivityAt
@@ -210,7 +219,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         }
     }
 
-    /// Returns whether something is left for the next turn.
+    /// Runs the remaining jobs and the end-of-turn phases. Returns whether work remains for the next turn.
     private func endTurn() -> Bool {
         let startedAt = lastActivityAt
         while !runJobs(), lastActivityAt - startedAt < TurnEnd.maxDelay {
@@ -234,9 +243,9 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         if let pauseObserver, gap > pauseObserver.threshold { pauseObserver.report(gap) }
     }
 
-    // MARK: - Life
+    // MARK: - Lifecycle
 
-    /// Starts the thread. Once.
+    /// Starts the loop's thread. Must be called only once.
     public func start() {
         lifecycle.withLock { state in
             guard case .idle(let waiters) = state else { preconditionFailure("The event loop was already started.") }
@@ -256,13 +265,13 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         precondition(result == 0, "Cannot create a thread for the event loop: errno \(result).")
     }
 
-    /// Shuts the loop down; returns when it is closed. From any thread but the loop's; repeated calls wait for the
-    /// first.
+    /// Shuts the loop down and returns once it is closed. Can be called from any thread except the loop's own. Repeated
+    /// calls wait for the same shutdown.
     public func shutdown() async {
         await withCheckedContinuation { continuation in beginShutdown { continuation.resume() } }
     }
 
-    /// `shutdown`, blocking.
+    /// Shuts the loop down and blocks the calling thread until the loop is closed.
     public func shutdownAndWait() {
         precondition(!isCurrent, "The event loop cannot wait for its own shutdown.")
         let semaphore = DispatchSemaphore(value: 0)
@@ -309,7 +318,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         queue.bindToCurrentThread(wake: JobQueue.WakeHandle(async: wake))
         uv_run(uv, UV_RUN_DEFAULT)
 
-        // Nothing is open but the loop's own handles.
+        // Only the loop's internal handles are still open.
         queue.detachWakeHandle()
         closeHandles()
         queue.close(owner: Executors(actorExecutor, taskExecutor), finalJobs: JobQueue.finalJobs)
@@ -324,7 +333,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     private func prepareToWait() {
         recordActivity(isNewTurn: false)
         if endTurn() {
-            uv_idle_start(idleHandle) { _ in }  // Dropped: no error comes here.
+            uv_idle_start(idleHandle) { _ in }  // Dropped: the argument is a handle, not an error.
         } else {
             uv_idle_stop(idleHandle)
         }
@@ -333,7 +342,8 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         isTurnRecorded = false
     }
 
-    /// The thread's clock takes a system call, so it is read once in a millisecond of turns. Work may seem longer by that much.
+    /// Records the duration of a turn. Reading the thread's CPU clock takes a system call, so it is read only once per
+    /// millisecond of turns. A turn's CPU time can therefore be overstated by up to a millisecond.
     private func measureTurn(wallTime: Duration) {
         unmeasuredTime += wallTime
         guard unmeasuredTime >= .milliseconds(1) else { return turnStats.add(wallTime: wallTime, cpuTime: wallTime) }
@@ -342,7 +352,8 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         (lastCPUTime, unmeasuredTime) = (cpuTime, .zero)
     }
 
-    /// Runs on the loop. When everything is closed that is closed here, `uv_run` returns.
+    /// Runs the shutdown hooks and cancels all timers, on the loop. `uv_run` returns once the affected handles have
+    /// closed.
     private func closeComponents() {
         isClosing = true
         for job in turnEnd.takeAll() { job() }
@@ -375,7 +386,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         precondition(result == 0, "A component left a handle open on the event loop \(name).")
     }
 
-    /// The one to which a loop of libuv belongs.
+    /// Returns the `EventLoop` that owns a libuv loop.
     static func owner(of uv: UnsafeMutablePointer<uv_loop_t>) -> EventLoop {
         guard let data = uv.pointee.data else { preconditionFailure("The libuv loop does not belong to an EventLoop.") }
         return Unmanaged<EventLoop>.fromOpaque(data).takeUnretainedValue()
@@ -393,7 +404,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     }
 }
 
-/// Keeps executors alive for jobs that run after the loop is gone.
+/// Keeps the executors alive for jobs that run after the loop is deallocated.
 private final class Executors: Sendable {
     let actors: LoopSerialExecutor
     let tasks: any TaskExecutor
@@ -404,7 +415,8 @@ private final class Executors: Sendable {
     }
 }
 
-/// Closes a handle that holds the object of ours in its `data`, and lets both go when libuv has.
+/// Closes a libuv handle. Once it has closed, frees the handle and releases the Swift object retained in its `data`
+/// field.
 func closeAndRelease(_ pointer: UnsafeMutablePointer<some Any>) {
     uv_close(uvHandle(pointer)) { closed in
         guard let closed else { return }
@@ -413,7 +425,7 @@ func closeAndRelease(_ pointer: UnsafeMutablePointer<some Any>) {
     }
 }
 
-/// Every handle of libuv begins with the fields of `uv_handle_t`.
+/// Casts any libuv handle to `uv_handle_t`, whose fields every handle type starts with.
 func uvHandle(_ pointer: UnsafeMutablePointer<some Any>) -> UnsafeMutablePointer<uv_handle_t> {
     UnsafeMutableRawPointer(pointer).assumingMemoryBound(to: uv_handle_t.self)
 }

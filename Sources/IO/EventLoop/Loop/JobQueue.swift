@@ -3,7 +3,8 @@ import Dispatch
 import Glibc
 import Synchronization
 
-/// Something to run on the loop. The executors are held by the loop, which outlives every job that it runs.
+/// A unit of work for the loop. The executors are unowned because the loop holds them and outlives every job that it
+/// runs.
 enum LoopJob: Sendable {
     case actor(UnownedJob, UnownedSerialExecutor)
     case task(UnownedJob, UnownedTaskExecutor)
@@ -18,23 +19,23 @@ enum LoopJob: Sendable {
     }
 }
 
-/// The jobs of a loop, in the order in which they were handed over.
+/// The FIFO queue of a loop's jobs.
 ///
-/// Jobs from the loop's own thread are appended without a lock; those of other threads go to an inbox, and only the one
-/// that finds it empty wakes the loop. Draining takes at most `batch` jobs, so that a chain of jobs cannot starve I/O.
+/// Jobs from the loop's own thread are appended without a lock. Jobs from other threads go to an inbox, and only a
+/// thread that finds the inbox empty wakes the loop. One drain runs at most `batchSize` jobs, so that a chain of jobs
+/// cannot starve I/O.
 ///
-/// - open: jobs run on the loop's thread.
-/// - closed, once the loop's thread is about to end: jobs run on a serial queue, since an actor may outlive its loop
-///   and
-///   a job that is dropped leaks its task.
+/// The queue has two states:
+/// - open: Jobs run on the loop's thread.
+/// - closed: The loop's thread is about to exit, and jobs run on a serial fallback queue. An actor may outlive its
+///   loop, and dropping a job would leak its task.
 ///
-/// `@unchecked`: `local` and `head` are touched only by the loop's thread while the queue is open, and by nobody after
-/// that; everything else is behind `shared` or atomic.
+/// `@unchecked`: `local` and `head` are accessed only by the loop's thread, and only while the queue is open. All other
+/// state is atomic or protected by `shared`.
 final class JobQueue: @unchecked Sendable {
-    /// Jobs of one drain.
+    /// The maximum number of jobs per drain.
     static let batchSize = 512
-    /// Jobs that may still run on the loop's thread when it closes; the rest, if there is one, goes to the serial
-    /// queue.
+    /// The maximum number of jobs that run on the loop's thread while it closes. Any others move to the fallback queue.
     static let finalJobs = 1 << 20
 
     private struct Shared {
@@ -43,14 +44,16 @@ final class JobQueue: @unchecked Sendable {
         var isClosed = false
     }
 
-    /// `@unchecked`: `uv_async_send` is the one function of libuv that any thread may call, and it is called under the
-    /// lock under which the handle is taken away before it is closed.
+    /// The libuv handle that wakes the loop.
+    ///
+    /// `@unchecked`: `uv_async_send` is libuv's only thread-safe function. It is called under the same lock under which
+    /// the handle is detached before being closed.
     struct WakeHandle: @unchecked Sendable {
         let async: UnsafeMutablePointer<uv_async_t>
     }
 
     private let shared = Lock(Shared())
-    /// The loop's thread; 0 before it runs and after it has closed.
+    /// The pthread ID of the loop's thread. Zero before the loop starts and after it closes.
     private let thread = Atomic<UInt>(0)
     private let fallbackQueue = DispatchQueue(label: "apus.loop.late")
     private let fallbackQueueKey = DispatchSpecificKey<Bool>()
@@ -61,16 +64,17 @@ final class JobQueue: @unchecked Sendable {
 
     init() { fallbackQueue.setSpecific(key: fallbackQueueKey, value: true) }
 
-    /// Whether the caller is the loop's thread, and that has not closed.
+    /// Whether the caller is the loop's thread and the queue is still open.
     var isOnThread: Bool { thread.load(ordering: .relaxed) == UInt(pthread_self()) }
 
-    /// Whether the caller runs where the jobs run.
+    /// Whether the caller runs in the context that executes jobs: the loop's thread or, after closing, the fallback
+    /// queue.
     var isCurrent: Bool {
         if isOnThread { return true }
         return usesFallbackQueue.load(ordering: .acquiring) && DispatchQueue.getSpecific(key: fallbackQueueKey) == true
     }
 
-    /// The calling thread is the one that drains. `wake` is valid until `silence()`.
+    /// Makes the calling thread the one that drains the queue. `wake` must stay valid until `detachWakeHandle()`.
     func bindToCurrentThread(wake: WakeHandle) {
         thread.store(UInt(pthread_self()), ordering: .relaxed)
         shared.withLock { shared in
@@ -79,7 +83,7 @@ final class JobQueue: @unchecked Sendable {
         }
     }
 
-    /// - Parameter owner: what keeps the job's executor alive if the loop does not any more.
+    /// - Parameter owner: An object that keeps the job's executor alive after the loop has closed.
     func enqueue(_ job: LoopJob, owner: some AnyObject & Sendable) {
         if isOnThread {
             local.append(job)
@@ -95,8 +99,8 @@ final class JobQueue: @unchecked Sendable {
         }
     }
 
-    /// Runs what is there, at most `batch` jobs, as long as `mayGoOn`, which is asked before each but does not hold up the
-    /// first. Returns whether jobs remain. Only on the loop.
+    /// Runs up to `batchSize` jobs while `shouldContinue` returns true, and returns whether jobs remain.
+    /// `shouldContinue` is called before each job, but the first job always runs. Must be called on the loop.
     func drain(_ shouldContinue: () -> Bool = { true }) -> Bool {
         collectInbox()
         var budget = Self.batchSize
@@ -110,7 +114,7 @@ final class JobQueue: @unchecked Sendable {
             local.removeAll(keepingCapacity: local.capacity <= 4 * Self.batchSize)
             head = 0
         } else if head >= 2 * Self.batchSize {
-            // A chain that enqueues itself never lets the queue become empty.
+            // Compact the array, because a job that re-enqueues itself never lets the queue become empty.
             local.removeSubrange(..<head)
             head = 0
         }
@@ -129,11 +133,11 @@ final class JobQueue: @unchecked Sendable {
         }
     }
 
-    /// No thread touches the wake handle after this.
+    /// Detaches the wake handle. No thread uses the handle after this method returns.
     func detachWakeHandle() { shared.withLock { $0.wake = nil } }
 
-    /// Runs what is left, at most about `finalJobs`, and sends the rest and all later jobs to the serial queue. Only
-    /// on the loop's thread, or with 0 by the one that drops a loop that never started.
+    /// Runs up to about `finalJobs` remaining jobs, then sends all other and future jobs to the fallback queue. Must be
+    /// called on the loop's thread, or with `finalJobs` 0 when a loop that never started is deallocated.
     func close(owner: some AnyObject & Sendable, finalJobs: Int) {
         var budget = finalJobs
         while true {
@@ -142,7 +146,7 @@ final class JobQueue: @unchecked Sendable {
             let isClosed = shared.withLock { shared in
                 guard budget <= 0 || (shared.inbox.isEmpty && head == local.count) else { return false }
                 shared.isClosed = true
-                // Two threads may not own the queue: this one gives it up before the serial queue can start.
+                // The queue must have a single owner, so this thread gives it up before the fallback queue starts.
                 thread.store(0, ordering: .relaxed)
                 usesFallbackQueue.store(true, ordering: .releasing)
                 for job in local[head...] + shared.inbox {

@@ -1,24 +1,24 @@
 public import ApusPrimitives
 import Glibc
 
-/// When a loop last turned, on two clocks.
+/// The number and time of a loop's most recent turn.
 public struct LoopTurn: Hashable, Sendable {
-    /// Turns since the loop started.
+    /// The number of turns since the loop started.
     public var number: UInt64
-    /// CLOCK_MONOTONIC, which stands still while the machine sleeps.
+    /// The time on CLOCK_MONOTONIC, which stops while the machine is suspended.
     public var monotonic: Instant
-    /// CLOCK_BOOTTIME, which does not.
+    /// The time on CLOCK_BOOTTIME, which keeps running while the machine is suspended.
     public var boottime: Instant
 }
 
-/// How long a loop's turns have taken since it started: so long no socket was looked at.
+/// The durations of a loop's turns since it started. No socket is polled during a turn.
 public struct LoopTurnStats: Hashable, Sendable {
-    /// One measure of all turns.
+    /// The distribution of one kind of duration over all turns.
     public struct Distribution: Hashable, Sendable {
         public private(set) var longest = Duration.zero
         private var sketch = DurationSketch()
 
-        /// 99.9 % of them took no longer; nil: there was none.
+        /// The 99.9th percentile. Nil if no turn has been recorded.
         public var p999: Duration? { sketch.quantile(0.999).map { min($0, longest) } }
 
         mutating func add(_ duration: Duration) {
@@ -27,9 +27,10 @@ public struct LoopTurnStats: Hashable, Sendable {
         }
     }
 
-    /// By the clock on the wall.
+    /// Elapsed real time per turn.
     public private(set) var wallTime = Distribution()
-    /// What of it the thread has worked. The rest it has waited, for a processor most of all: other programs had them.
+    /// CPU time per turn. The difference from `wallTime` is time spent waiting, mostly for a CPU that other processes
+    /// were using.
     public private(set) var cpuTime = Distribution()
 
     public init() {}
@@ -40,11 +41,11 @@ public struct LoopTurnStats: Hashable, Sendable {
     }
 }
 
-/// The clocks of the loop, and its memory of when it last turned.
+/// Reads the system clocks and records when the loop last turned.
 ///
-/// A turn is noted twice: before the loop goes to wait, and at the first callback after the wait, before that callback
-/// does anything. The heartbeat of the loop bounds the wait, so a gap of CLOCK_BOOTTIME between two notes that exceeds
-/// the heartbeat means that the process, the machine or long callbacks held the loop up.
+/// Each turn is recorded twice: before the loop waits, and at the start of the first callback after the wait. The
+/// loop's heartbeat bounds the wait, so a longer gap between two records on CLOCK_BOOTTIME means that the process or
+/// machine was paused, or that slow callbacks blocked the loop.
 final class LoopClock: Sendable {
     private let last: Lock<LoopTurn>
 
@@ -54,7 +55,7 @@ final class LoopClock: Sendable {
 
     var lastTurn: LoopTurn { last.withLock { $0 } }
 
-    /// Notes that the loop is at work. Returns what CLOCK_BOOTTIME shows.
+    /// Records that the loop is active, and returns the current time on CLOCK_BOOTTIME.
     func recordActivity(isNewTurn: Bool) -> Instant {
         let monotonic = Self.monotonic()
         let boottime = Self.boottime()
@@ -69,7 +70,7 @@ final class LoopClock: Sendable {
     static func monotonic() -> Instant { readClock(CLOCK_MONOTONIC) }
     static func boottime() -> Instant { readClock(CLOCK_BOOTTIME) }
 
-    /// What the calling thread has worked so far.
+    /// Returns the total CPU time that the calling thread has used.
     static func threadCPUTime() -> Instant { readClock(CLOCK_THREAD_CPUTIME_ID) }
 
     static func microsecondsSince1970() -> UInt64 { UInt64(max(0, readClock(CLOCK_REALTIME).nanoseconds / 1000)) }

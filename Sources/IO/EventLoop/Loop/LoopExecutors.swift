@@ -1,7 +1,7 @@
-/// Runs the jobs of actors on the loop.
+/// Runs actor jobs on the loop.
 ///
-/// A class of its own beside `LoopTaskExecutor`: the two kinds of job are started by different calls, and one class
-/// that conformed to both protocols could not tell them apart.
+/// This class is separate from `LoopTaskExecutor` because the two kinds of job are started by different calls, and a
+/// single class that conformed to both protocols could not distinguish them.
 final class LoopSerialExecutor: SerialExecutor {
     private let queue: JobQueue
 
@@ -11,7 +11,7 @@ final class LoopSerialExecutor: SerialExecutor {
         queue.enqueue(.actor(UnownedJob(job), asUnownedSerialExecutor()), owner: self)
     }
 
-    /// Callbacks of C run on the loop's thread outside of any job: `assumeIsolated` has to work in them.
+    /// Makes `assumeIsolated` work in C callbacks, which run on the loop's thread outside any job.
     func isIsolatingCurrentContext() -> Bool? { queue.isCurrent }
 
     func checkIsolated() {
@@ -19,7 +19,8 @@ final class LoopSerialExecutor: SerialExecutor {
     }
 }
 
-/// Runs tasks on the loop that prefer it, so that they need no detour through the global pool between two actors of it.
+/// Runs tasks that prefer the loop as their executor, so that they avoid a hop through the global pool between two of
+/// its actors.
 final class LoopTaskExecutor: TaskExecutor {
     private let queue: JobQueue
 

@@ -1,11 +1,11 @@
 import ApusCLibuv
 import ApusPrimitives
 
-/// An action that waits for its time, or for its turn.
+/// An action that is scheduled on the loop, either after a delay or as an ordinary job.
 ///
-/// waiting -> fired or cancelled; both are final. While libuv has the timer, it holds this object.
+/// A pending timer either fires or is cancelled, and both states are final. The libuv timer handle retains this object.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the loop.
 final class LoopTimer: ScheduledAction, @unchecked Sendable {
     private var action: (@Sendable () -> Void)?
     private var timer: UnsafeMutablePointer<uv_timer_t>?
@@ -17,8 +17,8 @@ final class LoopTimer: ScheduledAction, @unchecked Sendable {
         uv_timer_init(uv, timer)
         timer.pointee.data = Unmanaged.passRetained(self).toOpaque()
         self.timer = timer
-        // libuv counts from the time at which the turn began, in whole milliseconds. Counting to the millisecond at or
-        // after the due time makes the timer neither early nor dependent on how long the turn has lasted.
+        // libuv measures delays in whole milliseconds from the start of the turn. Rounding the due time up to a
+        // millisecond ensures that the timer never fires early, however long the turn has lasted.
         let nanoseconds = UInt64(max(0, due.nanoseconds))
         let milliseconds = nanoseconds / 1_000_000 + (nanoseconds % 1_000_000 == 0 ? 0 : 1)
         let loopTime = uv_now(uv)

@@ -1,46 +1,49 @@
 public import ApusPrimitives
 
-/// Where a node's actors run, and what time it is there.
+/// The executor and clock of a node's actors.
 ///
-/// In production the libuv loop (`EventLoop`); in simulation a seeded executor on a virtual clock. Actors know only this.
+/// In production, this is the libuv loop (`EventLoop`). In simulation, it is a seeded executor with a virtual clock.
+/// Actors depend only on this protocol.
 public protocol Scheduler: AnyObject, Sendable {
-    /// For `unownedExecutor` of the node's actors.
+    /// The executor that the node's actors return from `unownedExecutor`.
     var serialExecutor: UnownedSerialExecutor { get }
 
-    /// For `Task(executorPreference:)`: a task that awaits loop-side actors starts with it, or every resumption takes a
-    /// detour through the global pool.
+    /// The executor for `Task(executorPreference:)`. A task that awaits actors on the loop should use it, or every
+    /// resumption hops through the global pool.
     var taskExecutor: any TaskExecutor { get }
 
-    /// The monotonic clock. From any thread.
+    /// The time on the monotonic clock. Thread-safe.
     var now: Instant { get }
 
-    /// A clock that also goes on while the machine sleeps (CLOCK_BOOTTIME), where there is one; its instants mean nothing to
-    /// `now`. From any thread.
+    /// The time on a clock that keeps running while the machine is suspended (CLOCK_BOOTTIME), if there is one. Not
+    /// comparable with `now`. Thread-safe.
     var boottime: Instant { get }
 
-    /// The wall clock, in microseconds since 1970. From any thread.
+    /// The wall-clock time, in microseconds since 1970. Thread-safe.
     var microsecondsSince1970: UInt64 { get }
 
-    /// Runs `job` on the loop, after what was handed over before it. From any thread; many jobs share one wake-up.
+    /// Runs `job` on the loop, after all previously submitted jobs. Thread-safe. Many jobs can share one wakeup.
     func execute(_ job: @escaping @Sendable () -> Void)
 
-    /// Runs `job` at the end of this turn: see `TurnEnd`. Off the loop it is an ordinary job.
+    /// Runs `job` in the given phase at the end of this turn (see `TurnEnd`). If called off the loop, runs it as an
+    /// ordinary job.
     func execute(in phase: TurnPhase, _ job: @escaping @Sendable () -> Void)
 
-    /// Runs `action` on the loop once `delay` has passed. Only on the loop. It runs on the loop's thread, so an actor's
-    /// `assumeIsolated` works in it.
+    /// Runs `action` after `delay`. Must be called on the loop. The action runs on the loop's thread, so it can use an
+    /// actor's `assumeIsolated`.
     func schedule(after delay: Duration, _ action: @escaping @Sendable () -> Void) -> any ScheduledAction
 }
 
 extension Scheduler {
     public var boottime: Instant { now }
 
-    /// The wall clock, for people.
+    /// The wall-clock time, for display.
     public var timestamp: Timestamp { Timestamp(milliseconds: Int64(microsecondsSince1970 / 1000)) }
 }
 
-/// An action that has not run yet.
+/// A handle to a scheduled action that has not run yet.
 public protocol ScheduledAction: AnyObject, Sendable {
-    /// It will not run. Only on the loop; harmless afterwards and when repeated.
+    /// Prevents the action from running. Must be called on the loop. Has no effect if the action has run or is already
+    /// cancelled.
     func cancel()
 }

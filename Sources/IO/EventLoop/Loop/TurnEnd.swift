@@ -1,19 +1,21 @@
-/// What a turn of a loop ends with, in this order. So all that the turn has brought shares one record, one message and one sync.
+/// The phases that end each turn of the loop, in order. Deferring work to them lets all events of a turn share one
+/// record, one message and one sync.
 public enum TurnPhase: Int, CaseIterable, Sendable {
-    /// What follows from the events is decided.
+    /// State machines make the decisions that follow from the turn's events.
     case decide
-    /// Decisions are handed to the journal and to the links.
+    /// Decisions are passed to the journal and the peer links.
     case dispatch
-    /// Bytes leave for sockets. A backup has the longer way to its disk, so it hears first.
+    /// Buffered bytes are written to sockets. This precedes `write` because the path to a backup replica's disk is the
+    /// longer one.
     case send
-    /// Bytes leave for the disk.
+    /// Buffered bytes are written to disk.
     case write
 }
 
-/// Jobs that wait for the end of a turn.
+/// The jobs that wait for the end of a turn, grouped by phase.
 ///
-/// A phase has its turn when nothing is left of ordinary jobs and of earlier phases. A loop that has been busy for `patience` runs each
-/// phase once, so that work which begets work holds up no write.
+/// A phase runs once no ordinary jobs and no jobs of earlier phases remain. A loop that has been busy for `maxDelay`
+/// runs each phase once regardless, so that work that keeps creating more work cannot delay writes.
 public struct TurnEnd: Sendable {
     public static let maxDelay = Duration.milliseconds(2)
 
@@ -21,7 +23,7 @@ public struct TurnEnd: Sendable {
 
     public init() {}
 
-    /// The earliest one that has jobs.
+    /// The earliest phase that has jobs. Nil if no jobs are waiting.
     public var nextPhase: TurnPhase? { jobs.firstIndex { !$0.isEmpty }.flatMap(TurnPhase.init) }
 
     public mutating func add(_ job: @escaping @Sendable () -> Void, to phase: TurnPhase) {
@@ -32,6 +34,6 @@ public struct TurnEnd: Sendable {
         exchange(&jobs[phase.rawValue], with: [])
     }
 
-    /// For a loop that ends.
+    /// Removes and returns the jobs of all phases, in order. Used when the loop shuts down.
     public mutating func takeAll() -> [@Sendable () -> Void] { TurnPhase.allCases.flatMap { take($0) } }
 }

@@ -1,6 +1,6 @@
 import Glibc
 
-/// The addresses of this machine's interfaces, in digits.
+/// Returns the numeric IP addresses of this machine's network interfaces.
 public func localInterfaceAddresses() -> Set<String> {
     var first: UnsafeMutablePointer<ifaddrs>?
     guard getifaddrs(&first) == 0 else { return ["127.0.0.1", "::1"] }
@@ -20,7 +20,7 @@ public func localInterfaceAddresses() -> Set<String> {
         guard
             getnameinfo(address, socklen_t(length), &text, socklen_t(text.count), nil, 0, NI_NUMERICHOST) == 0
         else { continue }
-        // Of an address that is valid on one link only, the system names the interface as well.
+        // Strip the `%interface` suffix that the system appends to link-local addresses.
         found.insert(String(decoding: text.prefix { $0 != 0 && $0 != 37 }.map { UInt8(bitPattern: $0) }, as: UTF8.self))
     }
     return found

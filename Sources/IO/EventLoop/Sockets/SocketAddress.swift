@@ -2,9 +2,9 @@ import ApusCLibuv
 import ApusPrimitives
 import Glibc
 
-/// Numeric addresses between the form of this project and that of the system.
+/// Converts numeric addresses between `Address` and the system's `sockaddr` types.
 enum SocketAddress {
-    /// The system's form of a numeric IPv4 or IPv6 address.
+    /// Converts a numeric IPv4 or IPv6 address to a `sockaddr_storage`.
     static func encode(_ address: Address) throws(SystemError) -> sockaddr_storage {
         var storage = sockaddr_storage()
         let result = withUnsafeMutablePointer(to: &storage) { pointer in
@@ -23,7 +23,7 @@ enum SocketAddress {
         return storage
     }
 
-    /// Nil for anything but IPv4 and IPv6.
+    /// Converts a `sockaddr` to an `Address`. Returns nil unless the address is IPv4 or IPv6.
     static func decode(_ pointer: UnsafePointer<sockaddr>) -> Address? {
         withUnsafeTemporaryAllocation(of: CChar.self, capacity: Int(INET6_ADDRSTRLEN) + 1) { text in
             text.initialize(repeating: 0)
@@ -52,12 +52,12 @@ enum SocketAddress {
     }
 }
 
-/// Calls `body` with the pointer that the functions of sockets want.
+/// Calls `body` with `storage` as the `sockaddr` pointer that socket functions expect.
 func withSocketAddress<Result>(_ storage: sockaddr_storage, _ body: (UnsafePointer<sockaddr>) -> Result) -> Result {
     withUnsafePointer(to: storage) { $0.withMemoryRebound(to: sockaddr.self, capacity: 1, body) }
 }
 
-/// Where a socket is bound, or whom it is connected to: what `ask` writes.
+/// Returns the local or remote address of a socket, which `getName` writes to its arguments.
 func querySocketAddress(
     _ getName: (UnsafeMutablePointer<sockaddr>, UnsafeMutablePointer<Int32>) -> Int32
 ) throws(SystemError) -> Address {

@@ -1,12 +1,12 @@
 import ApusCLibuv
 import Glibc
 
-/// Tells when a socket that another library owns can be read or written.
+/// Reports when a socket owned by another library becomes readable or writable.
 ///
-/// An error of the socket is reported as both, so that the library meets it when it reads or writes. The watcher never
-/// closes the socket, and has to be closed before it.
+/// A socket error is reported as both events, so that the library encounters the error on its next read or write. The
+/// watcher never closes the socket, and must be closed before the socket is.
 ///
-/// All functions only on the loop. `@unchecked`: only touched there.
+/// `@unchecked`: all methods must be called on the loop.
 public final class SocketWatcher: @unchecked Sendable {
     public struct Interest: OptionSet, Sendable {
         public let rawValue: Int32
@@ -22,7 +22,8 @@ public final class SocketWatcher: @unchecked Sendable {
     private var poll: UnsafeMutablePointer<uv_poll_t>?
     private var interest: Interest = []
 
-    /// - Parameter onReady: what can be done now, also what was not asked for if the socket has an error.
+    /// - Parameter onReady: Receives the ready events. After a socket error, these can include events that are not
+    ///   being watched.
     public init(
         on loop: EventLoop, descriptor: Int32, onReady: @escaping @Sendable (Interest) -> Void
     ) throws(SystemError) {
@@ -41,7 +42,7 @@ public final class SocketWatcher: @unchecked Sendable {
         poll.pointee.data = Unmanaged.passRetained(self).toOpaque()
     }
 
-    /// Waits for these from now on. Calls that change nothing cost nothing.
+    /// Sets the events to watch for. Does nothing if they are unchanged.
     public func watch(_ interest: Interest) {
         loop.assertCurrent()
         guard let poll, interest != self.interest else { return }
@@ -49,7 +50,7 @@ public final class SocketWatcher: @unchecked Sendable {
         var events: UInt32 = 0
         if interest.contains(.readable) { events |= UV_READABLE.rawValue }
         if interest.contains(.writable) { events |= UV_WRITABLE.rawValue }
-        // Neither call fails on a handle that is open.
+        // Neither libuv call can fail on an open handle.
         guard events != 0 else {
             uv_poll_stop(poll)
             return
@@ -60,7 +61,7 @@ public final class SocketWatcher: @unchecked Sendable {
         }
     }
 
-    /// Harmless when repeated.
+    /// Stops watching and closes the handle. Idempotent.
     public func close() {
         loop.assertCurrent()
         guard let poll else { return }
@@ -72,7 +73,7 @@ public final class SocketWatcher: @unchecked Sendable {
         loop.beginTurn()
         guard poll != nil else { return }
         guard status >= 0 else {
-            // libuv has stopped the handle.
+            // libuv stops the handle after an error.
             interest = []
             return readyHandler([.readable, .writable])
         }

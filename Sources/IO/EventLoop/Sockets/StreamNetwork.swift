@@ -1,40 +1,42 @@
 public import ApusPrimitives
 
-/// What becomes of a `ByteStream`. Every call is made on the loop, never from within a call of the stream.
+/// Receives the events of a `ByteStream`. Every method is called on the loop, and never from within a call to the
+/// stream.
 public protocol ByteStreamDelegate: AnyObject {
-    /// The connection that was dialled is there.
+    /// Called when an outbound connection is established.
     func didConnect()
-    /// Bytes have come. They are lent for the call.
+    /// Called with received bytes. The buffer is valid only during the call.
     func didReceive(_ bytes: UnsafeRawBufferPointer)
-    /// The other side sends no more; it may still read.
+    /// Called when the peer has closed its sending side. The peer may still be reading.
     func remoteDidFinish()
-    /// The system has taken everything that was written and did not leave at once.
+    /// Called when the kernel has accepted all bytes that had to be queued.
     func didDrain()
-    /// The connection was never made, or is lost. The last call; none comes after `close`.
+    /// Called when the connection could not be established or was lost. No callback follows this one, or a call to
+    /// `close`.
     func didFail(_ error: SystemError)
 }
 
-/// A connection: bytes in order, both ways. TCP (`TCPStream`), or simulated. Only on the loop.
+/// An ordered, bidirectional byte stream: TCP (`TCPStream`) or a simulated connection. Must be used on the loop.
 public protocol ByteStream: AnyObject, Sendable {
-    /// Written, and not taken by the system yet.
+    /// The number of bytes that were written but not yet accepted by the kernel.
     var queuedBytes: Int { get }
 
-    /// Who is told from now on; for connections that others have made.
+    /// Sets the delegate of an inbound connection.
     func setDelegate(_ delegate: any ByteStreamDelegate)
 
-    /// Whether bytes are wanted; none are at first. What nobody reads slows the other side down.
+    /// Enables or disables reading, which is initially disabled. Unread data applies backpressure to the peer.
     func setReading(_ isEnabled: Bool)
 
     func write(_ bytes: [UInt8])
 
-    /// Ends our direction once everything has left. The other side may go on sending.
+    /// Closes the sending side once all queued bytes are sent. The peer may continue to send.
     func finishWriting()
 
-    /// Ends it at once; what waits is lost. Harmless when repeated.
+    /// Closes the connection immediately and discards queued bytes. Idempotent.
     func close()
 
-    /// From now on the connection is lost when the other side has confirmed nothing for so long of what was sent, or takes nothing.
-    /// The system alone would try for a quarter of an hour.
+    /// Makes the connection fail if the peer does not acknowledge or accept sent data within `limit`. By default, the
+    /// kernel retries for about 15 minutes.
     func setAcknowledgementTimeout(_ limit: Duration)
 }
 
@@ -42,35 +44,40 @@ extension ByteStream {
     public func setAcknowledgementTimeout(_ limit: Duration) {}
 }
 
-/// A port that takes connections.
+/// A listening port that accepts connections.
 public protocol StreamListener: AnyObject, Sendable {
-    /// Where it listens, with the port that was found for port 0.
+    /// The listening address. If port 0 was requested, this contains the assigned port.
     var localAddress: Address { get }
-    /// Takes no more; those that it has taken stay. Harmless when repeated.
+    /// Stops accepting connections. Accepted connections stay open. Idempotent.
     func close()
 }
 
-/// Makes and takes connections: TCP (`TCPNetwork`), or a simulated network. Only on the loop.
+/// Opens and accepts connections, over TCP (`TCPNetwork`) or a simulated network. Must be used on the loop.
 public protocol StreamNetwork: AnyObject, Sendable {
+    /// Starts listening for connections.
+    ///
     /// - Parameters:
-    ///   - address: numeric; port 0: any that is free.
-    ///   - onAccept: a connection, and where it comes from. It has to get a delegate in the call, or to be closed.
-    ///   - onFailure: a connection could not be taken; the port stays open.
+    ///   - address: A numeric address. Port 0 selects any free port.
+    ///   - onAccept: Receives a new connection and its remote address. Must set a delegate or close the connection
+    ///     before returning.
+    ///   - onFailure: Called if a connection could not be accepted. The port stays open.
     func listen(
         at address: Address, onAccept: @escaping @Sendable (any ByteStream, Address?) -> Void,
         onFailure: @escaping @Sendable (SystemError) -> Void
     ) throws(SystemError) -> any StreamListener
 
-    /// Dials; a failure comes by the delegate, too. There is no limit of time but the system's.
+    /// Opens a connection. Success and failure are both reported to `delegate`. Only the kernel's connect timeout
+    /// applies.
     func connect(to address: Address, delegate: any ByteStreamDelegate) -> any ByteStream
 }
 
-/// TCP on the loop.
+/// The TCP implementation of `StreamNetwork`.
 public final class TCPNetwork: StreamNetwork {
     private let loop: EventLoop
     private let keepAlive: KeepAlive?
 
-    /// When a connection over which nothing comes is probed, how often, and after how many probes it is given up.
+    /// TCP keepalive settings: the idle time before the first probe, the probe interval, and the number of failed
+    /// probes that close the connection.
     public struct KeepAlive: Sendable {
         public var idle: Duration
         public var interval: Duration

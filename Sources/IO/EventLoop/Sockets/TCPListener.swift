@@ -2,16 +2,16 @@ import ApusCLibuv
 public import ApusPrimitives
 import Glibc
 
-/// A TCP port on the loop.
+/// A listening TCP socket on the loop.
 ///
-/// When the system has no descriptor left for a connection, libuv takes it by one that it keeps for that, and closes it:
-/// the client learns at once that it is not served here.
+/// When the process runs out of file descriptors, libuv uses a spare descriptor to accept and close each connection, so
+/// clients fail immediately.
 ///
-/// All functions only on the loop. The loop holds the listener until `close` or its shutdown.
+/// All methods must be called on the loop. The loop retains the listener until `close` or shutdown.
 ///
-/// `@unchecked`: only touched on the loop, but for `localAddress`, which is constant.
+/// `@unchecked`: accessed only on the loop, except for the constant `localAddress`.
 public final class TCPListener: StreamListener, @unchecked Sendable {
-    /// Where it listens, with the port that the system gave for port 0.
+    /// The listening address. If port 0 was requested, this contains the assigned port.
     public let localAddress: Address
     private let loop: EventLoop
     private let acceptHandler: @Sendable (TCPStream) -> Void
@@ -19,11 +19,12 @@ public final class TCPListener: StreamListener, @unchecked Sendable {
     private var tcp: UnsafeMutablePointer<uv_tcp_t>?
     private var shutdownHookID = 0
 
-    /// Listens from now on.
+    /// Binds the socket and starts listening.
+    ///
     /// - Parameters:
-    ///   - address: numeric; port 0 lets the system choose.
-    ///   - onAccept: a connection. It has to get a delegate in the call, or to be closed.
-    ///   - onFailure: a connection could not be taken; the port stays open.
+    ///   - address: A numeric address. Port 0 selects any free port.
+    ///   - onAccept: Receives a new connection. Must set a delegate or close the connection before returning.
+    ///   - onFailure: Called if a connection could not be accepted. The port stays open.
     public init(
         on loop: EventLoop, at address: Address, backlog: Int = 1024,
         onAccept: @escaping @Sendable (TCPStream) -> Void, onFailure: @escaping @Sendable (SystemError) -> Void
@@ -70,7 +71,7 @@ public final class TCPListener: StreamListener, @unchecked Sendable {
         }
     }
 
-    /// Takes no more connections; those that it has taken stay. Harmless when repeated.
+    /// Stops accepting connections. Accepted connections stay open. Idempotent.
     public func close() {
         loop.assertCurrent()
         guard let tcp else { return }

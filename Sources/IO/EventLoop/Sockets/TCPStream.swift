@@ -2,18 +2,18 @@ import ApusCLibuv
 public import ApusPrimitives
 import Glibc
 
-/// A TCP connection on the loop, from either side.
+/// An inbound or outbound TCP connection on the loop.
 ///
-/// connecting -> open -> closed. What is written goes to the system at once, as far as it takes it; the rest waits here.
-/// An end of the other side's sending is no end of the connection.
+/// The states are connecting, open and closed. Writes go directly to the kernel, and bytes that it does not accept are
+/// queued. The connection stays open when the peer closes its sending side.
 ///
-/// All functions only on the loop. The loop holds the stream until `close`, a failure, or its shutdown.
+/// All methods must be called on the loop. The loop retains the stream until `close`, a failure or shutdown.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the loop.
 public final class TCPStream: ByteStream, @unchecked Sendable {
     private enum State { case connecting, open, closed }
 
-    /// Bytes that are handed to libuv at a time, when the system takes no more: they are copied.
+    /// The maximum number of bytes copied into one libuv write request when the socket's send buffer is full.
     private static let writeChunkBytes = 64 << 10
 
     private let loop: EventLoop
@@ -23,20 +23,21 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
     private var shutdownHookID = 0
     private var keepAlive: TCPNetwork.KeepAlive?
     private var wantsRead = false
-    /// Reads on when the loop has turned.
+    /// Whether reading is paused until the next turn of the loop.
     private var isReadPaused = false
-    /// What the system has not taken: the first of them from `sentBytes` on.
+    /// Buffers that the kernel has not yet accepted. The first `sentBytes` bytes of the first buffer are already sent.
     private var queue: [[UInt8]] = []
     private var sentBytes = 0
-    /// A part of the queue is in libuv's hands.
+    /// Whether a libuv write request for part of the queue is in progress.
     private var isWriting = false
     private var isFinishing = false
     private var hasFinished = false
-    /// Everything that waits here.
+    /// The number of unsent bytes in the write queue.
     public private(set) var queuedBytes = 0
 
-    /// Dials. Fails by `failed`, also at once.
-    /// - Parameter address: numeric.
+    /// Opens an outbound connection. All failures, including immediate ones, are reported through `didFail`.
+    ///
+    /// - Parameter address: A numeric address.
     public convenience init(
         on loop: EventLoop, to address: Address, keepAlive: TCPNetwork.KeepAlive? = nil,
         delegate: any ByteStreamDelegate
@@ -68,7 +69,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         }
     }
 
-    /// Takes a connection that waits at `listener`. Reads nothing before it has a delegate.
+    /// Accepts a pending connection from `listener`. The stream does not read until it has a delegate.
     init(on loop: EventLoop, from listener: UnsafeMutablePointer<uv_tcp_t>) throws(SystemError) {
         self.loop = loop
         state = .open
@@ -101,24 +102,25 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         return tcp
     }
 
-    /// Who is told of an accepted connection from now on.
+    /// Sets the delegate of an accepted connection.
     public func setDelegate(_ delegate: any ByteStreamDelegate) {
         loop.assertCurrent()
         self.delegate = delegate
     }
 
-    /// The other side; nil if it is gone already.
+    /// The peer's address. Nil if the connection is already closed.
     public var remoteAddress: Address? {
         guard let tcp else { return nil }
-        // Dropped: a connection that is gone has no address.
+        // Dropped: a closed connection has no address.
         return try? querySocketAddress { uv_tcp_getpeername(tcp, $0, $1) }
     }
 
     private func handleConnectResult(_ status: Int32, _ address: Address) {
         guard state == .connecting else { return }
         guard status >= 0 else { return fail(SystemError(operation: "connect to \(address)", code: -status)) }
-        // Who knocks at a free port of his own machine often enough is given that very port for his own end.
-        // Dropped: a connection that is gone fails when it is used.
+        // Detect a TCP self-connect: repeated attempts to reach a closed local port can be assigned that same port as
+        // their source.
+        // Dropped: a lost connection fails when it is used.
         if let tcp, (try? querySocketAddress { uv_tcp_getsockname(tcp, $0, $1) }) == address {
             return fail(SystemError(operation: "connect to \(address)", code: ECONNREFUSED))
         }
@@ -128,12 +130,12 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         if state == .open { flushWriteQueue() }
     }
 
-    /// Small writes leave at once, and a peer that has vanished is noticed.
+    /// Disables Nagle's algorithm and, if configured, enables keepalive to detect dead peers.
     func setOptions(_ keepAlive: TCPNetwork.KeepAlive?) {
         guard let tcp else { return }
         var descriptor: uv_os_fd_t = -1
         guard uv_fileno(uvHandle(tcp), &descriptor) == 0 else { return }
-        // None of these fails on a socket that is open.
+        // None of these calls can fail on an open socket.
         uv_tcp_nodelay(tcp, 1)
         guard let keepAlive else { return }
         uv_tcp_keepalive(tcp, 1, UInt32(max(1, keepAlive.idle.milliseconds / 1000)))
@@ -151,14 +153,14 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         var descriptor: uv_os_fd_t = -1
         guard let tcp, uv_fileno(uvHandle(tcp), &descriptor) == 0 else { return }
         var milliseconds = UInt32(clamping: limit.milliseconds)
-        // Does not fail on a socket that is open.
+        // This call cannot fail on an open socket.
         setsockopt(
             descriptor, Int32(IPPROTO_TCP), TCP_USER_TIMEOUT, &milliseconds, socklen_t(MemoryLayout<UInt32>.size))
     }
 
     // MARK: - Reading
 
-    /// Calls that change nothing cost nothing.
+    /// Enables or disables reading. Does nothing if the state is unchanged.
     public func setReading(_ wantsRead: Bool) {
         loop.assertCurrent()
         guard state == .open, wantsRead != self.wantsRead else { return }
@@ -175,7 +177,8 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         }
     }
 
-    /// libuv would read up to 32 buffers of one stream in a turn: then nobody else is heard meanwhile.
+    /// Pauses reading until the next turn. libuv would otherwise read up to 32 buffers from one stream and starve the
+    /// others.
     private func pauseReadingForTurn() {
         guard let tcp, !isReadPaused else { return }
         isReadPaused = true
@@ -188,7 +191,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
 
     private static let allocCallback: uv_alloc_cb = { handle, _, target in
         guard let handle, let data = handle.pointee.data, let target else { return }
-        // One for all streams of the loop: what was read is taken before the next one reads.
+        // All streams of the loop share one buffer, which is consumed before the next stream reads.
         let buffer = Unmanaged<TCPStream>.fromOpaque(data).takeUnretainedValue().loop.readBuffer
         target.pointee = uv_buf_init(buffer.baseAddress?.assumingMemoryBound(to: CChar.self), UInt32(buffer.count))
     }
@@ -223,7 +226,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         if state == .open, !isWriting { flushWriteQueue() }
     }
 
-    /// Ends our direction once everything has left. The other side may go on sending.
+    /// Closes the sending side once all queued bytes are sent. The peer may continue to send.
     public func finishWriting() {
         loop.assertCurrent()
         guard state != .closed, !isFinishing else { return }
@@ -239,7 +242,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
                 return uv_try_write(uvStream(tcp), &part, 1)
             }
             if result == UV_EAGAIN.rawValue { return startAsyncWrite(first) }
-            // By `failed`, as any other loss, but not from within `write`.
+            // Report the error asynchronously, because the delegate must not be called from within `write`.
             guard result >= 0 else {
                 isWriting = true
                 let error = SystemError(operation: "write to a connection", code: -result)
@@ -263,7 +266,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         }
     }
 
-    /// libuv tells when the system takes more only of what it holds itself: so it is given a part.
+    /// Passes the next chunk to libuv, which signals writability only by completing one of its own write requests.
     private func startAsyncWrite(_ bytes: [UInt8]) {
         guard let tcp else { return }
         isWriting = true
@@ -286,12 +289,12 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
     }
 
     fileprivate static func uvBuffer(_ bytes: UnsafeRawBufferPointer) -> uv_buf_t {
-        // libuv takes a mutable pointer and only reads from it.
+        // libuv requires a mutable pointer, but only reads from it.
         uv_buf_init(
             UnsafeMutablePointer(mutating: bytes.baseAddress?.assumingMemoryBound(to: CChar.self)), UInt32(bytes.count))
     }
 
-    // MARK: - The end
+    // MARK: - Closing
 
     private func fail(_ error: SystemError) {
         guard state != .closed else { return }
@@ -300,7 +303,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         delegate?.didFail(error)
     }
 
-    /// At once; what waits here is lost. No call comes after it. Harmless when repeated.
+    /// Closes the connection immediately and discards queued bytes. No callback follows. Idempotent.
     public func close() {
         loop.assertCurrent()
         guard state != .closed else { return }
@@ -315,7 +318,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
     }
 }
 
-/// Every stream of libuv begins with the fields of `uv_stream_t`.
+/// Casts a TCP handle to `uv_stream_t`, whose fields every libuv stream starts with.
 func uvStream(_ tcp: UnsafeMutablePointer<uv_tcp_t>) -> UnsafeMutablePointer<uv_stream_t> {
     UnsafeMutableRawPointer(tcp).assumingMemoryBound(to: uv_stream_t.self)
 }
@@ -330,7 +333,8 @@ private final class ConnectRequest {
     }
 }
 
-/// Bytes that libuv holds, by the request, until the system takes them or the stream is closed.
+/// A libuv write request and its bytes. The request retains this object until the write completes or the stream is
+/// closed.
 private final class PendingWrite {
     private let bytes: UnsafeMutableRawBufferPointer
     private let request = UnsafeMutablePointer<uv_write_t>.allocate(capacity: 1)

@@ -4,46 +4,46 @@ import Glibc
 
 /// A UDP socket on the loop.
 ///
-/// Sending tries the system first and queues in libuv what it cannot take, up to `backlogBytes`; beyond that a
-/// datagram is dropped and counted, as the network might have done. No error closes the socket.
+/// Datagrams go directly to the kernel if possible, and are otherwise queued in libuv, up to `backlogBytes`. Beyond
+/// that they are dropped and counted, as the network itself might drop them. Errors never close the socket.
 ///
-/// The socket hears of ICMP errors (IP_RECVERR): when a port is unreachable, `onUnreachable` is told to whom the
-/// datagram was sent. The kernel hands such an error to the next call, whatever its destination, and keeps the details
-/// in a queue that keeps the socket awake until it is read; so the queue is read whenever a call fails or the socket
-/// wakes for nothing.
+/// The socket receives ICMP errors (IP_RECVERR), and passes the destination of an undeliverable datagram to
+/// `onUnreachable`. The kernel returns such an error from the next call, whatever that call's destination is, and
+/// stores the details in an error queue that keeps the socket ready until it is read. The error queue is therefore read
+/// whenever a call fails or the socket wakes up without data.
 ///
-/// All functions only on the loop, where callbacks arrive, never from within a call of this type. The loop holds the
-/// socket until `close` or its shutdown.
+/// All methods must be called on the loop. Callbacks run on the loop, and never from within a call to this type. The
+/// loop retains the socket until `close` or shutdown.
 ///
-/// `@unchecked`: only touched on the loop, but for `localAddress`, which is constant.
+/// `@unchecked`: accessed only on the loop, except for the constant `localAddress`.
 public final class UDPSocket: @unchecked Sendable {
-    /// Bytes that wait in libuv at most.
+    /// The maximum number of bytes queued in libuv.
     public static let backlogBytes = 1 << 20
-    /// The greatest datagram that is received whole; a longer one is dropped and counted.
+    /// The maximum size of a received datagram. Larger datagrams are dropped and counted.
     public static let receiveBytes = 65_536
-    /// Attempts at one datagram that fail with an error of an earlier one.
+    /// The maximum number of attempts to send a datagram when the failures are ICMP errors of earlier datagrams.
     private static let sendAttempts = 4
-    /// Errors that are read at a time: others keep the socket awake and are read in the next turn.
+    /// The maximum number of errors read per turn. Any others keep the socket ready and are read in the next turn.
     private static let errorBatchSize = 64
 
-    /// What happened to datagrams since the socket was opened.
+    /// Datagram counts since the socket was opened.
     public struct Counters: Hashable, Sendable {
         public var received: UInt64 = 0
-        /// Handed to the system.
+        /// Datagrams passed to the kernel.
         public var sent: UInt64 = 0
-        /// Not sent since the backlog was full.
+        /// Datagrams dropped because the send backlog was full.
         public var dropped: UInt64 = 0
-        /// Refused by the system.
+        /// Datagrams that could not be sent because of an error.
         public var failed: UInt64 = 0
-        /// Received, but longer than the buffer.
+        /// Received datagrams that were larger than the buffer.
         public var truncated: UInt64 = 0
-        /// ICMP errors heard of.
+        /// ICMP errors received.
         public var unreachable: UInt64 = 0
     }
 
     public typealias Receiver = @Sendable (ArraySlice<UInt8>, Address) -> Void
 
-    /// Where the socket is bound, with the port that the system gave for port 0.
+    /// The bound address. If port 0 was requested, this contains the assigned port.
     public let localAddress: Address
     public private(set) var counters = Counters()
 
@@ -54,14 +54,16 @@ public final class UDPSocket: @unchecked Sendable {
     private var udp: UnsafeMutablePointer<uv_udp_t>?
     private var shutdownHookID = 0
     private var isErrorReadScheduled = false
-    /// Whether the socket has delivered something since it woke.
+    /// Whether a datagram has been received since the socket last woke up.
     private var hasDelivered = false
 
-    /// Opens and binds. Only on the loop.
+    /// Opens and binds the socket. Must be called on the loop.
+    ///
     /// - Parameters:
-    ///   - address: numeric; port 0 lets the system choose.
-    ///   - onReceive: one datagram, which may be empty, and its sender.
-    ///   - onUnreachable: a datagram to this address came back: ECONNREFUSED (nobody has the port), EHOSTUNREACH ...
+    ///   - address: A numeric address. Port 0 selects any free port.
+    ///   - onReceive: Receives each datagram, which may be empty, and its sender.
+    ///   - onUnreachable: Receives the destination of an undeliverable datagram and the error, such as ECONNREFUSED
+    ///     (the port is closed) or EHOSTUNREACH.
     public init(
         on loop: EventLoop, bind address: Address, onReceive: @escaping Receiver,
         onUnreachable: @escaping @Sendable (Address, SystemError) -> Void = { _, _ in }
@@ -92,13 +94,13 @@ public final class UDPSocket: @unchecked Sendable {
         buffer = .allocate(byteCount: Self.receiveBytes, alignment: 16)
         udp.pointee.data = Unmanaged.passRetained(self).toOpaque()
         shutdownHookID = loop.addShutdownHook { [unowned self] in close() }
-        // Fails only for a socket that is closed or receives already.
+        // This call fails only if the socket is closed or already receiving.
         uv_udp_recv_start(udp, Self.allocCallback, Self.receiveCallback)
     }
 
     deinit { buffer.deallocate() }
 
-    /// Sends a datagram, or counts that it could not.
+    /// Sends a datagram. Failures are counted, not thrown.
     public func send(_ bytes: [UInt8], to address: Address) {
         loop.assertCurrent()
         guard let udp else { return }
@@ -116,7 +118,7 @@ public final class UDPSocket: @unchecked Sendable {
             } else if result == UV_EAGAIN.rawValue {
                 enqueue(bytes, to: target, on: udp)
             } else {
-                // The error may be that of an earlier datagram, which the system reports only once.
+                // The error may belong to an earlier datagram. The kernel reports it only once, so a retry can succeed.
                 scheduleErrorQueueRead()
                 if attempts > 0, Self.isICMPError(-result) { continue }
                 counters.failed += 1
@@ -125,14 +127,14 @@ public final class UDPSocket: @unchecked Sendable {
         }
     }
 
-    /// `send` as it is when the system takes nothing: for tests.
+    /// Queues a datagram in libuv, as `send` does when the socket's send buffer is full.
     func enqueueForTesting(_ bytes: [UInt8], to address: Address) {
-        // Dropped: tests give good addresses.
+        // Dropped: tests pass valid addresses.
         guard let udp, let target = try? SocketAddress.encode(address) else { return }
         enqueue(bytes, to: target, on: udp)
     }
 
-    /// Closes the socket; no callback comes after this. Harmless when repeated.
+    /// Closes the socket. No callback follows. Idempotent.
     public func close() {
         loop.assertCurrent()
         guard let udp else { return }
@@ -147,7 +149,7 @@ public final class UDPSocket: @unchecked Sendable {
         _ bytes: [UInt8], to target: sockaddr_storage, on udp: UnsafeMutablePointer<uv_udp_t>
     ) -> Int32 {
         bytes.withUnsafeBytes { bytes in
-            // libuv takes a mutable pointer and only reads from it.
+            // libuv requires a mutable pointer, but only reads from it.
             let base = UnsafeMutablePointer(mutating: bytes.baseAddress?.assumingMemoryBound(to: CChar.self))
             var part = uv_buf_init(base, UInt32(bytes.count))
             return withSocketAddress(target) { uv_udp_try_send(udp, &part, 1, $0) }
@@ -173,7 +175,7 @@ public final class UDPSocket: @unchecked Sendable {
         }
     }
 
-    /// Errors that can stem from an ICMP message, and so from another datagram than the one that met them.
+    /// Returns whether an error code can come from an ICMP message, and thus from an earlier datagram.
     private static func isICMPError(_ code: Int32) -> Bool {
         switch code {
         case ECONNREFUSED, EHOSTUNREACH, ENETUNREACH, EHOSTDOWN, ENOPROTOOPT, EPROTO: true
@@ -200,7 +202,7 @@ public final class UDPSocket: @unchecked Sendable {
         guard udp != nil else { return }
         guard count >= 0 else { return readErrorQueue() }
         guard let sender else {
-            // Nothing is left to read. If there was nothing at all, then an error has woken the socket.
+            // The receive queue is empty. If no datagram was received at all, an error caused the wakeup.
             if !hasDelivered { readErrorQueue() }
             hasDelivered = false
             return
@@ -216,7 +218,7 @@ public final class UDPSocket: @unchecked Sendable {
 
     // MARK: - Errors
 
-    /// Later, since a caller does not expect to be called back.
+    /// Reads the error queue in a later job, because callbacks must not run from within a call to this type.
     private func scheduleErrorQueueRead() {
         guard !isErrorReadScheduled else { return }
         isErrorReadScheduled = true
@@ -240,7 +242,7 @@ public final class UDPSocket: @unchecked Sendable {
     }
 }
 
-/// A datagram that waits in libuv, which holds it by the request until it is sent or the socket is closed.
+/// A datagram queued in libuv. The send request retains this object until the datagram is sent or the socket is closed.
 private final class QueuedDatagram {
     private let bytes: UnsafeMutableRawBufferPointer
     private let request = UnsafeMutablePointer<uv_udp_send_t>.allocate(capacity: 1)

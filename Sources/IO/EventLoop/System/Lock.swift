@@ -1,11 +1,11 @@
 import Glibc
 
-/// A mutual exclusion around a value, on pthreads.
+/// A value protected by a pthread mutex.
 ///
-/// `Mutex` of the standard library lets the kernel hand a contended lock over, which ThreadSanitizer does not see, so
-/// it reports races that are none. In this module that would hide those that are.
+/// The standard library's `Mutex` lets the kernel hand over a contended lock. ThreadSanitizer does not see that
+/// handover and reports false races, which would hide real ones in this module.
 ///
-/// `@unchecked`: `value` is only touched under the mutex.
+/// `@unchecked`: `value` is accessed only under the mutex.
 final class Lock<Value>: @unchecked Sendable {
     private let mutex = UnsafeMutablePointer<pthread_mutex_t>.allocate(capacity: 1)
     private var value: Value

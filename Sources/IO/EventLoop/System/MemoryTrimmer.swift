@@ -1,16 +1,17 @@
 import ApusCLibuv
 public import Dispatch
 
-/// Gives memory back to the system that was freed, and that the allocator keeps for later: after a million tasks most of it.
+/// Returns freed memory that the allocator has retained to the operating system. After a million tasks, that is most of
+/// the process's memory.
 ///
-/// An allocation meanwhile may wait for tens of milliseconds. So it is done once after each time of work, when the process has
-/// become quiet.
+/// Trimming can block concurrent allocations for tens of milliseconds, so it runs only once after each busy period,
+/// when the process has become idle.
 public final class MemoryTrimmer: Sendable {
     private let queue: DispatchQueue
 
-    /// Watches as long as it lives.
+    /// Starts monitoring CPU usage, until this object is deallocated.
     ///
-    /// - Parameter queue: where it is done; nothing urgent may come after it there.
+    /// - Parameter queue: The queue on which memory is trimmed. Must not run latency-sensitive work.
     public init(on queue: DispatchQueue) {
         self.queue = queue
         scheduleIdleCheck(IdleDetector())
@@ -25,17 +26,20 @@ public final class MemoryTrimmer: Sendable {
         }
     }
 
-    /// Tells the end of a time of work by the processor time that the process has used.
+    /// Detects the end of a busy period from the CPU time that the process has used.
     struct IdleDetector: Sendable {
         static let interval = DispatchTimeInterval.seconds(10)
-        /// Of one processor, in thousandths: more is work, and less than the second is quiet.
+        /// The CPU usage from which the process counts as busy, in thousandths of one CPU. The idle threshold has the
+        /// same unit.
         private static let busyThresholdPermille = 200
         private static let idleThresholdPermille = 50
 
         private var lastCPUMicroseconds = 0
         private var wasBusy = false
 
-        /// - Parameter time: in microseconds; to be called after each interval.
+        /// Returns whether a busy period has just ended. Must be called once per `interval`.
+        ///
+        /// - Parameter time: The process's total CPU time, in microseconds.
         mutating func becameIdle(cpuMicroseconds time: Int) -> Bool {
             let share = (time &- lastCPUMicroseconds) / 10_000
             lastCPUMicroseconds = time

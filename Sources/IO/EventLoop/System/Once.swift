@@ -1,6 +1,6 @@
 import Synchronization
 
-/// Tells the first caller from the others, whatever their threads.
+/// A thread-safe flag that only the first caller can claim.
 final class Once: Sendable {
     private let isClaimed = Atomic<Bool>(false)
 

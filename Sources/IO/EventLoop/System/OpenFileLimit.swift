@@ -1,22 +1,25 @@
 import Glibc
 
-/// How many files this process may have open, and which part of them each use may take. So clients cannot take those that the
-/// journal, other nodes and programs need: without one for its timers the runtime itself would end the process.
+/// The process's limit on open files, and the share of it that each consumer may use.
+///
+/// The shares prevent clients from using up the descriptors that the journal, peer connections and child programs need.
+/// The Swift runtime also terminates the process if it cannot get a descriptor for its timers.
 public struct OpenFileLimit: Hashable, Sendable {
     public let limit: Int
 
     public init(limit: Int) { self.limit = limit }
 
-    /// Connections of clients. The third part that is left to nobody is the node's own.
+    /// The maximum number of client connections. The part of the limit that no share covers is left for the node
+    /// itself.
     public var maxClientConnections: Int { limit * 3 / 8 }
-    /// Connections of handlers to others.
+    /// The maximum number of outbound connections that task handlers may open.
     public var maxOutboundConnections: Int { limit * 3 / 16 }
-    /// Programs that run at a time, with the pipes of each.
+    /// The maximum number of concurrent child programs, each of which needs several pipes.
     public var maxPrograms: Int { limit / 4 / Self.descriptorsPerProgram }
 
     private static let descriptorsPerProgram = 4
 
-    /// For a sentence about a limit that was met.
+    /// Advice on raising the limit, for error messages.
     public static var advice: String {
         """
         this process is limited to \(current.limit) open files; raise `ulimit -n` (systemd: LimitNOFILE=, \
@@ -24,21 +27,22 @@ public struct OpenFileLimit: Hashable, Sendable {
         """
     }
 
-    /// As it is now.
+    /// The current soft limit.
     public static var current: OpenFileLimit {
         var limit = rlimit()
         guard getrlimit(resource, &limit) == 0 else { return OpenFileLimit(limit: 1024) }
         return OpenFileLimit(limit: Int(clamping: limit.rlim_cur))
     }
 
-    /// As many as the system allows: shells start with far fewer than a node with many clients has.
+    /// Raises the soft limit to the hard limit, up to 65,536, and returns the result. A shell's default is too low for
+    /// a node with many clients.
     public static func raiseToMaximum() -> OpenFileLimit {
         var limit = rlimit()
         guard getrlimit(resource, &limit) == 0 else { return current }
         let wanted = min(limit.rlim_max, 65_536)
         if limit.rlim_cur < wanted {
             limit.rlim_cur = wanted
-            // Dropped: it stays as it is, and what is returned says so.
+            // Dropped: on failure, the unchanged limit is returned.
             _ = setrlimit(resource, &limit)
         }
         return current

@@ -1,19 +1,19 @@
 import ApusCLibuv
 
-/// How many processors this process may use: those that it may run on, and no more than the time that its control groups allow. In
-/// a container the machine may have many more.
+/// Determines how many CPUs this process may use, from its affinity mask and its cgroup CPU quotas. In a container, the
+/// host may have many more.
 public enum Processors {
     public static let available = availableCount(in: "")
 
-    /// - Parameter root: where `/proc` and `/sys` are.
+    /// - Parameter root: The directory that contains `/proc` and `/sys`.
     static func availableCount(in root: String) -> Int {
         let affinityCount = Int(uv_available_parallelism())
         let allowed = cgroupDirectories(in: root).compactMap { cpuQuota(of: $0, in: root) }.min()
         return max(1, min(affinityCount, allowed ?? affinityCount))
     }
 
-    /// The folders of the groups that this process is in, with all around them: each may have a limit. What a container calls its
-    /// outermost one may be listed by its name outside.
+    /// Returns the directories of this process's cgroups and of all their ancestors, each of which may have a quota. A
+    /// container's root cgroup may be listed under its path on the host.
     private static func cgroupDirectories(in root: String) -> [String] {
         var directories: [String] = []
         for line in readText("/proc/self/cgroup", in: root).split(separator: "\n") {
@@ -28,7 +28,7 @@ public enum Processors {
                 continue
             }
             var names = parts[2].split(separator: "/")
-            // Outside of what this process sees.
+            // The cgroup is outside this process's cgroup namespace.
             if names.contains("..") { names = [] }
             for length in 0...names.count {
                 let path = names.prefix(length).map { "/" + $0 }.joined()
@@ -38,7 +38,7 @@ public enum Processors {
         return directories
     }
 
-    /// Rounded up. Nil: the group has no limit.
+    /// Returns a cgroup's CPU quota in CPUs, rounded up. Returns nil if the cgroup has no quota.
     private static func cpuQuota(of group: String, in root: String) -> Int? {
         var numbers = readText(group + "/cpu.max", in: root).split(whereSeparator: \.isWhitespace).map { Double($0) }
         if numbers.isEmpty {
@@ -48,16 +48,16 @@ public enum Processors {
                 }
             }
         }
-        // Without a limit the first is `max`, or -1.
+        // Without a quota, the first value is `max` (cgroup v2) or -1 (cgroup v1).
         guard numbers.count == 2, let time = numbers[0], let period = numbers[1], time > 0, period > 0 else {
             return nil
         }
         return Int(min((time / period).rounded(.up), 1e6))
     }
 
-    /// Empty if it cannot be read: not every system has all of these.
+    /// Returns a file's content, or an empty string if it cannot be read. Not every system has all cgroup files.
     private static func readText(_ path: String, in root: String) -> String {
-        // Dropped: as above.
+        // Dropped: an unreadable file is treated as empty.
         guard let bytes = try? DurableFile.read(root + path, upTo: 1 << 16) else { return "" }
         return String(decoding: bytes, as: UTF8.self)
     }

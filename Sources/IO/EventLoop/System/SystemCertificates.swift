@@ -11,7 +11,8 @@ public enum SystemCertificates {
         "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem",
     ]
 
-    /// The bundle to use if a library's built-in one is missing. Nil if the built-in one exists, or if there is no other.
+    /// Returns the bundle to use if a library's built-in bundle is missing. Returns nil if the built-in bundle exists
+    /// or no other is found.
     public static func bundle(replacing builtIn: String, among candidates: [String] = knownBundles) -> String? {
         access(builtIn, R_OK) == 0 ? nil : candidates.first { access($0, R_OK) == 0 }
     }

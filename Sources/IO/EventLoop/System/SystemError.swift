@@ -1,13 +1,13 @@
 import ApusCLibuv
 import Glibc
 
-/// A call that the system refused: what was tried, and why it failed.
+/// A failed system call, with the attempted operation and the error code.
 public struct SystemError: Error, Hashable, Sendable, CustomStringConvertible {
-    /// What was tried, with the name or the address that it concerned: `bind 127.0.0.1:80`.
+    /// The attempted operation, including the path or address, such as `bind 127.0.0.1:80`.
     public let operation: String
-    /// The positive `errno`, or the positive form of libuv's own codes.
+    /// The `errno` value, or a libuv error code with its sign made positive.
     public let code: Int32
-    /// What a user may do about it; empty if there is nothing to say beyond the code.
+    /// Advice for the user. Empty if the error code is self-explanatory.
     public let advice: String
 
     public init(operation: String, code: Int32, advice: String = "") {
@@ -16,10 +16,10 @@ public struct SystemError: Error, Hashable, Sendable, CustomStringConvertible {
         self.advice = advice
     }
 
-    /// Whether nobody has the port.
+    /// Whether the error is ECONNREFUSED, which means that no process listens on the port.
     public var isConnectionRefused: Bool { code == ECONNREFUSED }
 
-    /// The short name of the code: `EADDRINUSE`.
+    /// The symbolic name of the error code, such as `EADDRINUSE`.
     public var name: String { Self.text(of: code, using: uv_err_name_r) }
 
     public var description: String {
@@ -28,7 +28,7 @@ public struct SystemError: Error, Hashable, Sendable, CustomStringConvertible {
         return "\(operation): \(reason) (\(name))" + (hint.isEmpty ? "" : "; \(hint)")
     }
 
-    /// The variants of libuv that do not leak for codes that they do not know.
+    /// Formats an error code with one of libuv's `_r` functions. The other variants leak memory for unknown codes.
     private static func text(
         of code: Int32, using function: (Int32, UnsafeMutablePointer<CChar>?, Int) -> UnsafeMutablePointer<CChar>?
     ) -> String {
@@ -41,7 +41,7 @@ public struct SystemError: Error, Hashable, Sendable, CustomStringConvertible {
     }
 }
 
-/// Throws if a function of libuv returned a code below zero.
+/// Throws if a libuv function returned a negative result.
 func checkUVResult(_ result: Int32, _ operation: @autoclosure () -> String) throws(SystemError) {
     guard result < 0 else { return }
     throw SystemError(operation: operation(), code: -result)

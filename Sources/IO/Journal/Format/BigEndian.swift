@@ -1,4 +1,4 @@
-/// Integers in network byte order, as the links between nodes write them. Offsets are the caller's to check.
+/// Reads integers in network byte order, as used on the links between nodes. The caller must check the offsets.
 extension UnsafeRawBufferPointer {
     func integer<Value: FixedWidthInteger>(at offset: Int, as _: Value.Type = Value.self) -> Value {
         Value(bigEndian: loadUnaligned(fromByteOffset: offset, as: Value.self))

@@ -1,7 +1,8 @@
-/// The Castagnoli checksum (RFC 3720, appendix B.4; polynomial 0x1EDC6F41, reflected), eight bytes at a time by tables
-/// (Kounavis and Berry, 2005). It detects every burst of up to 32 bits, so every flip of one bit.
+/// The CRC-32C (Castagnoli) checksum: RFC 3720, appendix B.4, with the reflected polynomial 0x1EDC6F41. It detects
+/// every burst error of up to 32 bits, including every single-bit flip.
 ///
-/// Processors have an instruction for it, which Swift reaches only with unsafe flags or another target in C.
+/// The implementation uses slicing-by-8 tables (Kounavis and Berry, 2005). CPUs have a CRC-32C instruction, but using
+/// it from Swift requires unsafe flags or another C target.
 package struct CRC32C {
     private var state: UInt32 = ~0
 
@@ -9,7 +10,7 @@ package struct CRC32C {
 
     package init() {}
 
-    /// Eight tables of 256: entry `i` of table `k` is the register after byte `i` and `k` zero bytes.
+    /// Eight tables of 256 entries. Entry `i` of table `k` is the CRC state after byte `i` followed by `k` zero bytes.
     private static let tables: [UInt32] = {
         var tables = [UInt32](repeating: 0, count: 8 * 256)
         for index in 0..<256 {
@@ -47,7 +48,7 @@ package struct CRC32C {
         }
     }
 
-    /// In network byte order.
+    /// Adds an integer to the checksum, in network byte order.
     mutating func update(_ number: some FixedWidthInteger) {
         withUnsafeBytes(of: number.bigEndian) { update($0) }
     }

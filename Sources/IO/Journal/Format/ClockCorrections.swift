@@ -1,16 +1,17 @@
 import ApusPrimitives
 
-/// By how much the wall clock was wrong when groups were dated: what the file `clock` says.
+/// Corrections for group timestamps that were taken from a wrong wall clock, as stored in the file `clock`.
 ///
-/// A journal dates its groups by a clock that never steps: the wall clock of its opening, and CLOCK_BOOTTIME since. When the
-/// wall clock is set later, the difference is written down for all groups from the opening on, and added when they are read.
-/// So a machine whose clock was wrong at first does not make its tasks older, or younger, at the next start.
+/// A journal timestamps its groups with a clock that never jumps: the wall-clock time when the journal was opened, plus
+/// the CLOCK_BOOTTIME elapsed since. If the wall clock is adjusted later, the difference is recorded for all groups
+/// since the opening, and added when they are read. A clock that was wrong at startup thus does not change the age of
+/// tasks at the next start.
 ///
-/// The file has a line for each time that counts: the segment and the offset from which on it does, and the microseconds to be
-/// added. It is there only where a clock was set.
+/// Each line of the file is one correction: the segment and offset from which it applies, and the microseconds to add.
+/// The file exists only if the clock has been adjusted.
 struct ClockCorrections: Hashable, Sendable {
     static let file = "clock"
-    /// A smaller difference is one of clocks that run a little differently.
+    /// Differences up to this size are treated as clock drift.
     static let tolerance = Duration.seconds(1)
 
     private struct Correction: Hashable, Sendable {
@@ -18,12 +19,12 @@ struct ClockCorrections: Hashable, Sendable {
         var microseconds: Int64
     }
 
-    /// Ascending.
+    /// The corrections, in ascending order of position.
     private var corrections: [Correction] = []
 
     init() {}
 
-    /// What cannot be read corrects nothing: ages are then as the clocks of that time had them.
+    /// Parses the file. A malformed file yields no corrections, so the original timestamps are used.
     init(_ bytes: [UInt8]) {
         for line in String(decoding: bytes, as: UTF8.self).split(separator: "\n") {
             let numbers = line.split(separator: " ").compactMap { Int64($0) }
@@ -42,14 +43,14 @@ struct ClockCorrections: Hashable, Sendable {
 
     var isEmpty: Bool { corrections.isEmpty }
 
-    /// From `position` on groups are behind the right time by so much.
+    /// Records that the timestamps of groups from `position` on are `microseconds` behind the correct time.
     mutating func add(_ microseconds: Int64, from position: JournalPosition) {
         corrections.removeAll { $0.from >= position }
         guard microseconds != corrections.last?.microseconds ?? 0 else { return }
         corrections.append(Correction(from: position, microseconds: microseconds))
     }
 
-    /// What is before `position` is no part of the journal any more.
+    /// Removes the corrections that apply only to data before `position`, which is no longer part of the journal.
     mutating func removeCorrections(before position: JournalPosition) {
         while corrections.count > 1, corrections[1].from <= position { corrections.removeFirst() }
         if corrections.count == 1, corrections[0].microseconds == 0 { corrections = [] }
@@ -62,12 +63,12 @@ struct ClockCorrections: Hashable, Sendable {
     }
 }
 
-/// The clock by which a journal dates its groups.
+/// The clock with which a journal timestamps its groups.
 struct JournalClock {
     private let origin: (boottime: Instant, microseconds: UInt64)
-    /// The difference that was written down last.
+    /// The most recently recorded offset from the wall clock, in microseconds.
     private(set) var recordedOffset: Int64 = 0
-    /// Since when there is another one.
+    /// When the offset started to differ from `recordedOffset`. Nil if it does not differ.
     private var differsSince: Instant?
 
     init(boottime: Instant, microseconds: UInt64) { origin = (boottime, microseconds) }
@@ -76,8 +77,10 @@ struct JournalClock {
         origin.microseconds &+ UInt64(max(0, (boottime - origin.boottime).nanoseconds) / 1000)
     }
 
-    /// By how much this clock is behind the one on the wall, if that has to be written down. At first it is this one that was
-    /// wrong; later it may be the other, which counts only once it has lasted.
+    /// Returns how many microseconds this clock is behind the wall clock, or nil if no new offset needs to be recorded.
+    ///
+    /// Shortly after startup, this clock is assumed to be the wrong one. Later, the wall clock may be wrong instead, so
+    /// an offset is recorded only after it has persisted for `confirmationPeriod`.
     mutating func offsetToRecord(from wall: UInt64, at boottime: Instant) -> Int64? {
         let difference = Int64(clamping: wall).subtractingReportingOverflow(Int64(clamping: microseconds(at: boottime)))
         guard !difference.overflow, case let new = difference.partialValue,
@@ -96,7 +99,7 @@ struct JournalClock {
         return new
     }
 
-    /// A machine that has just been started sets its clock by then.
+    /// The time within which a newly booted machine is expected to set its clock.
     private static let startupPeriod = Duration.seconds(600)
     private static let confirmationPeriod = Duration.seconds(3600)
 }

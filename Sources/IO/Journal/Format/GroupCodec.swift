@@ -1,35 +1,45 @@
 import ApusPrimitives
 import Glibc
 
-/// What is written at once, and synced at once: records, or one mark.
+/// Encodes and decodes groups. A group is the unit that the journal writes and syncs, and holds either records or one
+/// marker.
 ///
-/// A header of 56 bytes, integers in network byte order, then the body:
+/// A group is a 56-byte header followed by the body. Integers are in network byte order.
 ///
-///     0  magic "APSG"            4  CRC-32C of the place and of all after it in the header: 4
-///     8  CRC-32C of the body: 4  12 length of the body: 4     16 kind: 4         20 count of records: 4
-///     24 durable before it: segment 8, offset 8               40 wall clock when it was written, in us: 8
-///     48 number of the snapshot that a mark is of, otherwise 0: 8
+/// | Offset | Bytes | Field |
+/// | --- | --- | --- |
+/// | 0 | 4 | Magic "APSG" |
+/// | 4 | 4 | CRC-32C of the location and the rest of the header |
+/// | 8 | 4 | CRC-32C of the body |
+/// | 12 | 4 | Body length |
+/// | 16 | 4 | Kind |
+/// | 20 | 4 | Record count |
+/// | 24 | 8 | Watermark segment |
+/// | 32 | 8 | Watermark offset |
+/// | 40 | 8 | Wall-clock time of the write, in microseconds |
+/// | 48 | 8 | Snapshot number of a snapshot marker, otherwise 0 |
 ///
-/// A record in the body: its length 4, CRC-32C of the length and the bytes 4, the bytes.
+/// Each record in the body consists of its length (4 bytes), a CRC-32C of the length and the data (4 bytes), and the
+/// data.
 ///
-/// *The place* is (store id, segment number, offset in the file), 24 bytes that are not stored: a group is intact only
-/// where it was written, so one that a disk put elsewhere, that an earlier file left in its blocks, or that a task
-/// carries as its payload is none.
+/// The *location* is the store ID, the segment number and the file offset: 24 bytes that are checksummed but not
+/// stored. A group is therefore valid only where it was written. A misdirected write, a stale block from an earlier
+/// file, or a task payload that contains a group cannot be mistaken for one.
 ///
-/// *Durable before it* is the journal's end at the last sync that had returned when the group was written. All before
-/// that must be there: see `JournalCheck`.
+/// The *watermark* is the end of the journal at the last sync that had completed when the group was written. All data
+/// before it must be intact (see `JournalCheck`).
 enum GroupCodec {
     static let headerBytes = 56
     static let recordHeaderBytes = 8
     private static let magic: UInt32 = 0x4150_5347
-    /// One record of the greatest size, or a group of several.
+    /// The maximum body size, which fits one record of the maximum size. Groups of several records are smaller.
     static let bodyBytes = Limits.journalRecordBytes + recordHeaderBytes
 
     enum Kind: UInt32 {
         case records = 0
         case snapshotBegin = 1
         case snapshotEnd = 2
-        /// Nothing, but for naming what is durable.
+        /// An empty group that only records the watermark.
         case watermark = 3
     }
 
@@ -41,7 +51,7 @@ enum GroupCodec {
         var snapshot: UInt64
         var bodyLength: Int
 
-        /// Where the next group begins, if this one is at `offset`.
+        /// Returns the offset of the next group, given that this group starts at `offset`.
         func endOffset(from offset: Int) -> Int { offset + GroupCodec.headerBytes + bodyLength }
     }
 
@@ -70,7 +80,7 @@ enum GroupCodec {
         group += record
     }
 
-    /// Fills in the header of `group`, for which it has kept the room.
+    /// Fills in the header of `group`, which must start with `headerBytes` placeholder bytes.
     static func finalize(
         _ group: inout [UInt8], kind: Kind, count: Int, durable: JournalPosition, writtenAt: UInt64, snapshot: UInt64,
         location: Location, offset: Int
@@ -92,16 +102,16 @@ enum GroupCodec {
 
     // MARK: Reading
 
-    /// Why there is no intact group at an offset.
+    /// The reason why there is no intact group at an offset.
     struct Flaw: Error, Equatable {
         var reason: String
-        /// Whether a write that was cut short can look like this.
+        /// Whether an interrupted write can produce this flaw.
         var mayBeTornWrite = true
-        /// What the header says, if at least that is intact.
+        /// The group's header, if only the body is damaged.
         var header: Header?
     }
 
-    /// Where the magic of a group is next, with room for a header.
+    /// Returns the next offset at which the group magic occurs and a full header fits, or nil if there is none.
     static func nextMagicOffset(_ file: UnsafeRawBufferPointer, from offset: Int) -> Int? {
         var position = offset
         let end = file.count - headerBytes
@@ -114,7 +124,7 @@ enum GroupCodec {
         return nil
     }
 
-    /// The header of an intact group. The records are not looked at.
+    /// Validates the group at `offset` and returns its header. Does not check the individual records.
     static func readHeader(
         _ file: UnsafeRawBufferPointer, at offset: Int, location: Location, checkingBody: Bool = true
     ) throws(Flaw) -> Header {
@@ -127,7 +137,7 @@ enum GroupCodec {
         guard file.integer(at: offset + 4) == checksum.value else {
             throw Flaw(reason: "checksum mismatch in a record group header")
         }
-        // From here on the header is what was written: the fields can be trusted, but not that this version knows them.
+        // The header checksum is valid, so the fields are as written. This version may still not support their values.
         let length = Int(file.integer(at: offset + 12, as: UInt32.self))
         guard let kind = Kind(rawValue: file.integer(at: offset + 16)) else {
             throw Flaw(reason: "unknown record group type", mayBeTornWrite: false)
@@ -152,7 +162,7 @@ enum GroupCodec {
         return header
     }
 
-    /// Reads the records of an intact group one after the other.
+    /// Iterates over the records of an intact group.
     struct RecordReader {
         private var position: Int
         private let end: Int
@@ -164,7 +174,7 @@ enum GroupCodec {
             remainingRecords = header.count
         }
 
-        /// Where the next record's bytes are; nil after the last.
+        /// Returns the byte range of the next record, or nil after the last record.
         mutating func next(in file: UnsafeRawBufferPointer) throws(Flaw) -> Range<Int>? {
             guard remainingRecords > 0 else {
                 guard position == end else { throw Self.lengthMismatch }

@@ -1,14 +1,23 @@
 import ApusPrimitives
 
-/// The first 128 bytes of a segment's file.
+/// The first 128 bytes of a segment file.
 ///
-///     0  magic "APUSJRNL"        8  format version: 2 bytes     10  length of the node's name: 1     11  zero: 1
-///     12 store id: 8             20 segment number: 8           28  wall clock at its creation, in us: 8
-///     36 the node's name, then zeros: 63                        99  zeros: 25
-///     124 CRC-32C of all before: 4
+/// | Offset | Bytes | Field |
+/// | --- | --- | --- |
+/// | 0 | 8 | Magic "APUSJRNL" |
+/// | 8 | 2 | Format version |
+/// | 10 | 1 | Length of the node name |
+/// | 11 | 1 | Zero |
+/// | 12 | 8 | Store ID |
+/// | 20 | 8 | Segment number |
+/// | 28 | 8 | Wall-clock time of creation, in microseconds |
+/// | 36 | 63 | Node name, padded with zeros |
+/// | 99 | 25 | Zeros |
+/// | 124 | 4 | CRC-32C of all preceding bytes |
 ///
-/// Size, magic, version and checksum have these places in every version, so that a later one is told from damage.
-/// The header is synced before the first group is written: a file of at most this length holds nothing.
+/// The header's size and the offsets of the magic, version and checksum are the same in every version, so a newer
+/// format can be distinguished from corruption. The header is synced before the first group is written, so a file of at
+/// most this length contains no data.
 struct SegmentHeader: Equatable {
     static let bytes = 128
     private static let magic: UInt64 = 0x4150_5553_4A52_4E4C
@@ -18,7 +27,7 @@ struct SegmentHeader: Equatable {
     var owner: StoreHolder
     var number: UInt64
     var createdAt: UInt64
-    /// The version in which its records are written: see `Format`.
+    /// The format version of the segment's records (see `Format`).
     var format = Format.current
 
     enum Flaw: Error, Equatable {
@@ -43,7 +52,7 @@ struct SegmentHeader: Equatable {
         return bytes
     }
 
-    /// - Parameter number: what the file's name says.
+    /// - Parameter number: The segment number from the file name, which the header must match.
     init(_ file: UnsafeRawBufferPointer, number: UInt64) throws(Flaw) {
         guard file.count >= Self.bytes else {
             throw .damaged("the segment header is truncated after \(file.count) bytes")

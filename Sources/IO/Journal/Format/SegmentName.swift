@@ -1,4 +1,5 @@
-/// `journal-` and the segment's number in 16 hexadecimal digits, so that names sort as numbers do.
+/// Formats and parses segment file names: `journal-` followed by 16 hexadecimal digits, so that names sort in numeric
+/// order.
 enum SegmentName {
     static let prefix = "journal-"
 
@@ -7,7 +8,8 @@ enum SegmentName {
         return prefix + String(repeating: "0", count: 16 - digits.count) + digits  // Holds: 64 bits have 16 digits.
     }
 
-    /// The number; nil if the file is not a segment. The first one is 1, and there is always a next one.
+    /// Returns the segment number in a file name, or nil if the file is not a segment. Valid numbers start at 1 and
+    /// always have a successor.
     static func segmentNumber(of name: String) -> UInt64? {
         guard name.hasPrefix(prefix), let number = UInt64(name.dropFirst(prefix.count), radix: 16),
             fileName(for: number) == name,

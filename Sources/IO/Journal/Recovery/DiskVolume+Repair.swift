@@ -3,20 +3,22 @@ public import ApusPrimitives
 import Glibc
 
 extension DiskVolume {
-    /// Moves every segment of the journal, and `others`, into a new folder `damaged-<time>` beside them, durably, and
-    /// removes nothing: what `apus journal repair` does.
+    /// Durably moves all journal segments and the files in `others` into a new subdirectory `damaged-<time>`. Deletes
+    /// nothing. Implements `apus journal repair`.
     ///
-    /// The node then starts with an empty journal. What it held and acknowledged is no longer there, so it must not be
-    /// taken for the holder that a view lists: it needs a **new store id** (name the file that keeps it in `others`).
-    /// It then is as a node with a new disk: it does not count as a copy until a view lists its new store, and is
-    /// refilled by its peers. What no peer holds is lost, unless it is read from the folder.
+    /// The node then starts with an empty journal. It has lost data that it acknowledged, so it must not be mistaken
+    /// for the replica holder listed in the view. It therefore needs a **new store ID**: include the file that holds
+    /// the ID in `others`. Like a node with a new disk, it does not count as a replica until a view lists its new
+    /// store, and its peers restore its data. Data that no peer holds is lost, unless it is recovered from the
+    /// subdirectory.
     ///
-    /// A journal must not be moved in half: if this throws, call it again; it goes on with a new folder, and both
-    /// belong together.
+    /// A journal must not stay partly moved. If this method throws, call it again. The second call uses a new
+    /// subdirectory, and the two together hold the journal.
+    ///
     /// - Parameters:
-    ///   - others: names of files that go with it; those that are not there are passed over.
-    ///   - time: for the folder's name.
-    /// - Returns: the folder's name, and what was moved into it.
+    ///   - others: The names of additional files to move. Missing files are skipped.
+    ///   - time: The time used in the subdirectory's name.
+    /// - Returns: The name of the subdirectory and of the files moved into it.
     public func quarantineJournal(
         others: [String] = [], at time: Timestamp
     ) throws(SystemError) -> (directory: String, files: [String]) {
@@ -24,8 +26,9 @@ extension DiskVolume {
         let segments = existing.filter { SegmentName.segmentNumber(of: $0) != nil }
         let quarantine = try makeUniqueDirectory(
             "damaged-" + WallTime(UInt64(max(0, time.milliseconds)) * 1000).compact)
-        // The store id first, then the oldest segment: what is left after an interruption belongs to another store, or
-        // lacks its begin, and is refused. It is never taken for whole.
+        // Move the store ID first, then the segments from oldest to newest. After an interruption, the remaining
+        // segments belong to another store or lack their start, so they are rejected and never mistaken for a complete
+        // journal.
         let moved = others.filter(existing.contains)
         try move(moved, to: quarantine)
         try move(segments, to: quarantine)

@@ -1,63 +1,64 @@
 import ApusEventLoop
 import ApusPrimitives
 
-/// Judges what the segments of a journal hold: what a start may rely on, what it cuts, and what it has to refuse.
+/// Validates a journal's segments, and decides which data recovery can trust, must truncate, or must reject.
 ///
-/// A group is written when the one before it has been written, in one segment after the other; a segment is synced
-/// whole before the next one's first group is written; and every group names the *durable end*, up to which the journal
-/// was synced when it was written. So after a loss of power the journal is intact up to the durable end that any later
-/// group names, and above it may hold anything: groups that never came, groups in part, and, since disks do not keep
-/// the order of writes, intact groups behind them. Hence, for the first place D at which there is no intact group:
+/// Groups are written one after another, and a segment is fully synced before the next segment's first group is
+/// written. Every group records a *watermark*: the position up to which the journal had been synced when the group was
+/// written. After a power loss, the journal is therefore intact up to the highest watermark. Beyond it, groups may be
+/// missing or partial, and intact groups may follow them because disks reorder writes.
 ///
-/// - A group anywhere behind D, of which at least the header is intact, names a durable end above D, or a later segment
-///   holds more than its header: what is damaged at D was durable. It is a **corrupt middle**, and refused.
-/// - Otherwise D begins a **torn tail**. All from D on is cut, intact groups, too: none of it was durable, as far as
-///   can be known, and nothing may follow a gap.
-/// - A flaw that no torn write can cause (a checksum that is right over contents that make no sense) is refused
-///   anywhere.
+/// Let D be the first position without an intact group:
 ///
-/// So a flipped bit in what a later group names is always refused. In *the last group that nothing names yet* it looks
-/// like a torn write, and is cut, although it may have been durable: the cut is reported, and one group at most is lost
-/// that way with the policy `always` (with the others, what was written since the last sync). The journal keeps this
-/// window short: a quiet journal names its end by an empty group after a second, and a closed one at once. That the
-/// file system forgets whole files or the end of one at a group's border is seen as far as something else names it.
+/// - If a group after D has an intact header with a watermark beyond D, or a later segment contains more than its
+///   header, the damaged data was durable. This is **corruption**, and the journal is rejected.
+/// - Otherwise D starts a **torn tail**. Everything from D on is truncated, including intact groups, because none of it
+///   is known to have been durable and no data may follow a gap.
+/// - A flaw that a torn write cannot cause, such as a valid checksum over inconsistent content, is rejected at any
+///   position.
 ///
-/// **Snapshots.** With the end mark of a snapshot intact, all segments before the one with its begin mark are
-/// *superseded*: whether they are there, and intact, does not matter. Without one the journal has to begin with segment
-/// 1.
+/// A bit flip below a watermark is thus always detected. In the last group, which no watermark covers yet, a bit flip
+/// looks like a torn write, so the group is truncated although it may have been durable. The truncation is reported.
+/// With the policy `always`, at most one group is lost this way; with other policies, everything since the last sync.
+/// To keep this window short, the journal writes an empty watermark group after one idle second and when it closes. The
+/// loss of whole files, or of the end of a file at a group boundary, is detected only if other data refers to the lost
+/// part.
 ///
-/// **Empty segments**, of which at most the header was written, are found at the end after a crash: the next segment is
-/// made before it is needed. A broken header there is one that was being written.
+/// **Snapshots.** If a snapshot's end marker is intact, all segments before the one with its begin marker are
+/// *superseded*, and may be missing or damaged. Without a snapshot, the journal must start at segment 1.
+///
+/// **Empty segments**, which contain at most a header, can be found at the end after a crash, because the next segment
+/// is created in advance. A damaged header in such a segment is an interrupted write.
 struct JournalCheck {
     var rejection: JournalRejection?
     var truncation: JournalTruncation?
-    /// The cut, unless it is only of padding, which every kill leaves.
+    /// The truncation, unless it removes only the padding that every killed process leaves.
     var tornTail: JournalTruncation? { last?.isPadded == true ? nil : truncation }
-    /// The last that is intact and complete.
+    /// The latest complete and intact snapshot. Nil if there is none.
     var snapshot: Snapshot?
-    /// Those that count, ascending: not superseded.
+    /// The segments that are not superseded, in ascending order.
     var segments: ArraySlice<SegmentScan> = []
     var superseded: ArraySlice<SegmentScan> = []
-    /// The last of `segments` with more than a header.
+    /// The last of `segments` that contains more than a header.
     var last: SegmentScan?
-    /// Those behind `last`.
+    /// The empty segments after `last`.
     var empty: ArraySlice<SegmentScan> = []
     var owner: StoreHolder?
-    /// The greatest durable end that is named.
+    /// The highest watermark recorded in any group.
     var highestWatermark: JournalPosition?
 
     struct Snapshot: Equatable {
         var number: UInt64
         var begin: JournalPosition
-        /// After the end mark.
+        /// The position after the end marker.
         var end: JournalPosition
     }
 
     /// - Parameters:
-    ///   - scans: every segment there is, ascending.
-    ///   - expected: whose journal it has to be; nil takes what the first intact header says.
+    ///   - scans: The scans of all segments, in ascending order.
+    ///   - expected: The required owner of the journal. If nil, the owner in the first intact header is used.
     init(_ scans: [SegmentScan], expected: StoreHolder?) {
-        let headers = scans.compactMap { try? $0.header.get() }  // Dropped: a flaw is judged below.
+        let headers = scans.compactMap { try? $0.header.get() }  // Dropped: damaged headers are handled below.
         owner = expected ?? headers.first?.owner
         snapshot = Self.lastSnapshot(scans)
         let first = scans.firstIndex { $0.number >= snapshot?.begin.segment ?? 0 } ?? scans.endIndex
@@ -146,7 +147,7 @@ struct JournalCheck {
 }
 
 extension JournalCheck {
-    /// Reads every segment of `volume`, one after the other.
+    /// Reads and validates every segment of `volume`, one at a time.
     init(
         _ volume: any Volume, expected: StoreHolder?, checkingRecords: Bool
     ) throws(SystemError) {

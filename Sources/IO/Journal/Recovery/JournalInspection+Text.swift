@@ -3,9 +3,9 @@ import ApusPrimitives
 import Glibc
 
 extension JournalInspection {
-    /// For people: a table of the segments, and what a start would make of them.
+    /// Returns a human-readable report: a table of the segments, and how recovery would treat them.
     ///
-    /// - Parameter unreadable: what of it a start could not read.
+    /// - Parameter unreadable: Descriptions of the contents that a starting node could not decode.
     public func text(unreadable: [String] = []) -> String {
         guard !segments.isEmpty else { return "No journal found. The node will create an empty one when it starts.\n" }
         var lines: [String] = []
@@ -65,7 +65,7 @@ extension JournalInspection {
     }
 }
 
-/// Microseconds since 1970, in UTC.
+/// Formats a time, given in microseconds since 1970, in UTC.
 struct WallTime {
     private var parts = tm()
     private let microseconds: UInt64
@@ -81,7 +81,7 @@ struct WallTime {
         return String(repeating: "0", count: max(0, count - text.utf8.count)) + text
     }
 
-    /// RFC 3339, with milliseconds.
+    /// The time in RFC 3339 format, with milliseconds.
     var text: String {
         let day =
             "\(zeroPadded(parts.tm_year + 1900, 4))-\(zeroPadded(parts.tm_mon + 1, 2))-\(zeroPadded(parts.tm_mday, 2))"
@@ -89,6 +89,6 @@ struct WallTime {
         return "\(day)T\(time).\(zeroPadded(Int32(microseconds / 1000 % 1000), 3))Z"
     }
 
-    /// For the name of a file.
+    /// The time without hyphens and colons, for use in file names.
     var compact: String { text.filter { $0 != "-" && $0 != ":" } }
 }

@@ -1,55 +1,56 @@
 public import ApusEventLoop
 public import ApusPrimitives
 
-/// What there is of a journal, without changing it: every byte is read and checked. For `apus journal inspect`.
+/// The result of reading and checking every byte of a journal without modifying it. Used by `apus journal inspect`.
 public struct JournalInspection: Hashable, Sendable {
     public struct Segment: Hashable, Sendable {
         public let file: String
-        /// The file's length.
+        /// The length of the file.
         public let bytes: Int
-        /// Up to here all is intact.
+        /// The length of the file's intact prefix.
         public let intactBytes: Int
         public let groups: Int
         public let records: Int
-        /// Of the records alone.
+        /// The total size of the records, excluding headers.
         public let recordBytes: Int
-        /// When its first and its last group were written, in microseconds since 1970; nil if it has none.
+        /// The times of the first and last group, in microseconds since 1970. Nil if the segment has no groups.
         public let writtenAt: ClosedRange<UInt64>?
-        /// What is wrong at `intactBytes`; nil if nothing is.
+        /// The damage found at offset `intactBytes`. Nil if the segment is intact.
         public let flaw: String?
-        /// The next intact group behind it.
+        /// The offset of the first intact group after the damage. Nil if there is none.
         public let intactAfterFlaw: Int?
         public let role: Role
     }
 
     public enum Role: Hashable, Sendable {
         case inUse
-        /// Made for later, and empty.
+        /// The segment was created in advance and is still empty.
         case prepared
-        /// A later snapshot replaces it: a start removes it.
+        /// A later snapshot replaces the segment, and recovery will remove it.
         case superseded
     }
 
-    /// The last complete snapshot.
+    /// The number and extent of the latest complete snapshot.
     public struct Snapshot: Hashable, Sendable {
         public let number: UInt64
         public let begin: JournalPosition
         public let end: JournalPosition
     }
 
-    /// Nil if no header is intact.
+    /// The node and store that own the journal. Nil if no segment header is intact.
     public let owner: StoreHolder?
     public let segments: [Segment]
     public let snapshot: Snapshot?
-    /// The greatest end that an intact group says was durable; nil if there is none.
+    /// The highest watermark recorded in an intact group. Nil if there is none.
     public let highestWatermark: JournalPosition?
-    /// What a start would cut.
+    /// The data that recovery would truncate. Nil if there is none.
     public let tornTail: JournalTruncation?
-    /// Why a start would refuse it under any owner; nil if it would not.
+    /// The reason why recovery would reject the journal. Nil if recovery would accept it.
     public let rejection: JournalRejection?
 
-    /// Blocks; at most one segment is in memory.
-    /// - Parameter expected: whose journal it has to be; nil accepts any.
+    /// Inspects the journal on `volume`. Blocks, and holds at most one segment in memory.
+    ///
+    /// - Parameter expected: The required owner of the journal. Nil accepts any owner.
     public init(_ volume: any Volume, expected: StoreHolder? = nil) throws(SystemError) {
         let check = try JournalCheck(volume, expected: expected, checkingRecords: true)
         owner = check.owner
@@ -62,7 +63,7 @@ public struct JournalInspection: Hashable, Sendable {
             check.superseded.map { Segment($0, .superseded) }
             + check.segments.map { scan in
                 var scan = scan
-                // In a journal that is refused, zeros may stand where groups were.
+                // In a rejected journal, trailing zeros may be lost groups instead of padding.
                 if scan.isPadded, check.rejection == nil { (scan.bytes, scan.flaw) = (scan.end, nil) }
                 return Segment(scan, scan.number >= firstEmpty ? .prepared : .inUse)
             }

@@ -2,29 +2,34 @@ import ApusEventLoop
 public import ApusPrimitives
 import Glibc
 
-/// What recovery finds, in the order in which it was appended.
+/// An entry found during recovery. Entries are reported in append order.
 public enum JournalItem: Sendable {
-    /// - bytes: a slice of the whole segment: copy what is kept.
-    /// - format: the version that wrote it: see `Format`.
-    /// - writtenAt: the wall clock at the journal's `epoch` when it was appended, in microseconds since 1970.
-    /// - position: of its first byte, to name it in an error.
+    /// A journal record.
+    ///
+    /// - bytes: A slice of the whole segment's buffer. Copy any data that is kept.
+    /// - format: The format version that wrote the record (see `Format`).
+    /// - writtenAt: The wall-clock time of the journal's `epoch` when the record was appended, in microseconds since
+    ///   1970.
+    /// - position: The position of the record's first byte, for error messages.
     case record(bytes: ArraySlice<UInt8>, format: UInt16, writtenAt: UInt64, position: JournalPosition)
-    /// - isComplete: its end mark follows. A complete one is always the first item of all, since what is older is not
-    ///   told. Of an incomplete one the state is to be discarded, and the ordinary records between are to be kept.
+    /// The begin marker of a snapshot. `isComplete` is true if its end marker follows.
+    ///
+    /// A complete snapshot is always the first item, because older items are skipped. For an incomplete snapshot,
+    /// discard the snapshot's state but keep the ordinary records interleaved with it.
     case snapshotBegan(number: UInt64, isComplete: Bool)
     case snapshotEnded(number: UInt64)
 }
 
-/// A journal that was recovered, to be opened by `Journal`, and what recovery did.
+/// The result of recovery, from which a `Journal` is opened.
 public struct RecoveredJournal: Hashable, Sendable {
     public let identity: StoreHolder
-    /// What was cut off the end; nil in most cases.
+    /// The torn tail that recovery truncated. Usually nil.
     public let truncation: JournalTruncation?
-    /// Records told.
+    /// The number of records replayed.
     public let records: Int
-    /// Bytes of all segments that are left.
+    /// The total size of the remaining segments.
     public var bytes: Int { segments.reduce(0) { $0 + $1.bytes } }
-    /// Nothing was ever written, or all that was is cut off.
+    /// Whether the journal is empty, because nothing was ever written or everything was truncated.
     public var isNew: Bool { last == nil }
 
     struct Segment: Hashable, Sendable {
@@ -32,27 +37,28 @@ public struct RecoveredJournal: Hashable, Sendable {
         var bytes: Int
     }
 
-    /// All that are left, the prepared one included.
+    /// All remaining segments, including the prepared one.
     let segments: [Segment]
-    /// The one to go on in; nil if there is none.
+    /// The segment in which appending continues. Nil if there is none.
     let last: Segment?
-    /// The number of an empty one behind it; its header is synced.
+    /// The number of the empty segment after `last`, whose header is synced. Nil if there is none.
     let prepared: UInt64?
-    /// An earlier version wrote the last one: what is new goes into the next.
+    /// Whether `last` has an older format version, so that new groups must go to the next segment.
     let isLastOutdated: Bool
-    /// The number of the last snapshot that was begun; 0 if none was.
+    /// The number of the last snapshot that was started, or 0 if there was none.
     let snapshot: UInt64
-    /// What the last complete snapshot took, and what was written after it, or without one ever.
+    /// The size of the last complete snapshot. `bytesSinceSnapshot` counts the data after it, or all data if there is
+    /// no snapshot.
     let snapshotBytes: Int
     let bytesSinceSnapshot: Int
     let highestWatermark: JournalPosition?
     let clockCorrections: ClockCorrections
 }
 
-/// A torn tail: what was being written when the machine stopped.
+/// A torn tail: the data that was still being written when the machine stopped.
 public struct JournalTruncation: Hashable, Sendable, CustomStringConvertible {
     public let file: String
-    /// From here on. With no group left before it, the whole file was removed.
+    /// The offset at which the file was truncated. If no group precedes it, the whole file was removed.
     public let offset: Int
     public let bytes: Int
 
@@ -62,14 +68,17 @@ public struct JournalTruncation: Hashable, Sendable, CustomStringConvertible {
 }
 
 extension Journal {
-    /// Reads the journal of `volume` before the loop runs, and makes it ready to go on: cuts a torn tail, removes what
-    /// a snapshot has superseded, writes the newest groups once more and syncs, so that all it told is durable. Blocks.
-    /// Every byte is read twice, first to judge and then to tell; at most one segment is in memory.
+    /// Replays the journal on `volume` and prepares it for appending. Blocks, and must be called before the loop runs.
+    ///
+    /// Recovery truncates a torn tail, removes superseded segments, and rewrites and syncs the newest groups, so that
+    /// every replayed item is durable. Each byte is read twice, first for validation and then for replay. At most one
+    /// segment is held in memory.
+    ///
     /// - Parameters:
-    ///   - identity: whose journal it has to be; an empty folder becomes its.
-    ///   - item: called for each, in order. What was told is void if this throws.
-    /// - Throws: `JournalRefusal` if the journal cannot be used as it is, `SystemError` if the volume fails, and what
-    ///   `item` throws. Unless the volume failed at the end, nothing was changed then.
+    ///   - identity: The required owner of the journal. An empty directory is assigned to this owner.
+    ///   - item: Called for each item, in order. Discard the replayed items if recovery throws.
+    /// - Throws: `JournalRejection` if the journal is unusable, `SystemError` if the volume fails, or any error from
+    ///   `item`. The journal is unchanged, unless the volume failed during the final writes.
     public static func recover(
         _ volume: any Volume, identity: StoreHolder, item: (JournalItem) throws -> Void
     ) throws -> RecoveredJournal {
@@ -77,7 +86,7 @@ extension Journal {
         return try prepareForAppending(volume, identity, check, clockCorrections, records: records)
     }
 
-    /// Tells what `recover` would, and changes nothing. Blocks.
+    /// Replays the same items as `recover`, but does not modify the journal. Blocks.
     package static func replayReadOnly(
         _ volume: any Volume, identity: StoreHolder, _ item: (JournalItem) throws -> Void
     ) throws { _ = try replayReadOnly(volume, identity: identity, item: item) }
@@ -98,7 +107,7 @@ extension Journal {
         return (check, clockCorrections, records)
     }
 
-    /// Removes what a new journal has prepared, so that it can begin under another identity. Blocks.
+    /// Removes the prepared segments of an empty journal, so that it can be restarted under another identity. Blocks.
     public static func removePreparedSegments(_ volume: any Volume, _ recovered: RecoveredJournal) throws {
         precondition(recovered.isNew, "Only an empty journal may be cleared.")
         guard !recovered.segments.isEmpty else { return }
@@ -106,7 +115,7 @@ extension Journal {
             recovered.segments.reversed().map { .remove(SegmentName.fileName(for: $0.number)) } + [.syncDirectory])
     }
 
-    /// Tells one segment's items. Returns the number of records.
+    /// Replays the items of one segment, and returns the number of records.
     private static func replaySegment(
         _ scan: SegmentScan, of volume: any Volume, _ identity: StoreHolder, _ snapshot: JournalCheck.Snapshot?,
         _ clockCorrections: ClockCorrections, _ item: (JournalItem) throws -> Void
@@ -148,8 +157,8 @@ extension Journal {
         return recordCount
     }
 
-    /// The group at `offset` and where its records are. Its body was checked as a whole at the first reading; now each
-    /// record is, so that what is told is what was checked.
+    /// Returns the header of the group at `offset` and the byte ranges of its records. The first pass verified the
+    /// body's checksum. This pass verifies each record's checksum, because the file has been read again.
     private static func readGroup(
         _ content: [UInt8], at offset: Int, _ location: GroupCodec.Location
     ) throws(GroupCodec.Flaw) -> (GroupCodec.Header, [Range<Int>]) {
@@ -165,8 +174,9 @@ extension Journal {
         }.get()
     }
 
-    /// Cuts, syncs, and removes what is of no use, in an order in which each step may be the last: what supersedes is
-    /// durable before what is superseded goes, and of the empty segments the last goes first, so that no gap is left.
+    /// Truncates, syncs and removes files, in an order that is safe if the process crashes after any step. A snapshot
+    /// is durable before the segments that it supersedes are removed, and empty segments are removed from last to
+    /// first, so that no gap remains.
     private static func prepareForAppending(
         _ volume: any Volume, _ identity: StoreHolder, _ check: JournalCheck, _ clockCorrections: ClockCorrections,
         records: Int
@@ -183,12 +193,12 @@ extension Journal {
                 operations.append(.truncate(truncation.file, to: truncation.offset))
                 content.append(RecoveredJournal.Segment(number: last.number, bytes: truncation.offset))
             } else {
-                // No group is left: it is made anew, with its room reserved.
+                // The segment has no groups left, so remove it. It is recreated later with reserved space.
                 segmentsToRemove.insert(last.number, at: 0)
             }
         }
         if let last = content.last {
-            // What no group calls durable may be in the kernel's memory only, left by a process whose sync has failed.
+            // Data beyond the last watermark may exist only in the page cache, left by a process whose sync failed.
             let known = check.highestWatermark.flatMap { $0.segment == last.number ? $0.offset : nil } ?? 0
             let file = SegmentName.fileName(for: last.number)
             if known < last.bytes { operations.append(.rewrite(file, from: known)) }
@@ -208,7 +218,7 @@ extension Journal {
         if !operations.isEmpty { try volume.performBlocking(operations) }
 
         let end = content.last.map { JournalPosition(segment: $0.number, offset: $0.bytes) }
-        // What this process writes is dated anew.
+        // Groups that this process writes need no clock correction yet.
         let known = clockCorrections
         var clockCorrections = clockCorrections
         clockCorrections.add(0, from: end ?? JournalPosition(segment: 1, offset: SegmentHeader.bytes))

@@ -1,15 +1,15 @@
 public import ApusPrimitives
 
-/// Why a journal cannot be used as it is. Nothing was changed. Its description tells the file, the offset and what to
-/// do.
+/// The reason why a journal cannot be opened. The journal has not been modified. The description names the file, the
+/// offset and the remedy.
 public enum JournalRejection: Error, Hashable, Sendable, CustomStringConvertible {
-    /// Bytes that were durable are not what was written.
+    /// Data that was durable has been corrupted.
     case damaged(file: String, offset: Int, reason: String)
-    /// Segments that were durable are not there.
+    /// Segments that were durable are missing.
     case missing(from: UInt64, to: UInt64)
-    /// It belongs to another node, or to another store of this one.
+    /// The journal belongs to another node, or to another store of this node.
     case foreign(file: String, owner: StoreHolder, expected: StoreHolder)
-    /// A later version of this program wrote it.
+    /// The journal was written in a newer format than this version supports.
     case unsupportedVersion(file: String, version: Int, known: Int)
 
     public var description: String {

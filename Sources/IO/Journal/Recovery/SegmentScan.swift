@@ -1,48 +1,48 @@
 import ApusPrimitives
 
-/// What one segment's file holds, as far as the file alone can tell. `JournalCheck` judges it.
+/// The result of scanning one segment file on its own. `JournalCheck` evaluates the scans of all segments together.
 struct SegmentScan {
-    /// A mark of a snapshot.
+    /// The begin or end marker of a snapshot.
     struct SnapshotMarker: Equatable {
         var isBegin: Bool
         var number: UInt64
         var offset: Int
-        /// Where its group ends.
+        /// The end offset of the marker's group.
         var end: Int
     }
 
     var number: UInt64
-    /// The file's length.
+    /// The length of the file.
     var bytes: Int
     var header: Result<SegmentHeader, SegmentHeader.Flaw>
-    /// Up to here every group is intact. `bytes` if all are; 0 if not even the header is.
+    /// The offset up to which all groups are intact. Equals `bytes` if the whole file is intact, and 0 if the header is
+    /// damaged.
     var end = 0
-    /// Why there is no intact group at `end`; nil if the file ends there.
+    /// The reason why there is no intact group at `end`. Nil if the file ends there.
     var flaw: GroupCodec.Flaw?
-    /// All from `end` on is zeros.
+    /// Whether all bytes from `end` on are zeros.
     var isPadded = false
-    /// The first intact group after `end`.
+    /// The offset of the first intact group after `end`. Nil if there is none.
     var intactAfterFlaw: Int?
-    /// For each segment that intact headers of groups name, those after the flaw included, the greatest offset that
-    /// they say was durable there.
+    /// The highest watermark per segment found in intact group headers, including headers after the flaw.
     var watermarks: [JournalPosition] = []
     var snapshotMarkers: [SnapshotMarker] = []
     var groups = 0
     var records = 0
-    /// Of the records alone.
+    /// The total size of the records, excluding headers.
     var recordBytes = 0
-    /// When the first and the last group were written.
+    /// The times of the first and last group, in microseconds since 1970.
     var writtenAt: ClosedRange<UInt64>?
 
     var file: String { SegmentName.fileName(for: number) }
-    /// The version that wrote it; 0 if its header is damaged.
+    /// The segment's format version, or 0 if its header is damaged.
     var format: UInt16 { (try? header.get().format) ?? 0 }  // Dropped: the flaw is kept in `header`.
-    /// Nothing but, perhaps, a header was ever written.
+    /// Whether the file contains at most a header.
     var isEmpty: Bool { bytes <= SegmentHeader.bytes }
 
     /// - Parameters:
-    ///   - store: whose groups are looked for if the header cannot tell.
-    ///   - checkingRecords: whether each record's own checksum is looked at.
+    ///   - store: The store ID with which groups are validated if the segment header is damaged.
+    ///   - checkingRecords: Whether to verify the checksum of each record as well.
     init(_ content: [UInt8], number: UInt64, store: StoreID?, checkingRecords: Bool) {
         self.number = number
         bytes = content.count
@@ -106,7 +106,7 @@ struct SegmentScan {
         }
     }
 
-    /// Looks at every byte for the headers of groups: what they name was durable, even if their bodies are damaged.
+    /// Searches the rest of the file for group headers. Their watermarks are valid even if their bodies are damaged.
     private mutating func scanPastFlaw(_ file: UnsafeRawBufferPointer, _ location: GroupCodec.Location) {
         var position = end + 1
         while let candidate = GroupCodec.nextMagicOffset(file, from: position) {

@@ -2,14 +2,15 @@ import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
-/// The calls of the system that tests let fail: each as in its manual, -1 and `errno` for an error.
+/// The system calls that tests can replace to inject failures. Each returns -1 and sets `errno` on error, as in its man
+/// page.
 struct SystemCalls: Sendable {
     var write: @Sendable (Int32, UnsafeRawPointer?, Int) -> Int = { Glibc.write($0, $1, $2) }
     var writeAt: @Sendable (Int32, UnsafeRawPointer?, Int, Int) -> Int = { pwrite($0, $1, $2, $3) }
     var ring: @Sendable (EventLoop) -> WriteRing? = { WriteRing(on: $0) }
     var sync: @Sendable (Int32) -> Int32 = { fdatasync($0) }
     var reserve: @Sendable (Int, Int32) -> Int32 = { DurableFile.reserveSpace($0, for: $1) }
-    /// Bytes that the file system of an open file has left for this process; nil if it does not say.
+    /// Returns the bytes available to this process on the file system of an open file, or nil if unknown.
     var freeBytes: @Sendable (Int32) -> Int? = { descriptor in
         var status = statvfs()
         guard fstatvfs(descriptor, &status) == 0, status.f_blocks > 0 else { return nil }
@@ -18,16 +19,16 @@ struct SystemCalls: Sendable {
     }
 }
 
-/// The files of one folder, by calls that block.
+/// Performs blocking operations on the files of one directory.
 ///
-/// Keeps `Limits.volumeDescriptors` of them open. An error of a file's writing is told to the one that syncs it next, also
-/// by another descriptor (Linux 4.13 and later), so closing one in between hides nothing.
+/// Keeps up to `Limits.volumeDescriptors` files open. Since Linux 4.13, a writeback error is reported to the next sync
+/// of the file, even through another descriptor, so closing a descriptor in between cannot hide an error.
 ///
-/// `@unchecked`: not thread-safe; `DiskVolume` uses it from one thread after the other.
+/// `@unchecked`: not thread-safe. `DiskVolume` uses it from one thread at a time.
 final class DirectoryFiles: @unchecked Sendable {
     private let directory: String
     let calls: SystemCalls
-    /// The most recently used last.
+    /// The cached descriptors, with the most recently used last.
     private var openFiles: [(name: String, descriptor: Int32)] = []
     private(set) var padded: PaddedFile?
 
@@ -42,7 +43,8 @@ final class DirectoryFiles: @unchecked Sendable {
 
     // MARK: - Reading
 
-    /// Files only, ascending; other folders are none, and neither is the room that is set aside for the next content of a file.
+    /// Returns the sorted names of the regular files. Omits the temporary files that reserve space for a file's next
+    /// version.
     func list() throws(SystemError) -> [String] {
         guard let stream = opendir(directory) else {
             let code = errno
@@ -81,14 +83,15 @@ final class DirectoryFiles: @unchecked Sendable {
         }
     }
 
-    /// At most `count` bytes from `offset` on. Touches nothing of a `FolderFiles`: from any thread.
+    /// Reads up to `count` bytes at `offset`, or returns nil if the file does not exist. Thread-safe.
     static func read(_ path: String, from offset: Int, count: Int) throws(SystemError) -> [UInt8]? {
         try withFile(path) { descriptor, length throws(SystemError) in
             try read(path, descriptor, from: offset, count: min(count, max(0, length - offset)))
         }
     }
 
-    /// Nil: there is no such file.
+    /// Opens a file for reading and calls `body` with its descriptor and length. Returns nil if the file does not
+    /// exist.
     private static func withFile(
         _ path: String, _ body: (_ descriptor: Int32, _ length: Int) throws(SystemError) -> [UInt8]
     ) throws(SystemError) -> [UInt8]? {
@@ -114,7 +117,7 @@ final class DirectoryFiles: @unchecked Sendable {
                 if bytesRead > 0 {
                     count += bytesRead
                 } else if bytesRead == 0 {
-                    return  // It became shorter meanwhile: what there is counts.
+                    return  // The file has shrunk, so return what was read.
                 } else if errno != EINTR {
                     failure = errno
                     return
@@ -125,7 +128,7 @@ final class DirectoryFiles: @unchecked Sendable {
         return bytes
     }
 
-    // MARK: - Changing
+    // MARK: - Writing
 
     func perform(_ operation: FileOperation) throws(SystemError) {
         switch operation {
@@ -160,8 +163,8 @@ final class DirectoryFiles: @unchecked Sendable {
         cacheDescriptor(name, descriptor)
     }
 
-    /// Where there is clearly too little room it is not even tried: an attempt takes what there is until it fails, and
-    /// others who write small files at that moment, this node's view for one, would find a full disk.
+    /// Reserves disk space for a file, unless the free space is clearly insufficient. A failing attempt temporarily
+    /// takes all free space, so concurrent writes of small files, such as this node's view, would find the disk full.
     private func reserveSpace(_ byteCount: Int, for descriptor: Int32, _ name: String) throws(SystemError) {
         try checkFreeSpace(byteCount, on: descriptor, for: path(name))
         do throws(SystemError) {
@@ -169,7 +172,7 @@ final class DirectoryFiles: @unchecked Sendable {
                 calls.reserve(byteCount, descriptor)
             }
         } catch {
-            // File systems and seccomp filters report an unsupported `fallocate` with any of these.
+            // File systems and seccomp filters report an unsupported `fallocate` with any of these codes.
             guard [EOPNOTSUPP, ENOSYS, EINVAL, EPERM].contains(error.code) else { throw error }
         }
     }
@@ -182,14 +185,14 @@ final class DirectoryFiles: @unchecked Sendable {
             advice: "only \(available) bytes are free")
     }
 
-    /// Throws if a file of so many bytes would find no room now.
+    /// Throws if the disk currently has no space for a file of `byteCount` bytes.
     func checkFreeSpace(_ byteCount: Int) throws(SystemError) {
         try withDirectoryDescriptor { descriptor throws(SystemError) in
             try checkFreeSpace(byteCount, on: descriptor, for: directory)
         }
     }
 
-    /// Bytes that the disk has left; nil: it does not say. From any thread.
+    /// Returns the free disk space in bytes, or nil if unknown. Thread-safe.
     func freeBytes() throws(SystemError) -> Int? { try withDirectoryDescriptor { calls.freeBytes($0) } }
 
     private func withDirectoryDescriptor<Value>(_ body: (Int32) throws(SystemError) -> Value) throws(SystemError)
@@ -211,7 +214,7 @@ final class DirectoryFiles: @unchecked Sendable {
             if count > 0 {
                 position += count
             } else if count == 0 {
-                // Never seen on files; it must not be taken for progress.
+                // A zero-length write has never been observed on a file, but must not count as progress.
                 throw SystemError(operation: "write \(path(name))", code: EIO, advice: "nothing was written")
             } else {
                 let code = errno
@@ -220,7 +223,8 @@ final class DirectoryFiles: @unchecked Sendable {
         }
     }
 
-    /// A cut frees the room that was reserved behind the file's end, too. That is taken again: outcomes need it when the disk is full.
+    /// Truncates a file. Truncation also frees the space reserved past the end of the file, so that space is reserved
+    /// again: task outcomes need it when the disk is full.
     private func truncate(_ name: String, to length: Int) throws(SystemError) {
         if padded?.name == name { padded = nil }
         let descriptor = try descriptor(of: name)
@@ -228,11 +232,11 @@ final class DirectoryFiles: @unchecked Sendable {
         try retryingSystemCall("stat \(path(name))") { fstat(descriptor, &before) }
         try retryingSystemCall("truncate \(path(name))") { ftruncate(descriptor, off_t(length)) }
         let byteCount = Int(before.st_blocks) * 512
-        // Dropped: the journal counts on no room in a file that was cut.
+        // Dropped: the journal does not rely on reserved space in a truncated file.
         if byteCount > Int(before.st_size) + Limits.paddingBytes { _ = calls.reserve(byteCount, descriptor) }
     }
 
-    /// The descriptors that are kept append, wherever one asks them to write.
+    /// Rewrites a file in place from `offset` on. Opens a separate descriptor, because the cached ones always append.
     private func rewrite(_ name: String, from offset: Int) throws(SystemError) {
         let descriptor = try DurableFile.open(path(name), O_RDWR | O_CLOEXEC)
         defer { close(descriptor) }
@@ -268,8 +272,8 @@ final class DirectoryFiles: @unchecked Sendable {
         do throws(SystemError) {
             try retryingSystemCall("sync \(path(name))") { calls.sync(descriptor) }
         } catch {
-            // What the disk did not take is in memory still, as if it had. The next process should read what the disk
-            // has; where it does not, it writes it again.
+            // After a failed sync, the page cache still holds the unwritten data as if it were on disk. Drop the cache
+            // so that the next process reads the disk's actual content. If that fails, recovery rewrites the data.
             _ = posix_fadvise(descriptor, 0, 0, POSIX_FADV_DONTNEED)
             throw error
         }

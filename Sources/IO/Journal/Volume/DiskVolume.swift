@@ -2,16 +2,17 @@ public import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
-/// A volume on a real folder, which has to exist.
+/// A `Volume` backed by an existing directory on disk.
 ///
-/// Asynchronous operations run on libuv's pool, or by a `WriteRing`, one call of `perform` after the other. Files that are appended to, cut
-/// or synced are kept open, a few at a time. `replace` does not wait for `perform`, since they concern different files.
+/// Asynchronous operations run on libuv's thread pool or through a `WriteRing`, and calls to `perform` are serialized.
+/// A few files that were recently appended to, truncated or synced are kept open. `replace` does not wait for
+/// `perform`, because the two operate on different files.
 ///
-/// On file systems that cannot reserve room `create` goes on without: then an append may fail for lack of
-/// it.
+/// On file systems that cannot reserve space, `create` succeeds without a reservation, so a later append may fail with
+/// ENOSPC.
 ///
-/// `@unchecked`: `waiting` and `isBusy` are only touched on the loop; `files` only before the loop runs, and then by
-/// one piece of work at a time, which libuv hands from thread to thread.
+/// `@unchecked`: `pendingCalls` and `isBusy` are accessed only on the loop. `files` is accessed before the loop runs,
+/// and afterwards by one job at a time, which libuv passes between threads.
 public final class DiskVolume: Volume, @unchecked Sendable {
     public let directory: String
 
@@ -25,9 +26,9 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     private lazy var ring = loop.flatMap(files.calls.ring)
 
     /// - Parameters:
-    ///   - folder: where the files are.
-    ///   - loop: where `replace` and `perform` may be called; without one they trap.
-    ///   - usesIOUring: false: all writes use the thread pool, and no io_uring system call is made.
+    ///   - directory: The directory that contains the files.
+    ///   - loop: The loop on which `replace` and `perform` are called. If nil, those methods trap.
+    ///   - usesIOUring: If false, all writes use the thread pool, and no io_uring system call is made.
     public convenience init(_ directory: String, on loop: EventLoop? = nil, usesIOUring: Bool = true) {
         var calls = SystemCalls()
         if !usesIOUring { calls.ring = { _ in nil } }
@@ -43,7 +44,7 @@ public final class DiskVolume: Volume, @unchecked Sendable {
 
     // MARK: - Blocking
 
-    /// Throws if a file of so many bytes would find no room now.
+    /// Throws if the disk currently has no space for a file of `byteCount` bytes.
     public func checkFreeSpace(_ byteCount: Int) throws(SystemError) { try files.checkFreeSpace(byteCount) }
 
     public func list() throws(SystemError) -> [String] { try files.list() }
@@ -88,7 +89,7 @@ public final class DiskVolume: Volume, @unchecked Sendable {
         loop.offload { [files] in
             Result { () throws(SystemError) in try files.freeBytes() }
         } completion: {
-            completion((try? $0.get()) ?? nil)  // Dropped: nil says that nobody knows.
+            completion((try? $0.get()) ?? nil)  // Dropped: nil means that the free space is unknown.
         }
     }
 
@@ -108,7 +109,8 @@ public final class DiskVolume: Volume, @unchecked Sendable {
         guard let loop else { preconditionFailure("This volume was created without an event loop.") }
         isBusy = true
         if startRingWrite(operations, completion) { return }
-        // How far the work came is part of its result: `offload` fails by itself only if it never began.
+        // The job returns a failed operation and its index as a value, so `offload` fails only if the job never
+        // started.
         loop.offload { [files] () -> Result<FileFailure?, SystemError> in
             for (index, operation) in operations.enumerated() {
                 do throws(SystemError) { try files.perform(operation) } catch {
@@ -124,7 +126,8 @@ public final class DiskVolume: Volume, @unchecked Sendable {
         }
     }
 
-    /// An append to the padded file and its sync are one write of the ring.
+    /// Performs an append to the padded file and its sync as a single io_uring write. Returns false if the write was
+    /// not started.
     private func startRingWrite(_ operations: [FileOperation], _ completion: @escaping Completion) -> Bool {
         guard let file = files.padded, operations.count == 2, case .append(file.name, let bytes) = operations[0],
             case .sync(file.name) = operations[1], let ring

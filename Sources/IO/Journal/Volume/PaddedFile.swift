@@ -2,36 +2,38 @@ import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
-/// The end of a file that has zeros behind it, written past the page cache. See `FileOperation.pad`.
+/// Appends to a zero-padded file with direct I/O, bypassing the page cache. See `FileOperation.pad`.
 ///
-/// An append within the zeros changes neither the file's length nor its extents, so its sync waits for no journal of the file system.
-/// The append that passes their end brings `Limits.paddingBytes` of new ones along: nothing is filled beforehand.
+/// An append within the padding changes neither the file's length nor its extents, so its sync does not wait for the
+/// file system's journal. An append that passes the end of the padding also writes `Limits.paddingBytes` of new
+/// padding. Nothing is filled in advance.
 ///
-/// Writes are whole blocks. The last one is written again with each append, as the page cache would do it.
+/// Writes consist of whole blocks. Each append rewrites the last block, as the page cache would.
 ///
 /// Only the last journal segment is padded, and only until its node stops gracefully. The padding needs no new format,
 /// because older releases truncate it as an incomplete write.
 ///
-/// `@unchecked`: not thread-safe; `DiskVolume` uses it from one thread after the other.
+/// `@unchecked`: not thread-safe. `DiskVolume` uses it from one thread at a time.
 final class PaddedFile: @unchecked Sendable {
     private static let blockBytes = 4096
-    /// ext4, XFS, and what containers have above one of them. Others write each block to a new place, or to another machine.
+    /// The magic numbers of ext4, XFS and overlayfs. Padding does not help on copy-on-write or network file systems.
     private static let supportedFileSystems: [UInt64?] = [0xEF53, 0x5846_5342, 0x794C_7630]
 
     let name: String
     private let path: String
     private let calls: SystemCalls
     private let descriptor: Int32
-    /// Zeros go no further: the room beyond is not reserved.
+    /// The offset at which padding ends, because no disk space is reserved beyond it.
     private let limit: Int
-    /// Of what was appended.
+    /// The end offset of the appended data.
     private var end = 0
-    /// Of the zeros.
+    /// The length of the file, including padding.
     private var length = 0
-    /// Begins with what the last block holds.
+    /// The block-aligned write buffer. It starts with the content of the file's last, partial block.
     private let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Limits.paddingBytes, alignment: blockBytes)
 
-    /// Nil: the file system would gain nothing, or refuses. Blocks.
+    /// Opens the file for direct I/O. Blocks. Returns nil if the file system does not support that or would not benefit
+    /// from padding.
     init?(_ name: String, at path: String, upTo limit: Int, calls: SystemCalls) {
         (self.name, self.path, self.limit, self.calls) = (name, path, limit, calls)
         descriptor = open(path, O_RDWR | O_CLOEXEC | WriteRing.directFlag)
@@ -40,7 +42,7 @@ final class PaddedFile: @unchecked Sendable {
         }
         end = lseek(descriptor, 0, SEEK_END)
         length = end
-        // The read fails, too, where the disk's blocks are larger than ours.
+        // This read also fails if the disk's block size is larger than `blockBytes`.
         guard end > 0,
             pread(descriptor, buffer.baseAddress, Self.blockBytes, (end - 1) / Self.blockBytes * Self.blockBytes)
                 >= max(1, lastBlockBytes)
@@ -52,13 +54,13 @@ final class PaddedFile: @unchecked Sendable {
         buffer.deallocate()
     }
 
-    /// Bytes of the last block.
+    /// The number of data bytes in the last, partial block.
     private var lastBlockBytes: Int { end % Self.blockBytes }
     private var lastBlockOffset: Int { end - lastBlockBytes }
 
-    /// Blocks. It is durable after a sync of the file.
+    /// Appends bytes, blocking the calling thread. The data is durable only after the file is synced.
     func append(_ bytes: [UInt8]) throws(SystemError) {
-        // Zeros ahead of large appends would only double what is written.
+        // Padding ahead of large appends would only double the amount written.
         let addsPadding = !fitsInPadding(bytes) && bytes.count <= Limits.paddingBytes / 8
         var remaining = bytes[...]
         while !remaining.isEmpty {
@@ -78,9 +80,9 @@ final class PaddedFile: @unchecked Sendable {
         }
     }
 
-    /// Appends durably, if that needs no new zeros. On the loop.
+    /// Appends bytes durably through io_uring, if they fit into the existing padding. Must be called on the loop.
     ///
-    /// - Returns: false if it has not begun.
+    /// - Returns: False if the write was not started.
     func append(_ bytes: [UInt8], by ring: WriteRing, completion: @escaping (SystemError?) -> Void) -> Bool {
         guard fitsInPadding(bytes) else { return false }
         let blocks = stageBlocks(bytes[...], atLeast: 0)
@@ -91,10 +93,10 @@ final class PaddedFile: @unchecked Sendable {
         }
     }
 
-    /// Zeros are never more than the buffer holds.
+    /// Returns whether `bytes` fit into the existing padding, which is never larger than the buffer.
     private func fitsInPadding(_ bytes: [UInt8]) -> Bool { end + bytes.count <= length }
 
-    /// - Returns: whole blocks, from the last one on.
+    /// Copies `bytes` into the buffer and returns whole, zero-padded blocks, starting with the file's last block.
     private func stageBlocks(_ bytes: ArraySlice<UInt8>, atLeast least: Int) -> UnsafeRawBufferPointer {
         let used = lastBlockBytes + bytes.count
         let count = (max(used, least) + Self.blockBytes - 1) / Self.blockBytes * Self.blockBytes

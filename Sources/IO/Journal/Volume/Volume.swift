@@ -1,69 +1,72 @@
 public import ApusEventLoop
 
-/// The folder in which a node keeps what must survive a restart: on a disk (`DiskVolume`), or a simulated one.
+/// The directory in which a node stores its persistent state, on disk (`DiskVolume`) or in a simulation.
 ///
-/// Names are plain file names, without a slash. What was written is durable only after `sync` of the file and, for a
-/// file that was created, renamed or removed, `syncFolder`.
+/// Names are plain file names without slashes. Written data is durable only after a `sync` of the file. Creating,
+/// renaming or removing a file also requires `syncDirectory`.
 public protocol Volume: AnyObject, Sendable {
-    // MARK: Before the loop runs: these block.
+    // MARK: Blocking operations, for use before the loop runs
 
-    /// Every file's name, ascending.
+    /// Returns the names of all files, in ascending order.
     func list() throws(SystemError) -> [String]
 
-    /// The content; nil if there is no such file. More than `limit` bytes are refused with EFBIG.
+    /// Returns a file's content, or nil if the file does not exist. Throws EFBIG if the file is larger than `limit`
+    /// bytes.
     func read(_ name: String, upTo limit: Int) throws(SystemError) -> [UInt8]?
 
-    /// As `perform`, and waits for it.
+    /// Performs the operations like `perform`, but blocks until they have completed.
     func performBlocking(_ operations: [FileOperation]) throws(SystemError)
 
-    /// Replaces or creates a small file durably. When this returns `bytes` are durable; when it throws, the old content
-    /// is.
+    /// Durably replaces or creates a small file. On return, `bytes` are durable. If this method throws, the old content
+    /// remains.
     func replaceBlocking(_ name: String, with bytes: [UInt8]) throws(SystemError)
 
-    // MARK: On the loop: a completion runs on the loop, once, never before the call has returned.
+    // MARK: Asynchronous operations, whose completion runs once on the loop after the call returns
 
-    /// Replaces or creates a small file durably. What is handed over while the same file is being written is written
-    /// next, and only the newest of it: all that wait are told together.
+    /// Durably replaces or creates a small file. Of the contents submitted while the same file is being written, only
+    /// the newest is written next, and all waiting callers are notified together.
     func replace(
         _ name: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void)
 
-    /// A part of a file: at most `count` bytes from `offset` on, fewer at its end; nil if there is no such file. Does not wait
-    /// for `perform`: for files that do not change any more.
+    /// Reads up to `count` bytes at `offset`. The result is shorter at the end of the file, and nil if the file does
+    /// not exist. Does not wait for `perform`, so use it only for files that no longer change.
     func load(
         _ name: String, from offset: Int, count: Int,
         completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void)
 
-    /// Bytes that the disk has left; nil: it does not say.
+    /// Reports the free disk space in bytes, or nil if unknown.
     func freeBytes(completion: @escaping @Sendable (Int?) -> Void)
 
-    /// Carries the operations out, one after the other; stops at the first that fails. Calls follow each other.
+    /// Performs the operations in order, and stops at the first failure. Concurrent calls are serialized.
     func perform(
         _ operations: [FileOperation], completion: @escaping @Sendable (Result<Void, FileFailure>) -> Void)
 }
 
 public enum FileOperation: Hashable, Sendable {
-    /// A new, empty file; `reserving` bytes on the disk, so that writing that much cannot fail for lack of room. Its
-    /// length is 0 all the same. Fails with EEXIST if there is one.
+    /// Creates an empty file and reserves `reserving` bytes of disk space, so that writing that much cannot fail with
+    /// ENOSPC. The file's length stays 0. Fails with EEXIST if the file exists.
     case create(String, reserving: Int)
-    /// At the end of the file.
+    /// Appends bytes to the file.
     case append(String, [UInt8])
-    /// From now on the file may have zeros behind its end, up to about that length: syncs of appends are cheaper then. Who reads the file
-    /// sees them, until it is cut. One file at a time, and each append to it comes with its sync.
+    /// Allows the file to be padded with zeros, up to about the given length, which makes syncing appends cheaper.
+    /// Readers see the zeros until the file is truncated. Only one file can be padded at a time, and each append to it
+    /// must be followed by a sync.
     case pad(String, upTo: Int)
-    /// Cuts the file.
+    /// Truncates the file to the given length.
     case truncate(String, to: Int)
-    /// Writes what the file holds from there on once more, in its place. What a process has written and could not sync,
-    /// the next one reads as if it were on the disk, and no sync would write it, since the kernel takes it for written.
+    /// Rewrites the file in place from the given offset. After a failed sync, the kernel considers the data written, so
+    /// the next process could read it from the page cache although no sync would ever write it to disk.
     case rewrite(String, from: Int)
     /// Makes the file's content durable (fdatasync).
     case sync(String)
     case rename(String, to: String)
     case remove(String)
-    /// Makes creations, renames and removals durable.
+    /// Makes file creations, renames and removals durable.
     case syncDirectory
 }
 
-/// Why `perform` stopped: which operation, and how. Of a failed `append` a part may have been written.
+/// The index and error of the operation at which `perform` stopped. A failed `append` may have written part of its
+/// data.
 public struct FileFailure: Error, Hashable, Sendable {
     public var index: Int
     public var error: SystemError

@@ -1,17 +1,19 @@
 import ApusPrimitives
 
 extension Journal {
-    /// Whether history outweighs what lives, so that a snapshot is worth its writing:
+    /// Returns whether the journal has grown enough, relative to the live state, to justify a snapshot:
     ///
     ///     bytes on disk > max(2 x live, 2 segments)  and  bytes since the last snapshot > its size / 2
     ///
-    /// The first keeps the disk below about three times what lives (history and a snapshot that is being written), and
-    /// a small journal at two segments. A snapshot of L bytes so comes after L bytes of history at least: each byte is
-    /// written about twice. The second bounds the writing to three times, should `liveBytes` be far too small.
+    /// The first condition keeps disk usage below about three times the live state (the history plus a snapshot in
+    /// progress), and a small journal at two segments. A snapshot of L bytes thus follows at least L bytes of history,
+    /// so each byte is written about twice. The second condition limits write amplification to three if `liveBytes` is
+    /// far too low.
     ///
-    /// When the disk is full only a snapshot that fits twice in what is reserved is wanted, and only if a segment would
-    /// go: it makes room by itself.
-    /// - Parameter liveBytes: what a snapshot would take, about.
+    /// When the disk is full, a snapshot is needed only if it fits twice into the reserved space and would free at
+    /// least one segment.
+    ///
+    /// - Parameter liveBytes: The approximate size of a snapshot.
     public func needsSnapshot(liveBytes: Int) -> Bool {
         guard canBeginSnapshot, snapshots.bytesSinceLast > snapshots.lastBytes / 2 else { return false }
         let (twice, overflow) = max(0, liveBytes).multipliedReportingOverflow(by: 2)
@@ -20,12 +22,15 @@ extension Journal {
         return !isFull && disk.bytes > max(twice, 2 * settings.segmentBytes)
     }
 
-    /// Writes a mark, at the begin of a segment if one is prepared. The caller then appends its state in its own pace,
-    /// between ordinary records, and calls `endSnapshot`. It tells its own kinds of record apart; to the journal all
-    /// are alike. When `isFull` becomes true meanwhile, go on if what is left fits twice in `roomLeft`, otherwise
-    /// `abandonSnapshot`, or nothing would be left for outcomes.
-    /// - Returns: false if there cannot be one now: one is open, or the segments before the last one are still being
-    ///   removed, or the journal has failed or is closed.
+    /// Writes a snapshot begin marker, at the start of a new segment if one is prepared.
+    ///
+    /// The caller then appends its state at its own pace, interleaved with ordinary records, and calls `endSnapshot`.
+    /// The journal does not distinguish the two kinds of record. If `isFull` becomes true meanwhile, continue only if
+    /// the remaining state fits twice into `reservedBytesLeft`. Otherwise call `abandonSnapshot`, to leave space for
+    /// task outcomes.
+    ///
+    /// - Returns: False if a snapshot is already in progress, superseded segments are still being removed, or the
+    ///   journal has failed or is closed.
     public func beginSnapshot() -> Bool {
         guard canBeginSnapshot else { return false }
         snapshots.last += 1
@@ -35,8 +40,9 @@ extension Journal {
         return true
     }
 
-    /// The state is complete. When the mark is durable (synced, whatever the policy) all segments before the one with
-    /// the begin mark are removed. Without an open snapshot it traps, unless the journal has failed or is closed.
+    /// Writes the snapshot's end marker, which is synced under every policy. Once the marker is durable, all segments
+    /// before the one with the begin marker are removed. Traps if no snapshot is open, unless the journal has failed or
+    /// is closed.
     public func endSnapshot() {
         guard failure == nil, lifecycle == .open else { return }
         guard let current = snapshots.current, !current.isEnding else {
@@ -47,24 +53,24 @@ extension Journal {
         scheduleFlush()
     }
 
-    /// Gives the open snapshot up: what was appended of it stays, without an end mark, until a later snapshot ends.
-    /// Harmless without an open one.
+    /// Abandons the open snapshot, if any. Its records stay in the journal, without an end marker, until a later
+    /// snapshot completes.
     public func abandonSnapshot() { if isSnapshotOpen { snapshots.current = nil } }
 
-    /// Between `beginSnapshot` and `endSnapshot`.
+    /// Whether `beginSnapshot` has been called and the snapshot has been neither ended nor abandoned.
     public var isSnapshotOpen: Bool { snapshots.current.map { !$0.isEnding } ?? false }
 
     private var canBeginSnapshot: Bool {
         failure == nil && lifecycle == .open && snapshots.current == nil && disk.obsolete.isEmpty
     }
 
-    /// The begin mark of `number` was written at the end of the present segment.
+    /// Records that the begin marker of snapshot `number` was written at the end of the active segment.
     func handleSnapshotBeginWritten(_ number: UInt64) {
         guard snapshots.current?.number == number, let activeSegment = disk.activeSegment else { return }
         snapshots.current?.begin = (activeSegment.number, Int(clamping: counters.bytes))
     }
 
-    /// Its end mark is durable.
+    /// Completes snapshot `number` once its end marker is durable, and marks the earlier segments for removal.
     func handleSnapshotEndDurable(_ number: UInt64) {
         guard let current = snapshots.current, current.number == number, let begin = current.begin else { return }
         snapshots.current = nil

@@ -2,7 +2,7 @@ import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
-/// What a step's success or failure means.
+/// Handles the success or failure of each journal step.
 extension Journal {
     func handleSuccess(_ step: Step, duration: Duration) {
         switch step {
@@ -11,7 +11,8 @@ extension Journal {
             disk.isPadded = false
             disk.isReserved = false
             recordSync(duration)
-            // A prepared segment has room of its own. Otherwise there will be some, or not.
+            // Switch to the prepared segment, whose space is reserved. Without one, retry when space may have been
+            // freed.
             if disk.prepared != nil, disk.end.offset > SegmentHeader.bytes {
                 disk.isExhausted = true
             } else {
@@ -19,7 +20,7 @@ extension Journal {
             }
         case .remove:
             disk.obsolete.removeFirst()
-            deferredSteps = []  // There is more room now.
+            deferredSteps = []  // The removal freed disk space.
         case .discard: disk.isNextDirty = false
         case .prepare(let number):
             disk.prepared = number
@@ -69,7 +70,8 @@ extension Journal {
     func handleFailure(_ step: Step, _ failure: FileFailure) {
         let error = failure.error
         let isOutOfSpace = error.code == ENOSPC || error.code == EDQUOT
-        // A sync that failed says nothing of what it was to write, so that has to be at hand still.
+        // After a failed sync, the state of the unsynced data is unknown, so recovery is possible only if all of it is
+        // still in memory.
         let isRecoverable = isOutOfSpace && (failure.index == 0 || !disk.isUnsynced)
         switch step {
         case .truncate:
@@ -108,7 +110,7 @@ extension Journal {
         transitionToClosed()
     }
 
-    /// Failed or closed: nothing more is written. Who waits for a group that was not is told so.
+    /// Stops all writing after a failure or a close, and notifies every waiter whether its data is durable.
     func transitionToClosed() {
         lifecycle = .closed
         for timer in [retryTimer, syncTimer, watermarkTimer] { timer?.cancel() }

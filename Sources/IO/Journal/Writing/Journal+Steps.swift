@@ -1,12 +1,12 @@
 import ApusEventLoop
 import ApusPrimitives
 
-/// Choosing what is done next, and doing it. What came of it is in `Journal+Outcomes`.
+/// Chooses and performs the journal's next step. `Journal+StepResults.swift` handles the results.
 extension Journal {
     enum Step: Equatable {
         case truncate
         case remove(UInt64, isLast: Bool)
-        /// Removes what an attempt at preparing left behind.
+        /// Removes the file left by a failed attempt to prepare a segment.
         case discard(UInt64)
         case prepare(UInt64)
         case write(syncing: Bool)
@@ -18,7 +18,7 @@ extension Journal {
         bufferedBytes += group.bytes.count
     }
 
-    /// At the end of this turn, so that what else is appended in it comes along.
+    /// Schedules a flush at the end of this turn, so that all records appended during the turn share one group.
     func scheduleFlush() {
         guard !isFlushScheduled, !isBusy else { return }
         isFlushScheduled = true
@@ -33,11 +33,11 @@ extension Journal {
         } else if queue.isEmpty {
             handleEmptyQueue()
         } else if lifecycle == .closing {
-            transitionToClosed()  // There is no room, and no time to wait for it.
+            transitionToClosed()  // The disk is full, and closing cannot wait for space.
         }
     }
 
-    // MARK: - Choosing
+    // MARK: - Choosing the next step
 
     private func nextStep() -> Step? {
         if disk.needsTruncation, !deferredSteps.contains(.write) { return .truncate }
@@ -84,7 +84,7 @@ extension Journal {
         settings.sync == .always || isSyncDue || lifecycle == .closing || group.kind == .snapshotEnd
     }
 
-    // MARK: - Doing
+    // MARK: - Performing a step
 
     private func perform(_ step: Step) {
         isBusy = true
@@ -110,7 +110,7 @@ extension Journal {
             let name = SegmentName.fileName(for: number)
             let header = SegmentHeader(
                 owner: disk.owner, number: number, createdAt: scheduler.microsecondsSince1970)
-            // A record may be longer than a segment, which then holds nothing else.
+            // A record may be larger than a segment. It then gets a segment of its own.
             let reservedBytes = max(settings.segmentBytes, SegmentHeader.bytes + (queue.first?.bytes.count ?? 0))
             return [
                 .create(name, reserving: reservedBytes), .append(name, header.encoded()), .sync(name), .syncDirectory,
@@ -123,7 +123,7 @@ extension Journal {
             let name = disk.activeSegmentName
             guard isSynced else { return [.append(name, queue[0].bytes)] }
             let operations: [FileOperation] = [.append(name, queue[0].bytes), .sync(name)]
-            // Zeros may be what there is no room for.
+            // Do not pad on a full disk, where the padding itself may not fit.
             guard settings.sync == .always, !disk.isPadded, !isFull else { return operations }
             disk.isPadded = true
             return operations + [.pad(name, upTo: settings.segmentBytes)]
@@ -131,9 +131,9 @@ extension Journal {
         }
     }
 
-    // MARK: - With nothing to write
+    // MARK: - Idle
 
-    /// Something is durable, and no group on the disk says so.
+    /// Whether some synced data is not yet covered by a watermark on disk.
     private var needsWatermark: Bool { !disk.isUnsynced && disk.watermark < disk.contentEnd }
 
     private func handleEmptyQueue() {

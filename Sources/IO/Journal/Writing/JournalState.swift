@@ -1,35 +1,35 @@
 import ApusEventLoop
 import ApusPrimitives
 
-/// What a journal knows of its files.
+/// The journal's in-memory model of its segment files.
 struct DiskState {
     typealias Segment = RecoveredJournal.Segment
 
     let owner: StoreHolder
-    /// Those that count and have begun, ascending; the last is the present one. What is written of a group that is not
-    /// acknowledged is not in its bytes.
+    /// The segments that are in use and not superseded, in ascending order. The last one is active. Their sizes exclude
+    /// partly written groups.
     var segments: [Segment]
-    /// Superseded, still to be removed, ascending.
+    /// Superseded segments that still have to be removed, in ascending order.
     var obsolete: [Segment] = []
-    /// The next one, with its room reserved and its header synced.
+    /// The number of the next segment, once its space is reserved and its header is synced.
     var prepared: UInt64?
-    /// A file of the next one's name may be there, in part.
+    /// Whether a partial file for the next segment may exist.
     var isNextDirty = false
-    /// Whether the present one's room is reserved as far as a segment goes.
+    /// Whether the active segment's full size is reserved on disk.
     var isReserved = false
-    /// The present one is not to be used any more.
+    /// Whether the active segment must not receive further groups.
     var isExhausted = false
-    /// Bytes of a group that failed may follow the present one's end.
+    /// Whether bytes of a failed group may follow the end of the active segment.
     var needsTruncation = false
-    /// Zeros may follow it.
+    /// Whether zero padding may follow the end of the active segment.
     var isPadded = false
-    /// Whether the present one has groups that are not synced.
+    /// Whether the active segment has unsynced groups.
     var isUnsynced = false
 
     var durable: JournalPosition
-    /// The durable end that the last group written names.
+    /// The watermark recorded in the most recently written group.
     var watermark: JournalPosition
-    /// After the last group that is no note.
+    /// The end of the last group, not counting empty watermark groups.
     var contentEnd: JournalPosition
 
     var activeSegment: Segment? { segments.last }
@@ -47,14 +47,14 @@ struct DiskState {
         activeSegmentName = SegmentName.fileName(for: segments.last?.number ?? 0)
         prepared = recovered.prepared
         isExhausted = recovered.isLastOutdated
-        // Recovery has synced it all. Whether room is left over from the last process is not known.
+        // Recovery has synced all data. Whether the previous process's space reservation still exists is unknown.
         let begin = JournalPosition(segment: 1, offset: SegmentHeader.bytes)
         durable = recovered.last.map { JournalPosition(segment: $0.number, offset: $0.bytes) } ?? begin
         contentEnd = durable
         watermark = recovered.highestWatermark ?? begin
     }
 
-    /// Begins the prepared segment.
+    /// Makes the prepared segment the active one.
     mutating func rotate() {
         guard let next = prepared else { preconditionFailure("A segment must be prepared before it is used.") }
         precondition(
@@ -68,7 +68,7 @@ struct DiskState {
 
     mutating func growActiveSegment(by bytes: Int) { segments[segments.count - 1].bytes += bytes }
 
-    /// Everything before `segment` counts no longer.
+    /// Marks all segments before `segment` for removal.
     mutating func supersedeSegments(before segment: UInt64) {
         let first = segments.firstIndex { $0.number >= segment } ?? segments.endIndex
         obsolete += segments[..<first]
@@ -76,32 +76,32 @@ struct DiskState {
     }
 }
 
-/// What is lacking on the disk.
+/// Tracks which operations are blocked by a lack of disk space.
 struct Shortage {
-    /// Of the next segment.
+    /// Whether the next segment could not be reserved.
     var blocksNextSegment = false
-    /// Of the next group.
+    /// Whether the next group could not be written.
     var blocksNextGroup = false
 
     var isFull: Bool { blocksNextSegment || blocksNextGroup }
 }
 
-/// Snapshots of a journal: at most one is open or ending.
+/// The snapshot state of a journal. At most one snapshot is in progress.
 struct SnapshotState {
     struct Current {
         var number: UInt64
-        /// Where its begin mark is, once that is written, and what had been written before it.
+        /// The segment of the begin marker, and the number of bytes written before it. Nil until the marker is written.
         var begin: (segment: UInt64, written: Int)?
-        /// Its end mark is appended.
+        /// Whether the end marker has been queued.
         var isEnding = false
     }
 
     var current: Current?
-    /// The number of the last one.
+    /// The number of the most recently started snapshot.
     var last: UInt64
-    /// Bytes that the last complete one took.
+    /// The size of the last complete snapshot.
     var lastBytes: Int
-    /// Bytes written since its end; without one ever.
+    /// The bytes written since the last complete snapshot, or in total if there is none.
     var bytesSinceLast: Int
 
     init(_ recovered: RecoveredJournal) {
@@ -111,7 +111,7 @@ struct SnapshotState {
     }
 }
 
-/// See `JournalStatus`.
+/// The counters that `JournalStatus` reports.
 struct Counters {
     var bytes: UInt64 = 0
     var groups: UInt64 = 0
@@ -121,7 +121,7 @@ struct Counters {
     var outOfSpaceErrors: UInt64 = 0
     var lastSync: Instant?
     var maxSyncTime: Duration = .zero
-    /// A mean in which the last ones count most.
+    /// The exponential moving average of sync times.
     var averageSyncTime: Duration = .zero
     var syncTimes = Histogram(bounds: [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5])
 }

@@ -1,13 +1,14 @@
 import ApusPrimitives
 
-/// A group that waits to be written, or is being written.
+/// A group that is queued or being written.
 struct PendingGroup {
     let kind: GroupCodec.Kind
-    /// Of a mark, otherwise 0.
+    /// The snapshot number of a snapshot marker, otherwise 0.
     let snapshot: UInt64
-    /// Its records count ages from here, and so it is dated, however long it waits for the disk.
+    /// When the group was started. This is the group's timestamp and the epoch of its records, however long the write
+    /// is delayed.
     let begunAt: Instant
-    /// The room of the header, then the records.
+    /// Placeholder bytes for the header, followed by the encoded records.
     private(set) var bytes = [UInt8](repeating: 0, count: GroupCodec.headerBytes)
     private(set) var count = 0
     var completions: [Journal.Completion] = []
@@ -18,7 +19,7 @@ struct PendingGroup {
         self.snapshot = snapshot
     }
 
-    /// A mark is alone in its group, and so is a record that fills one.
+    /// Returns whether `record` fits into this group. Markers and oversized records each have a group of their own.
     func canAppend(_ record: [UInt8]) -> Bool {
         kind == .records
             && bytes.count + GroupCodec.recordHeaderBytes + record.count

@@ -2,15 +2,16 @@ import ApusEventLoop
 import ApusPrimitives
 import Foundation
 
-/// The keys of a node, as its file has them: a line for each. The first one is used, and all are accepted.
+/// A node's cluster keys, as listed in its key file, one per line. The first key is the primary one, and all keys are
+/// accepted.
 ///
-/// The file is the only copy. Nodes hand no key to each other, and write none down.
+/// The file is the only copy. Nodes never send keys to each other or write them to disk.
 public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
     public static let capacity = 8
-    /// Of a file.
+    /// The maximum size of a key file.
     public static let maxFileBytes = SettingFile.maxBytes
 
-    /// No message quotes a line: it may be a key but for one character.
+    /// The reason why a key file is invalid. Messages never quote a line, because it may be an almost correct key.
     public enum Invalid: Error, Equatable, Sendable, CustomStringConvertible {
         case unreadable(String)
         case tooLong
@@ -37,7 +38,7 @@ public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
     }
 
     public let first: ClusterKey
-    /// `first` among them, each once.
+    /// All distinct keys, starting with `first`.
     public let keys: [ClusterKey]
 
     public init(_ first: ClusterKey, _ others: [ClusterKey] = []) {
@@ -45,7 +46,8 @@ public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
         keys = others.reduce(into: [first]) { keys, key in if !keys.contains(key) { keys.append(key) } }
     }
 
-    /// Empty lines, and what follows `#`, are skipped. Commas, spaces and quotes part keys as well: a variable has one line, and may keep its quotes.
+    /// Parses keys from text, skipping empty lines and `#` comments. Commas, spaces and quotes also separate keys,
+    /// because an environment variable has only one line and may retain its quotes.
     public init(text: String) throws(Invalid) {
         var keys: [ClusterKey] = []
         for (index, line) in text.fileLines.enumerated() {
@@ -64,7 +66,7 @@ public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
         guard self.keys.count <= Self.capacity else { throw .tooMany(self.keys.count) }
     }
 
-    /// From what a file holds. PowerShell writes `apus key new > FILE` as UTF-16, which is read, too.
+    /// Parses the content of a key file. Also accepts UTF-16, which PowerShell writes for `apus key new > FILE`.
     public init(content: [UInt8]) throws(Invalid) {
         guard content.count <= Self.maxFileBytes else { throw .tooLong }
         let isUTF16 = content.starts(with: [0xFF, 0xFE]) || content.starts(with: [0xFE, 0xFF])
@@ -72,10 +74,10 @@ public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
         try self.init(text: utf16Text ?? String(decoding: content, as: UTF8.self))
     }
 
-    /// Whether a setting has keys themselves, and not the name of a file.
+    /// Returns whether a setting contains literal keys instead of a file path.
     public static func containsKey(_ setting: String) -> Bool { setting.contains(/apuskey_[A-Za-z0-9_-]{16}/) }
 
-    /// - Parameter setting: the name of a file, or keys themselves.
+    /// Loads the keys from `setting`, which is either a file path or literal keys.
     public static func read(setting: String) throws(Invalid) -> KeyRing {
         if containsKey(setting) { return try KeyRing(text: setting) }
         let content: [UInt8]
@@ -92,6 +94,6 @@ public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
 
     public subscript(id: KeyID) -> ClusterKey? { keys.first { $0.id == id } }
 
-    /// The ids alone.
+    /// The comma-separated key IDs. Never contains the keys.
     public var description: String { ids.map(\.description).joined(separator: ",") }
 }

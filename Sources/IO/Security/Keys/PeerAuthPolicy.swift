@@ -6,42 +6,43 @@ public import ApusPrimitives
 /// A node sends each datagram once for each of its keys, and the receiver uses the first copy that it can decrypt. Any
 /// shared key therefore works, and every node learns which keys its peers have. Connections use one of the shared keys.
 ///
-/// In an unauthenticated cluster, a node also sends a plain copy to peers without a known shared key. Apus 1.1 logs the
-/// encrypted copies as unreadable. A cluster can thus get its key node by node, and all traffic is already encrypted
-/// when plain traffic is disabled. The view's required field `isSealed` is set only after every member has confirmed
-/// that it has the key.
+/// In an unauthenticated cluster, a node also sends a plaintext copy to peers without a known shared key. Apus 1.1 logs
+/// the encrypted copies as unreadable. A key can thus be rolled out node by node, and all traffic is already encrypted
+/// when plaintext is disabled. The view's required field `requiresClusterKey` is set only after every member has
+/// confirmed that it has the key.
 ///
 /// A sender that is rejected repeatedly gets a *notice* with the IDs of this node's keys: `"AS" · 0 · ids`. Anyone can
 /// forge a notice, so it affects no decision. It only lets both sides report why they cannot communicate.
 ///
 /// A node with a cluster key accepts only peers that have the key, unless its view marks the cluster as
-/// unauthenticated. The membership checks of `Strangers` and `Switchboard` are not authentication, because anyone can
-/// use a member's name.
+/// unauthenticated. The membership checks of `ForeignNodes` and `RPCDispatcher` are not authentication, because anyone
+/// can use a member's name.
 public final class PeerAuthPolicy {
     public enum ReceiveResult: Equatable, Sendable {
         case gossip(ArraySlice<UInt8>)
-        /// Another copy of what has come, or the first refusal of somebody who may yet send one that opens.
+        /// The datagram is a duplicate, or was rejected without a notice because the sender may still send a copy with
+        /// a shared key.
         case ignored
-        /// It names a key of this node, and was not made with it.
+        /// The datagram names one of this node's keys, but was not encrypted with it.
         case forged
-        /// - Parameter notice: to be sent back.
+        /// The sender shares no key with this node. `notice`, if present, must be sent back.
         case mismatch(Mismatch, notice: [UInt8]?)
     }
 
-    /// Somebody with whom this node has no key in common.
+    /// A peer that shares no key with this node.
     public struct Mismatch: Equatable, Sendable {
         public var address: Address
-        /// Empty: he has none.
+        /// The IDs of the peer's keys. Empty if the peer has no key.
         public var keys: [KeyID]
     }
 
-    /// The last datagram of somebody, and in which forms it came.
+    /// The last datagram from a peer, and the keys with which its copies were encrypted.
     private struct PeerKeyState {
         var datagram: ArraySlice<UInt8>
-        /// Nil: plain.
-        var keyIDs: Set<KeyID?>  // Bound: the keys of this node.
+        /// The key IDs of the received copies. A nil element represents a plaintext copy.
+        var keyIDs: Set<KeyID?>  // Bound: one entry per key of this node.
         var at: Instant
-        /// To be dialled with, since another key has failed after that datagram.
+        /// The key for the next connection attempt, if another key has failed since the last datagram.
         var nextKeyToTry: KeyID?
     }
 
@@ -51,19 +52,20 @@ public final class PeerAuthPolicy {
         var isReported = false
     }
 
-    /// Datagrams that may fail to open in a second. Beyond that only known addresses are tried: refusing costs more than parsing.
+    /// The maximum number of decryption failures per second. Beyond it, only datagrams from known addresses are
+    /// decrypted, because rejecting a forgery costs more than parsing a datagram.
     static let failuresPerSecond = 2000
-    /// How long a key that was taken out of the file serves members who have no other. An orchestrator takes about a minute to bring a
-    /// file to all machines.
+    /// How long a key that was removed from the key file stays usable for members that have no other key. An
+    /// orchestrator takes about a minute to distribute a file to all machines.
     public static let removedKeyGracePeriod = Duration.seconds(120)
     private static let noticeMagic: [UInt8] = [UInt8(ascii: "A"), UInt8(ascii: "S"), 0]
     private static let noticeInterval = Duration.milliseconds(500)
 
-    /// Nil: this node has no key, and always speaks plainly.
+    /// This node's keys. Nil if the node has no key and always uses plaintext.
     public private(set) var ring: KeyRing?
-    /// Keys that the file has no more, and until when they serve.
+    /// Keys that were removed from the key file, with the end of their grace period.
     public private(set) var removedKeys: [(key: ClusterKey, until: Instant)] = []
-    /// Whether the node takes nothing but what is sealed.
+    /// Whether the node accepts only encrypted traffic.
     public var requiresKey = false
 
     private let cipher: DatagramCipher?
@@ -73,7 +75,7 @@ public final class PeerAuthPolicy {
         "key_mismatches", limit: 16, age: .seconds(30), whenFull: .dropOldest)
     private var failures = (count: 0, since: Instant.zero)
 
-    /// Nil: there is a key, and this OpenSSL cannot seal.
+    /// Returns nil if there is a key but OpenSSL does not provide the datagram cipher.
     public init?(_ ring: KeyRing?) {
         self.ring = ring
         cipher = ring == nil ? nil : DatagramCipher()
@@ -87,7 +89,7 @@ public final class PeerAuthPolicy {
 
     // MARK: Keys
 
-    /// The file has changed. What it has no more serves until `release` lets it go.
+    /// Installs the keys of a changed key file. Removed keys stay usable until `discardUnneededKeys` drops them.
     public func replaceKeyRing(_ new: KeyRing, at now: Instant) {
         guard let old = ring else { return }
         ring = new
@@ -95,12 +97,12 @@ public final class PeerAuthPolicy {
         removedKeys = removedKeys.filter { new[$0.key.id] == nil }.suffix(KeyRing.capacity)
     }
 
-    /// Whether the node at this address is not known to have any key of the file.
+    /// Returns whether the peer at `address` is not known to have any key in the current key file.
     public func lacksCurrentKeys(_ address: Address, at now: Instant) -> Bool {
         peers.value(of: address, at: now)?.keyIDs.isDisjoint(with: (ring?.ids ?? []).map { Optional($0) }) ?? true
     }
 
-    /// Lets go of removed keys that none of the members needs, or whose time is up.
+    /// Discards removed keys that no member needs or whose grace period has ended.
     public func discardUnneededKeys(for members: [Address], at now: Instant) {
         let needed = members.filter { lacksCurrentKeys($0, at: now) }.compactMap {
             peers.value(of: $0, at: now)?.keyIDs
@@ -112,13 +114,14 @@ public final class PeerAuthPolicy {
 
     public func key(accepting id: KeyID) -> ClusterKey? { keys.first { $0.id == id } }
 
-    /// Nil: plainly.
+    /// Returns the key for a connection to `address`, or nil to connect in plaintext.
     public func key(toDial address: Address, at now: Instant) -> ClusterKey? {
         let nextKeyToTry = peers.value(of: address, at: now)?.nextKeyToTry.flatMap { key(accepting: $0) }
         return nextKeyToTry ?? commonKey(with: address, at: now) ?? (acceptsPlain ? nil : ring?.first)
     }
 
-    /// The other side may have given that key up since it was last heard: the next dial tries another way.
+    /// Makes the next connection attempt try another key, because the peer may have removed this one since its last
+    /// datagram.
     public func handleDialFailure(_ address: Address, at now: Instant) {
         guard !acceptsPlain, let tried = key(toDial: address, at: now), let index = keys.firstIndex(of: tried) else {
             peers.remove(address)
@@ -129,7 +132,7 @@ public final class PeerAuthPolicy {
         peers.set(address, to: known, at: now)
     }
 
-    /// What came from `source` is of a member that is reached at other addresses, too.
+    /// Copies the key state of `source` to the other addresses of the same member.
     public func recordAliases(_ addresses: [Address], of source: Address, at now: Instant) {
         guard let known = peers.value(of: source, at: now) else { return }
         for address in addresses where address != source { peers.set(address, to: known, at: now) }
@@ -141,7 +144,7 @@ public final class PeerAuthPolicy {
 
     // MARK: Datagrams
 
-    /// What is to leave for one datagram of gossip.
+    /// Returns the copies to send for one gossip datagram: one per key, plus a plaintext copy if needed.
     public func outgoingCopies(of datagram: [UInt8], to address: Address, at now: Instant) -> [[UInt8]] {
         guard let cipher else { return [datagram] }
         let encrypted = keys.compactMap { cipher.encrypt(datagram, with: $0) }
@@ -173,7 +176,7 @@ public final class PeerAuthPolicy {
         return accept(datagram[...], as: id, from: address, at: now)
     }
 
-    /// Those that have lasted, the oldest first.
+    /// Returns the peers whose key mismatch has persisted, oldest first.
     public func mismatches(at now: Instant) -> [Mismatch] {
         rejectedPeers.unexpiredEntries(at: now).filter(\.value.isReported).map {
             Mismatch(address: $0.key, keys: $0.value.keys)
@@ -185,7 +188,8 @@ public final class PeerAuthPolicy {
     ) -> ReceiveResult {
         if rejectedPeers.count > 0 { rejectedPeers.remove(address) }
         guard ring != nil else { return .gossip(datagram) }
-        // The same bytes later, or in the same form, are a new datagram: a join is repeated as it was.
+        // Identical bytes that arrive later or under the same key are a new datagram, because join requests are resent
+        // unchanged.
         if let last = peers.value(of: address, at: now), last.datagram == datagram, !last.keyIDs.contains(keyID),
             now - last.at < Self.noticeInterval
         {
@@ -198,7 +202,10 @@ public final class PeerAuthPolicy {
         return .gossip(datagram)
     }
 
-    /// - Parameter room: a notice is never longer than what it answers, so nobody can have more sent to a third party than he sends.
+    /// Records a rejected datagram, and reports a mismatch if the sender has been rejected before.
+    ///
+    /// - Parameter limit: The maximum size of the notice. A notice is never larger than the datagram that caused it,
+    ///   which prevents amplification attacks.
     private func reject(_ address: Address, peerKeys offeredKeys: [KeyID], maxNoticeBytes limit: Int, at now: Instant)
         -> ReceiveResult
     {

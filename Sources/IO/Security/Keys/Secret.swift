@@ -1,12 +1,13 @@
 import ApusDigests
 import Foundation
 
-/// Random bytes as a word that people copy: a prefix that says what it is, then 32 bytes and 4 of a checksum in base64url.
+/// Encodes random secrets as copyable text: a prefix that identifies the kind, followed by 32 bytes and a 4-byte
+/// checksum in base64url.
 ///
-/// The checksum tells a word that was cut or mistyped from one that is only unknown. It covers the prefix, too.
+/// The checksum, which also covers the prefix, distinguishes a truncated or mistyped secret from an unknown one.
 public enum Secret {
     public static let bytes = 32
-    /// Characters behind the prefix.
+    /// The number of characters after the prefix.
     public static let characters = 48
     private static let checksumBytes = 4
 
@@ -21,7 +22,7 @@ public enum Secret {
             + Data(secret + checksum).base64EncodedString().replacing("+", with: "-").replacing("/", with: "_")
     }
 
-    /// - Returns: nil: `word` did not make this text.
+    /// Returns the secret in `text`, or nil if `encode` did not produce the text.
     public static func decode(_ text: String, after prefix: String) -> [UInt8]? {
         let digits = String(text.dropFirst(prefix.count)).replacing("-", with: "+").replacing("_", with: "/")
         guard let data = Data(base64Encoded: digits), data.count == bytes + checksumBytes else { return nil }

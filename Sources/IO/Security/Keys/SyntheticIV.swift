@@ -1,16 +1,17 @@
 import ApusCCrypto
 
-/// AES-SIV (RFC 5297), by OpenSSL. It takes no nonce, so a virtual machine that was cloned cannot repeat one.
+/// AES-SIV (RFC 5297), implemented by OpenSSL. It uses no nonce, so a cloned virtual machine cannot repeat one.
 ///
-/// The price is that equal messages look equal. For one thread.
+/// The trade-off is that equal messages have equal ciphertexts. Not thread-safe.
 final class SyntheticIV {
     static let tagBytes = 16
 
     private let cipher: OpaquePointer
     private let context: OpaquePointer
 
-    /// - Parameter bits: of AES. A key has twice as many.
-    /// - Returns: nil: this OpenSSL does not offer it, as in FIPS mode.
+    /// Returns nil if OpenSSL does not provide the cipher, as in FIPS mode.
+    ///
+    /// - Parameter bits: The AES key size. An SIV key is twice as long.
     init?(bits: Int = 256) {
         guard let cipher = EVP_CIPHER_fetch(nil, "AES-\(bits)-SIV", nil) else { return nil }
         guard let context = EVP_CIPHER_CTX_new() else {
@@ -26,7 +27,7 @@ final class SyntheticIV {
         EVP_CIPHER_free(cipher)
     }
 
-    /// - Returns: the tag, then the encrypted message.
+    /// Returns the tag followed by the ciphertext, or nil if OpenSSL fails.
     func encrypt(_ message: [UInt8], associatedData header: [UInt8], key: [UInt8]) -> [UInt8]? {
         var tag = [UInt8](repeating: 0, count: Self.tagBytes)
         guard EVP_CipherInit_ex2(context, cipher, key, nil, 1, nil) == 1,
@@ -36,7 +37,7 @@ final class SyntheticIV {
         return tag + ciphertext
     }
 
-    /// - Returns: nil: it was not sealed with this key beside this header, or was changed since.
+    /// Returns the plaintext, or nil if the key or the associated data does not match or the ciphertext was modified.
     func decrypt(_ ciphertext: ArraySlice<UInt8>, associatedData header: [UInt8], key: [UInt8]) -> [UInt8]? {
         guard ciphertext.count > Self.tagBytes else { return nil }
         var tag = Array(ciphertext.prefix(Self.tagBytes))
@@ -49,7 +50,7 @@ final class SyntheticIV {
     private func runCipher(_ input: [UInt8], associatedData header: [UInt8]) -> [UInt8]? {
         var output = [UInt8](repeating: 0, count: input.count)
         var count: Int32 = 0
-        // SIV has all of its output after the update: the last call only says whether the tag fits.
+        // SIV produces all output in the update call. The final call only reports whether the tag is valid.
         var finalOutput = [UInt8](repeating: 0, count: Self.tagBytes)
         guard EVP_CipherUpdate(context, nil, &count, header, Int32(header.count)) == 1,
             EVP_CipherUpdate(context, &output, &count, input, Int32(input.count)) == 1,

@@ -1,15 +1,16 @@
 public import ApusEventLoop
 public import ApusPrimitives
 
-/// TLS over another network. Its streams keep all promises of `ByteStream`: see `SecureStream`.
+/// TLS over another network. Its streams fulfill the whole `ByteStream` contract (see `SecureStream`).
 ///
-/// An accepted connection is handed on at once, before its first byte. So the bounds and the patience of its owner cover the handshake.
+/// An accepted connection is passed to its owner immediately, before its first byte arrives, so the owner's limits and
+/// timeouts also cover the handshake.
 ///
-/// `@unchecked`: only touched on the loop, but for `init`.
+/// `@unchecked`: accessed only on the loop, except for `init`.
 public final class SecureNetwork: StreamNetwork, @unchecked Sendable {
-    /// A connection of which it is known how it speaks.
+    /// Describes a connection whose protocol, TLS or plaintext, has been determined.
     public struct ConnectionInfo: Hashable, Sendable {
-        /// Nil: it uses no cluster key.
+        /// The ID of the cluster key in use. Nil if the connection uses no cluster key.
         public let key: KeyID?
         public let remote: Address?
         public let isOutbound: Bool
@@ -17,7 +18,8 @@ public final class SecureNetwork: StreamNetwork, @unchecked Sendable {
 
     let role: any TLSRole
     let scheduler: any Scheduler
-    /// What is decrypted is lent from here. It has room for one read of the loop, and for a record that had begun before.
+    /// The buffer for decrypted data, shared by all streams. It fits one read of the loop plus one partly received
+    /// record.
     let plaintextBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: 6 * TLSSession.recordBytes, alignment: 16)
     private let transport: any StreamNetwork
 
@@ -49,7 +51,7 @@ public final class SecureNetwork: StreamNetwork, @unchecked Sendable {
         return stream
     }
 
-    /// Nil: it is no stream of such a network, or it is not known yet how it speaks.
+    /// Returns information about `stream`, or nil if it is not a `SecureStream` or its protocol is not yet known.
     public static func connectionInfo(of stream: any ByteStream) -> ConnectionInfo? {
         (stream as? SecureStream)?.connectionInfo
     }

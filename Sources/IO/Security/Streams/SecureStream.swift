@@ -2,26 +2,31 @@ import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
-/// TLS over another `ByteStream`, or its plain bytes where the network's role allows that.
+/// TLS over another `ByteStream`, or plaintext if the network's role allows it.
 ///
-/// - connecting: dialled, and not there yet. Can transition to: greeting, plain, closed.
-/// - undecided: accepted; its first byte decides. Can transition to: waiting, greeting, plain, turnedAway, closed.
-/// - waiting: too many handshakes have begun. Can transition to: greeting, closed.
-/// - greeting: the handshake. A dialler hears `connected` after it. Can transition to: open, closed.
-/// - open, plain: bytes go both ways, and either direction may end before the other.
-/// - turnedAway: it spoke plainly, and has its answer. What still comes is dropped.
-/// - closed.
+/// The stream has these phases:
+/// - connecting: The outbound connection is not yet established. Can transition to: handshaking, plain, closed.
+/// - undecided: The connection was accepted, and its first byte determines the protocol. Can transition to: waiting,
+///   handshaking, plain, rejected, closed.
+/// - waiting: The handshake is delayed by the rate limit. Can transition to: handshaking, closed.
+/// - handshaking: The TLS handshake is in progress. An outbound stream calls `didConnect` after it. Can transition to:
+///   open, closed.
+/// - open, plain: Data flows in both directions, and either direction can end first.
+/// - rejected: The peer used plaintext and was sent an error response. Further input is discarded.
+/// - closed: The final phase.
 ///
-/// What is written before the handshake has ended waits for it. What comes while nobody wants to read waits, too, and goes first.
+/// Writes are buffered until the handshake completes. Input that arrives while reading is disabled is buffered and
+/// delivered first.
 ///
-/// An end without TLS's `close_notify` is told as any other end. So a killed process looks as it does without TLS. All protocols
-/// above say how long their messages are, so nobody can cut one short unnoticed.
+/// An end of stream without `close_notify` is reported as a normal end, so a killed process looks the same as without
+/// TLS. All protocols above this layer delimit their messages, so a truncation cannot go unnoticed.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the loop.
 final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     private enum Phase { case connecting, undecided, waiting, handshaking, open, plain, rejected, closed }
 
-    /// Encrypted in one go, and ahead of what the system takes. A frame of 8 MB at once would hold up the loop for 10 ms.
+    /// The maximum number of bytes encrypted at a time, ahead of the transport. Encrypting an 8 MB frame at once would
+    /// block the loop for 10 ms.
     static let encryptAheadBytes = 256 << 10
     private static let handshakeByte: UInt8 = 0x16
 
@@ -35,14 +40,14 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     private var timer: (any ScheduledAction)?
 
     private var wantsRead = false
-    /// Has come from below, and is not looked at.
+    /// Bytes received from the transport that have not been processed yet.
     private var bufferedInput: [UInt8] = []
-    /// Nothing comes behind `held`.
+    /// Whether the peer has finished sending, so that no input follows `bufferedInput`.
     private var hasInputEnded = false
     private var isProcessingInput = false
     private var isInputProcessingScheduled = false
 
-    /// Written, and not encrypted: the first of them from `sentBytes` on.
+    /// Written buffers that are not yet encrypted. The first `sentBytes` bytes of the first buffer are already sent.
     private var unsent: [[UInt8]] = []
     private var sentBytes = 0
     private var unsentBytes = 0
@@ -65,7 +70,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         return SecureNetwork.ConnectionInfo(key: key, remote: remote, isOutbound: isOutbound)
     }
 
-    // MARK: The beginning
+    // MARK: Connection setup
 
     func dial(_ address: Address, on other: any StreamNetwork) {
         do throws(TLSFailure) {
@@ -90,7 +95,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         processBufferedInput()
     }
 
-    /// Its handshake may begin.
+    /// Starts a handshake that the rate limit has delayed.
     func resumeHandshake() {
         guard phase == .waiting else { return }
         beginHandshake()
@@ -107,7 +112,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         case .accept: startDataPhase(.plain)
         case .close: fail(makeError(TLSFailure("the client did not start a TLS handshake")))
         case .respond(let response):
-            // Closing at once would reset the connection if more comes, and the answer would be lost.
+            // Closing immediately would reset the connection if more data arrives, and the response would be lost.
             phase = .rejected
             transport?.write(response)
             transport?.finishWriting()
@@ -130,7 +135,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
             flushSessionOutput()
             if isComplete { startDataPhase(.open) }
         } catch {
-            // The alert tells the other side why.
+            // Send the TLS alert, so that the peer learns why the handshake failed.
             flushSessionOutput()
             network.role.handleHandshakeFailure(session, with: remote, error)
             fail(makeError(error))
@@ -176,7 +181,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
 
     private func processBufferedInput() { exchange(&bufferedInput, with: []).withUnsafeBytes { processInput($0) } }
 
-    /// Goes through as many phases as the bytes lead to, and holds what is left.
+    /// Processes input through as many phases as it completes, and buffers the remainder.
     private func processInput(_ bytes: UnsafeRawBufferPointer) {
         var remaining = bytes
         isProcessingInput = true
@@ -217,7 +222,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         switch phase {
         case .connecting, .rejected, .closed: break
         case .undecided, .handshaking: transport?.setReading(true)
-        // Reading shows when it leaves, so that no handshake is spent on it.
+        // Keep reading to detect a disconnect, so that no handshake is wasted on a client that has left.
         case .waiting: transport?.setReading(bufferedInput.count < TLSSession.recordBytes)
         case .open, .plain:
             let hasBacklog = !bufferedInput.isEmpty || hasInputEnded
@@ -274,7 +279,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
             hasFinished = true
             transport.finishWriting()
         }
-        // While something waits below, `drained` will come.
+        // If the transport has queued bytes, it will call `didDrain`, which continues sending.
         guard !unsent.isEmpty, transport.queuedBytes == 0, !isSendScheduled else { return }
         isSendScheduled = true
         network.scheduler.execute { [self] in
@@ -308,7 +313,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         if phase == .open || phase == .plain, queuedBytes == 0 { delegate?.didDrain() }
     }
 
-    // MARK: The end
+    // MARK: Closing
 
     func didFail(_ error: SystemError) {
         if phase == .handshaking, let session, error.code == ECONNRESET || error.code == EPIPE {
@@ -327,7 +332,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         exchange(&delegate, with: nil)?.didFail(error)
     }
 
-    /// For failures within a call of the owner.
+    /// Closes the stream and reports the error asynchronously. Used for failures during a call from the stream's owner.
     private func failLater(_ error: SystemError) {
         tearDown()
         network.scheduler.execute { [self] in fail(error) }

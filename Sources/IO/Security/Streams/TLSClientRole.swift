@@ -2,14 +2,17 @@ import ApusCCrypto
 public import ApusEventLoop
 import ApusPrimitives
 
-/// Whom a client believes, and what it shows of itself: TLS 1.2 and 1.3.
+/// The TLS 1.2 and 1.3 configuration of a client: its trusted certificate authorities and its optional client
+/// certificate.
 public struct ClientTrust: Sendable {
     let context: TLSContext
 
-    /// Reading the system's authorities takes long: not on a loop.
+    /// Loads the certificates. Reading the system's CA certificates is slow, so do not call this on an event loop.
+    ///
     /// - Parameters:
-    ///   - authorities: PEM; nil: those of the system.
-    ///   - own: for servers that ask for a certificate, as in `ServerCertificate`.
+    ///   - authorities: The trusted CA certificates in PEM format. Nil uses those of the system.
+    ///   - clientCertificate: The certificate for servers that require one, in the same format as for
+    ///     `ServerCertificate`.
     public init(authorities: [UInt8]?, clientCertificate: (chain: [UInt8], key: [UInt8])?) throws(TLSFailure) {
         context = try TLSContext(minimumVersion: TLS1_2_VERSION, groups: "X25519:P-256:P-384:P-521")
         try context.trustAuthorities(authorities)
@@ -20,8 +23,9 @@ public struct ClientTrust: Sendable {
 }
 
 extension SecureNetwork {
-    /// For a client of a server that has to prove its name. It only dials.
-    /// - Parameter name: a host's name, or a numeric address.
+    /// Creates an outbound-only network that verifies the server's certificate against `name`.
+    ///
+    /// - Parameter name: A host name or a numeric address.
     public convenience init(
         expecting name: String, trust: ClientTrust, over transport: any StreamNetwork, scheduler: any Scheduler
     ) {
@@ -29,19 +33,19 @@ extension SecureNetwork {
     }
 }
 
-/// The role of a client.
+/// The TLS role of a client that verifies the server's certificate.
 private final class TLSClientRole: TLSRole {
     private let name: String
     private let trust: ClientTrust
 
     init(name: String, trust: ClientTrust) {
-        // Certificates have no dot at the end of a name.
+        // Names in certificates have no trailing dot.
         self.name = name.hasSuffix(".") ? String(name.dropLast()) : name
         self.trust = trust
     }
 
     func dial(_ address: Address) throws(TLSFailure) -> TLSSession? {
-        // OpenSSL takes an empty name for the wish to check none.
+        // OpenSSL disables host name verification if the name is empty.
         guard !name.isEmpty else {
             throw TLSFailure("no host name was given to verify the server's certificate against")
         }
@@ -50,7 +54,7 @@ private final class TLSClientRole: TLSRole {
         // By default OpenSSL falls back to the common name, which RFC 9525 forbids.
         SSL_set_hostflags(session.ssl, UInt32(X509_CHECK_FLAG_NEVER_CHECK_SUBJECT))
         try TLSFailure.check(SSL_set1_host(session.ssl, name))
-        // Only names are announced (RFC 6066, 3).
+        // SNI is sent only for host names, not for IP addresses (RFC 6066, section 3).
         try TLSFailure.check(apus_tls_set_server_name(session.ssl, name))
         return session
     }

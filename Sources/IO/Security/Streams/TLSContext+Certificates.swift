@@ -4,16 +4,18 @@ import ApusPrimitives
 import Glibc
 
 extension TLSContext {
-    /// Has connections show a certificate. Either text may have other things, too, so one file can serve as both.
+    /// Sets the certificate that connections present. Both inputs may contain other PEM blocks, so one file can serve
+    /// as both.
+    ///
     /// - Parameters:
-    ///   - chain: PEM: the own certificate, then those that lead to its authority.
-    ///   - key: PEM, not encrypted.
-    /// - Returns: the validity of the own certificate, followed by that of its intermediate certificates.
+    ///   - chain: The leaf certificate followed by its intermediate certificates, in PEM format.
+    ///   - key: The unencrypted private key, in PEM format.
+    /// - Returns: The validity periods of the leaf certificate and its intermediate certificates.
     func useCertificateChain(_ chain: [UInt8], key: [UInt8]) throws(TLSFailure) -> [CertificateValidity] {
         let certificates = try Certificates(chain, called: "the certificate file")
         defer { withExtendedLifetime(certificates) {} }
         let leaf = certificates.all[0]
-        // Without a callback OpenSSL would ask the terminal for a passphrase.
+        // Without a callback, OpenSSL would prompt for a passphrase on the terminal.
         guard let secret = Self.withMemoryBIO(key, { PEM_read_bio_PrivateKey($0, nil, { _, _, _, _ in -1 }, nil) })
         else {
             ERR_clear_error()
@@ -41,13 +43,14 @@ extension TLSContext {
         return path
     }
 
-    /// Has connections accept only certificates of these authorities.
-    /// - Parameter authorities: PEM; nil: those of the system.
+    /// Makes connections accept only certificates issued by the given authorities.
+    ///
+    /// - Parameter authorities: The CA certificates in PEM format. Nil uses those of the system.
     func trustAuthorities(_ authorities: [UInt8]?) throws(TLSFailure) {
         SSL_CTX_set_verify(pointer, SSL_VERIFY_PEER, nil)
         guard let authorities else {
             try TLSFailure.check(SSL_CTX_set_default_verify_paths(pointer))
-            // An operator who names CA certificates in the environment wants no others.
+            // If the environment specifies CA certificates, trust no others.
             guard getenv("SSL_CERT_FILE") == nil, getenv("SSL_CERT_DIR") == nil else { return }
             if let bundle = SystemCertificates.bundle(replacing: String(cString: X509_get_default_cert_file())) {
                 try TLSFailure.check(SSL_CTX_load_verify_locations(pointer, bundle, nil))
@@ -58,7 +61,7 @@ extension TLSContext {
         let store = SSL_CTX_get_cert_store(pointer)
         for certificate in certificates.all { try TLSFailure.check(X509_STORE_add_cert(store, certificate)) }
         withExtendedLifetime(certificates) {}
-        // Who is named is believed, also if he is no root.
+        // Trust every listed certificate, even if it is not a root.
         try TLSFailure.check(X509_STORE_set_flags(store, UInt(X509_V_FLAG_PARTIAL_CHAIN)))
     }
 
@@ -77,7 +80,7 @@ extension TLSContext {
     }
 }
 
-/// All certificates of a text in PEM: one at least.
+/// The certificates parsed from a PEM text. There is always at least one.
 private final class Certificates {
     let all: [OpaquePointer]
 
@@ -87,10 +90,10 @@ private final class Certificates {
             TLSContext.withMemoryBIO(text) { bio in
                 Array(AnyIterator { PEM_read_bio_X509(bio, nil, { _, _, _, _ in -1 }, nil) })
             } ?? []
-        // Reading ends with an error in any case: at the end of the text, with this one.
+        // Reading always ends with an error. This particular error means that the end of the text was reached.
         let isAtEnd = ERR_GET_REASON(ERR_peek_last_error()) == PEM_R_NO_START_LINE
         ERR_clear_error()
-        // OpenSSL takes half of a first line for a comment.
+        // OpenSSL ignores a truncated BEGIN line as a comment, so check for one explicitly.
         let last = text.split(separator: UInt8(ascii: "\n")).last ?? []
         let isTruncated = last.starts(with: "-".utf8) && !last.starts(with: "-----END".utf8)
         guard text.isEmpty || isAtEnd, !isTruncated else { throw TLSFailure("\(name) is truncated or damaged") }

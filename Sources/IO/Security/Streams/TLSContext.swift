@@ -1,29 +1,29 @@
 import ApusCCrypto
 
-/// Why OpenSSL did not do something, in words for a person.
+/// A TLS error with a human-readable description.
 public struct TLSFailure: Error, Hashable, Sendable, CustomStringConvertible {
     public let description: String
 
     init(_ description: String) { self.description = description }
 
-    /// The first reason that OpenSSL has noted on this thread. The notes are cleared.
+    /// Returns the first error in this thread's OpenSSL error queue, and clears the queue.
     static func fromErrorQueue(or other: String = "unknown OpenSSL error") -> TLSFailure {
         defer { ERR_clear_error() }
         return TLSFailure(ERR_reason_error_string(ERR_peek_error()).map { String(cString: $0) } ?? other)
     }
 
-    /// Throws unless a function of OpenSSL has returned 1.
+    /// Throws unless an OpenSSL function returned 1.
     static func check(_ result: Int32) throws(TLSFailure) {
         guard result == 1 else { throw .fromErrorQueue() }
     }
 }
 
-/// Settings that connections share: an `SSL_CTX`. Each connection keeps its own alive.
+/// Wraps an `SSL_CTX`, which holds the settings that connections share. Each connection retains its context.
 ///
-/// There are no tickets, no cache of sessions and no renegotiation. The groups are named here: an `openssl.cnf` that puts P-384
-/// first makes handshakes five times as slow.
+/// Session tickets, session caching and renegotiation are disabled. The key exchange groups are set explicitly, because
+/// an `openssl.cnf` that prefers P-384 makes handshakes five times slower.
 ///
-/// `@unchecked`: it is changed only by who makes it, before any connection has it.
+/// `@unchecked`: only its creator modifies a context, before any connection uses it.
 final class TLSContext: @unchecked Sendable {
     let pointer: OpaquePointer
 

@@ -1,30 +1,31 @@
 import ApusPrimitives
 
-/// What a `SecureNetwork` is for: how its connections begin. Only on the loop.
+/// Determines how the connections of a `SecureNetwork` are established. Must be used on the loop.
 protocol TLSRole: AnyObject {
-    /// How long an accepted connection has for its handshake; nil: its owner sees to that.
+    /// The handshake timeout of an accepted connection. Nil if the connection's owner enforces the timeout.
     var handshakeTimeout: Duration? { get }
 
-    /// - Returns: nil to dial plainly.
+    /// Returns the session for an outbound connection, or nil to connect in plaintext.
     func dial(_ address: Address) throws(TLSFailure) -> TLSSession?
 
-    /// Whether the handshake of an accepted connection may begin now. If not, `admit` of the stream is called later.
+    /// Returns whether an accepted connection may start its handshake now. If not, the role calls the stream's
+    /// `resumeHandshake` later.
     func admitHandshake(_ stream: SecureStream) -> Bool
 
-    /// The session for an accepted connection that begins with a handshake.
+    /// Returns the session for an accepted connection that starts with a TLS handshake.
     func accept() throws(TLSFailure) -> TLSSession
 
-    /// What becomes of an accepted connection that begins with something else.
+    /// Decides how to treat an accepted connection that does not start with a TLS handshake.
     func acceptPlain(from remote: Address?) -> PlaintextDecision
 
-    /// - Parameter failure: nil if the other side has closed the connection.
+    /// Called when a handshake fails. `failure` is nil if the peer closed the connection.
     func handleHandshakeFailure(_ session: TLSSession, with remote: Address?, _ failure: TLSFailure?)
 }
 
 enum PlaintextDecision {
     case accept
     case close
-    /// It gets these bytes, and nothing else.
+    /// Sends these bytes to the peer, then closes the sending side.
     case respond([UInt8])
 }
 

@@ -9,16 +9,17 @@ public struct CertificateValidity: Sendable {
     public let notAfter: Timestamp
 }
 
-/// A certificate and its key, ready to serve HTTPS: TLS 1.2 and 1.3, with forward secrecy.
+/// A certificate and its private key, configured to serve HTTPS with TLS 1.2 and 1.3 and forward secrecy.
 public struct ServerCertificate: Sendable {
     /// The server's own certificate, followed by its intermediate certificates. Clients require all of them to be valid.
     public let chain: [CertificateValidity]
     let context: TLSContext
 
-    /// The dates are not looked at.
+    /// Loads a certificate chain and its key. Does not check the validity dates.
+    ///
     /// - Parameters:
-    ///   - chain: PEM: the own certificate, then those that lead to its authority.
-    ///   - key: PEM, not encrypted.
+    ///   - chain: The server's certificate followed by its intermediate certificates, in PEM format.
+    ///   - key: The unencrypted private key, in PEM format.
     public init(chain: [UInt8], key: [UInt8]) throws(TLSFailure) {
         context = try TLSContext(minimumVersion: TLS1_2_VERSION, groups: "X25519:P-256:P-384")
         try TLSFailure.check(SSL_CTX_set_cipher_list(context.pointer, "ECDHE+AESGCM:ECDHE+CHACHA20"))
@@ -26,7 +27,7 @@ public struct ServerCertificate: Sendable {
         SSL_CTX_set_alpn_select_cb(
             context.pointer,
             { _, chosen, length, offered, count, _ in
-                // Each name has its length before it (RFC 7301).
+                // Each ALPN protocol name is prefixed with its length (RFC 7301).
                 var remaining = UnsafeBufferPointer(start: offered, count: Int(count))[...]
                 while let size = remaining.popFirst() {
                     if remaining.prefix(Int(size)).elementsEqual("http/1.1".utf8) {
@@ -42,8 +43,10 @@ public struct ServerCertificate: Sendable {
 }
 
 extension SecureNetwork {
-    /// For HTTPS. It only listens.
-    /// - Parameter certificate: asked on the loop for each handshake. Connections keep the one that they began with.
+    /// Creates a listen-only network for HTTPS.
+    ///
+    /// - Parameter certificate: Called on the loop for each handshake. Existing connections keep their original
+    ///   certificate.
     public convenience init(
         serving certificate: @escaping @Sendable () -> ServerCertificate, over transport: any StreamNetwork,
         scheduler: any Scheduler
@@ -52,21 +55,22 @@ extension SecureNetwork {
     }
 }
 
-/// The role of a server for clients.
+/// The TLS role of the HTTPS server.
 ///
-/// A handshake takes the loop 1 to 4 ms, and anybody can ask for one. So they begin at a bounded pace, in the order of their coming.
+/// A handshake blocks the loop for 1 to 4 ms, and any client can start one. Handshakes are therefore rate-limited, and
+/// start in arrival order.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the loop.
 final class TLSServerRole: TLSRole, @unchecked Sendable {
-    /// 100 handshakes a second.
+    /// The average time between handshakes, which allows 100 per second.
     static let handshakeInterval = Duration.milliseconds(10)
-    /// So many may begin at once after a rest.
+    /// The number of handshakes that can start at once after an idle period.
     static let handshakeBurst = 10
 
     let handshakeTimeout: Duration? = .seconds(10)
     private let certificate: @Sendable () -> ServerCertificate
     private let scheduler: any Scheduler
-    /// When the handshakes so far would all have begun, at the pace.
+    /// The rate limiter's state: the time at which all handshakes so far would have started at the steady rate.
     private var theoreticalArrivalTime = Instant.zero
     private var waiting: [SecureStream] = []
     private var isTimerSet = false
@@ -108,7 +112,8 @@ final class TLSServerRole: TLSRole, @unchecked Sendable {
         _ = scheduler.schedule(after: Self.handshakeInterval) { [self] in
             isTimerSet = false
             waiting.removeAll { !$0.isWaiting }
-            // Slow handshakes earn further turns while they run, and would never let the loop go on.
+            // Bound the loop, because slow handshakes earn new slots while they run and would otherwise block the event
+            // loop indefinitely.
             for _ in 0..<Self.handshakeBurst where !waiting.isEmpty && tryAcquireHandshakeSlot() {
                 waiting.removeFirst().resumeHandshake()
             }

@@ -1,28 +1,31 @@
 import ApusCCrypto
 
-/// One side of one TLS connection, without any I/O: bytes are lent to it, and what it has to send is taken from it.
+/// One endpoint of a TLS connection. Does no I/O: the caller passes in received bytes and collects the bytes to send.
 ///
-/// OpenSSL reads and writes by a `BIO_METHOD` of ours. Its memory BIOs would copy once more, and keep their room.
+/// OpenSSL reads and writes through a custom `BIO_METHOD`, because its memory BIOs would add a copy and never shrink
+/// their buffers.
 final class TLSSession {
-    /// The most that one record carries.
+    /// The maximum plaintext size of one TLS record.
     static let recordBytes = 16 << 10
-    /// AES-GCM allows 2^24.5 records for a key (RFC 8446, 5.5), and OpenSSL does not count them.
+    /// The number of records after which the key is updated. AES-GCM allows 2^24.5 records per key (RFC 8446, section
+    /// 5.5), and OpenSSL does not count them.
     static let recordsPerKey = 1 << 22
-    /// OpenSSL takes any number of key updates, at 80 us each. So only this many may come without `bytesBetweenUpdates` of data.
+    /// The maximum number of key updates without `bytesBetweenUpdates` of data in between. OpenSSL accepts any number,
+    /// at 80 microseconds each.
     static let maxConsecutiveKeyUpdates = 16
     static let bytesBetweenUpdates = 64 << 10
 
-    /// Why reading has stopped.
+    /// The reason why `read` returned.
     enum StopReason {
         case needsInput
         case bufferFull
-        /// The other side has said that it sends no more.
+        /// The peer has sent `close_notify`.
         case ended
         case failed(TLSFailure)
     }
 
     let ssl: OpaquePointer
-    /// What callbacks of the handshake need.
+    /// The state that the pre-shared key callbacks need. Nil if the session uses certificates.
     var sharedKey: SharedKeyHandshake?
     private let recordsPerKey: Int
     private var input = UnsafeRawBufferPointer(start: nil, count: 0)
@@ -57,11 +60,10 @@ final class TLSSession {
         pointer.map { Unmanaged<TLSSession>.fromOpaque($0).takeUnretainedValue() }
     }
 
-    /// What has to be sent, once.
+    /// Removes and returns the bytes that must be sent to the peer.
     func takeOutput() -> [UInt8] { exchange(&output, with: []) }
 
-    /// Goes on with the handshake, and leaves in `bytes` what comes behind it.
-    /// - Returns: whether it is complete.
+    /// Advances the handshake, and leaves any unconsumed input in `bytes`. Returns whether the handshake is complete.
     func continueHandshake(_ bytes: inout UnsafeRawBufferPointer) throws(TLSFailure) -> Bool {
         setInput(bytes)
         defer { bytes = takeUnreadInput() }
@@ -74,7 +76,7 @@ final class TLSSession {
         throw TLSFailure("certificate verification failed: " + String(cString: X509_verify_cert_error_string(verdict)))
     }
 
-    /// Decrypts whole records only, so that nothing readable stays inside of OpenSSL.
+    /// Decrypts input into `plain`. Reads only whole records, so that no decrypted data stays buffered inside OpenSSL.
     func read(
         _ bytes: inout UnsafeRawBufferPointer, into plain: UnsafeMutableRawBufferPointer
     ) -> (count: Int, stop: StopReason) {
@@ -107,7 +109,7 @@ final class TLSSession {
         return (count, .bufferFull)
     }
 
-    /// - Parameter plain: not empty.
+    /// Encrypts `plain`, which must not be empty.
     func write(_ plain: UnsafeRawBufferPointer) throws(TLSFailure) {
         if sentRecords >= recordsPerKey, SSL_version(ssl) == TLS1_3_VERSION {
             sentRecords = 0
@@ -115,20 +117,21 @@ final class TLSSession {
         }
         let records = (plain.count + Self.recordBytes - 1) / Self.recordBytes
         sentRecords += records
-        // A record has 29 bytes more than its content at most.
+        // Each record adds at most 29 bytes of overhead.
         if output.isEmpty { output.reserveCapacity(plain.count + 32 * records) }
         var written = 0
         try TLSFailure.check(SSL_write_ex(ssl, plain.baseAddress, plain.count, &written))
     }
 
-    /// Says that we send no more. The other side may go on.
+    /// Queues a `close_notify` alert. The peer may continue to send.
     func sendCloseNotify() {
-        // It fails only for a connection that has failed, which has been told.
+        // This call fails only if the connection has failed, which has already been reported.
         if SSL_shutdown(ssl) < 0 { ERR_clear_error() }
     }
 
     private func setInput(_ bytes: UnsafeRawBufferPointer) {
-        // `SSL_get_error` takes any note on this thread for a failure, also one that a forged datagram has left.
+        // `SSL_get_error` treats any entry in this thread's error queue as a failure, including one left by a forged
+        // datagram.
         ERR_clear_error()
         input = bytes
     }
@@ -137,12 +140,12 @@ final class TLSSession {
         exchange(&input, with: UnsafeRawBufferPointer(start: nil, count: 0))
     }
 
-    /// `nonisolated(unsafe)`: it is never changed once it is made.
+    /// The custom BIO method. `nonisolated(unsafe)`: it is never modified after its creation.
     nonisolated(unsafe) private static let method: OpaquePointer? = {
         guard let method = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "apus") else { return nil }
         BIO_meth_set_read(method) { bio, target, capacity in
             BIO_clear_flags(bio, BIO_FLAGS_READ | BIO_FLAGS_SHOULD_RETRY)
-            // One `SSL_read` goes through all key updates that it finds.
+            // Enforce the limit here too, because a single `SSL_read` processes all pending key updates.
             guard let session = TLSSession.fromPointer(BIO_get_data(bio)),
                 session.receivedUpdates <= TLSSession.maxConsecutiveKeyUpdates
             else { return -1 }

@@ -2,34 +2,36 @@ import ApusCCrypto
 public import ApusEventLoop
 public import ApusPrimitives
 
-/// Which keys links use. It is asked on the loop, anew for each connection, since keys change.
+/// Chooses the cluster keys for links between nodes. It is consulted on the loop for every connection, because keys can
+/// change.
 public protocol LinkKeyPolicy: AnyObject {
-    /// - Returns: nil to dial plainly.
+    /// Returns the key for a connection to `address`, or nil to connect in plaintext.
     func key(toDial address: Address) -> ClusterKey?
-    /// - Returns: nil if this node has no such key.
+    /// Returns the key with the given ID, or nil if this node does not have it.
     func key(accepting id: KeyID) -> ClusterKey?
     var acceptsPlain: Bool { get }
-    /// A connection was not made. Its owner is told by `failed`, too.
+    /// Called when a connection is rejected. The connection's owner is also notified, through `didFail`.
     func handleRejection(_ peer: Address?, _ reason: LinkRejection)
 }
 
-/// Why two nodes did not get a link.
+/// The reason why two nodes could not establish a link.
 public enum LinkRejection: Hashable, Sendable {
-    /// It has dialled without a key, and that is not accepted.
+    /// The peer connected without a key, and this node requires one.
     case plain
-    /// It has dialled with a key that this node does not have.
+    /// The peer connected with a key that this node does not have.
     case unknownKey(KeyID)
-    /// It has dialled with TLS, and did not prove that it has a key.
+    /// The peer connected with TLS, but did not prove that it has a cluster key.
     case unproven(String)
-    /// We have dialled with this key, and it has refused that, or did not prove that it has it.
+    /// This node connected with the given key, and the peer rejected the key or did not prove that it has it.
     case handshakeFailed(KeyID, String)
-    /// We have dialled with this key, and it has closed the connection without a word. Versions that know no keys do that, and
-    /// processes that end.
+    /// This node connected with the given key, and the peer closed the connection without responding. The peer may be
+    /// exiting, or may run a version without cluster keys.
     case closedInHandshake(KeyID)
 }
 
 extension SecureNetwork {
-    /// For links between nodes: TLS 1.3 with a cluster key as external pre-shared key (RFC 8446, 2.2), and no certificates.
+    /// Creates a network for links between nodes: TLS 1.3 with a cluster key as the external pre-shared key (RFC 8446,
+    /// section 2.2), and no certificates.
     public convenience init(
         sharedKeysOver transport: any StreamNetwork, policy: any LinkKeyPolicy, scheduler: any Scheduler
     ) {
@@ -42,7 +44,7 @@ extension SecureNetwork {
 final class TLSSharedKeyRole: TLSRole {
     private let policy: any LinkKeyPolicy
     private let recordsPerKey: Int
-    /// Made for the first handshake: most nodes never have one.
+    /// The TLS context. Created lazily, because most nodes never perform a handshake.
     private var context: TLSContext?
 
     init(_ policy: any LinkKeyPolicy, recordsPerKey: Int = TLSSession.recordsPerKey) {
@@ -53,7 +55,7 @@ final class TLSSharedKeyRole: TLSRole {
     func dial(_ address: Address) throws(TLSFailure) -> TLSSession? {
         guard let key = policy.key(toDial: address) else { return nil }
         let session = try makeSession(SharedKeyHandshake(dialling: key))
-        // No authority is known, so no certificate can stand in for the key.
+        // The context trusts no certificate authority, so a certificate cannot replace the key.
         SSL_set_verify(session.ssl, SSL_VERIFY_PEER, nil)
         SSL_set_psk_use_session_callback(session.ssl) { ssl, _, identity, count, secret in
             guard let handshake = TLSSession.fromSSL(ssl)?.sharedKey, let made = handshake.makePSKSession(for: ssl)
@@ -71,7 +73,7 @@ final class TLSSharedKeyRole: TLSRole {
         SSL_set_psk_find_session_callback(session.ssl) { ssl, identity, count, secret in
             guard let handshake = TLSSession.fromSSL(ssl)?.sharedKey else { return 0 }
             handshake.selectKey(String(decoding: UnsafeBufferPointer(start: identity, count: count), as: UTF8.self))
-            // Without a secret the handshake fails, since there is no certificate.
+            // Without a pre-shared key the handshake fails, because there is no certificate.
             secret?.pointee = handshake.makePSKSession(for: ssl)
             return 1
         }
@@ -104,23 +106,23 @@ final class TLSSharedKeyRole: TLSRole {
     private func cachedContext() throws(TLSFailure) -> TLSContext {
         if let context { return context }
         let made = try TLSContext(minimumVersion: TLS1_3_VERSION, groups: "X25519:P-256")
-        // With AES in the processor it takes half the time of ChaCha20.
+        // With hardware support, AES takes half the time of ChaCha20.
         try TLSFailure.check(SSL_CTX_set_ciphersuites(made.pointer, "TLS_AES_128_GCM_SHA256"))
         context = made
         return made
     }
 }
 
-/// Which key one handshake is about.
+/// Tracks the cluster key of one TLS handshake.
 final class SharedKeyHandshake {
-    /// The number of TLS_AES_128_GCM_SHA256.
+    /// The cipher suite ID of TLS_AES_128_GCM_SHA256.
     private static let suite: [UInt8] = [0x13, 0x01]
 
     private let policy: (any LinkKeyPolicy)?
     private(set) var key: ClusterKey?
-    /// What the dialler has named, if this node has no such key.
+    /// The key ID that the client offered, if this node does not have that key.
     private(set) var unknownKeyID: KeyID?
-    /// The id of the dialler's key, in hex. OpenSSL reads it after the callback has returned.
+    /// The PSK identity: the client's key ID in hexadecimal. OpenSSL reads this buffer after the callback has returned.
     let identity: UnsafeMutableBufferPointer<UInt8>
 
     init(dialling key: ClusterKey) {
@@ -146,7 +148,7 @@ final class SharedKeyHandshake {
         unknownKeyID = key == nil ? id : nil
     }
 
-    /// The key as OpenSSL wants it, an `SSL_SESSION`. Who gets it frees it.
+    /// Returns the key as the `SSL_SESSION` that OpenSSL expects. The caller must free it.
     func makePSKSession(for ssl: OpaquePointer?) -> OpaquePointer? {
         guard let bytes = key?.linkKey, let secret = SSL_SESSION_new() else { return nil }
         guard let suite = SSL_CIPHER_find(ssl, Self.suite), SSL_SESSION_set_cipher(secret, suite) == 1,
@@ -159,7 +161,8 @@ final class SharedKeyHandshake {
         return secret
     }
 
-    /// Throws unless the key was used. The system's `openssl.cnf` can give every context a certificate, and authorities.
+    /// Throws unless the handshake used the pre-shared key. The system's `openssl.cnf` can add a certificate and
+    /// trusted authorities to every context, which would let a handshake succeed without the key.
     func verifyKeyWasUsed(_ session: TLSSession) throws(TLSFailure) {
         guard key != nil, SSL_session_reused(session.ssl) == 1 else {
             throw TLSFailure("the peer did not authenticate with a cluster key")

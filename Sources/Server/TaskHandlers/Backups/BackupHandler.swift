@@ -5,28 +5,29 @@ import ApusTaskLedger
 import Foundation
 import Synchronization
 
-/// `apus.backup`: makes a backup of the cluster, into a folder or to a web server.
+/// The `apus.backup` task type, which backs up the cluster to a directory or a web server.
 ///
 ///     {"folder": "hourly", "keep": 24}
 ///     {"url": "https://store.example.org/apus/{name}.{part}", "headers": {"Authorization": {"secret": "store"}}}
 ///
-/// The result is `{"name", "node", "bytes", "parts" or "file"}`, and `contents`: the last line of the backup.
+/// The result has the fields `name`, `node`, `bytes`, either `parts` or `file`, and `contents`, which is the last line
+/// of the backup.
 public final class BackupHandler: TaskHandler {
     public let taskType = TaskSpec.backupType
     private let directory: String
     private let client: OutboundHTTP
     private let secrets: SecretDirectory?
-    /// A node is made of its handlers, so it comes later.
+    /// The node's service. It is set after initialization, because the node is constructed from its handlers.
     private let service = Mutex<(any ClusterService)?>(nil)
 
-    /// - Parameter folder: all files lie below it.
+    /// - Parameter directory: The root directory of all backup files.
     public init(directory: String, client: OutboundHTTP, secrets: SecretDirectory?) {
         self.directory = directory
         self.client = client
         self.secrets = secrets
     }
 
-    /// Before the node starts.
+    /// Connects the handler to its node. Must be called before the node starts.
     public func connect(to node: any ClusterService) { service.withLock { $0 = node } }
 
     public func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
@@ -59,7 +60,8 @@ public final class BackupHandler: TaskHandler {
         return JSONValue.object(result).bytes
     }
 
-    /// Asks again during a takeover: a new attempt would begin with the first page.
+    /// Fetches one page of the backup. Retries during a failover, because a new attempt would restart from the first
+    /// page.
     private func fetchPage(after cursor: String?) async throws -> BackupPage {
         guard let service = service.withLock({ $0 }) else {
             throw Self.backupError("backups can run only inside a node process")
@@ -86,14 +88,15 @@ public final class BackupHandler: TaskHandler {
     }
 }
 
-/// Where the pages of one backup go.
+/// A destination for the pages of one backup.
 protocol BackupSink {
     mutating func add(_ lines: [UInt8]) async throws
-    /// - Returns: what the result says of it.
+    /// Completes the backup, and returns the result field that describes where it was stored.
     mutating func finish() async throws -> JSONValue.Member
 }
 
-/// `apus-CLUSTER-20260131T235959.123Z.ndjson`. The names of one cluster ascend with time, and two clusters may share a folder.
+/// The file name of a backup, such as `apus-CLUSTER-20260131T235959.123Z.ndjson`. A cluster's backups sort
+/// chronologically, and several clusters can share a directory.
 struct BackupName {
     static let suffix = ".ndjson"
 

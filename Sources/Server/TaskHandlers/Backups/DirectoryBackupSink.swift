@@ -2,7 +2,8 @@ import ApusEventLoop
 import ApusTaskExecution
 import Foundation
 
-/// Writes a backup as a file that only the node's user can read. It gets its name when all of it is on the disk, and only then older ones go.
+/// Writes a backup to a file that only the node's user can read. The file gets its final name once it is fully on disk,
+/// and only then are older backups removed.
 final class DirectoryBackupSink: BackupSink {
     private let name: BackupName
     private let path: String
@@ -40,7 +41,7 @@ final class DirectoryBackupSink: BackupSink {
         file = try Descriptor(open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600), "create", temporary)
     }
 
-    /// Of an attempt that has failed nothing stays.
+    /// Removes the temporary file, so that a failed attempt leaves nothing behind.
     deinit { unlink(temporary) }
 
     private static func isValidSubdirectoryName(_ text: String) -> Bool {
@@ -66,14 +67,15 @@ final class DirectoryBackupSink: BackupSink {
         return .init("file", .string(final))
     }
 
-    /// Removes the cluster's oldest backups, and what killed nodes left unfinished. The new one stays, whatever the clocks say.
+    /// Removes the cluster's oldest backups, and temporary files left by killed nodes. Always keeps the new backup,
+    /// even if clocks are skewed.
     private static func removeOldBackups(_ path: String, before name: BackupName, keeping keep: Int?) throws {
         let all = try FileManager.default.contentsOfDirectory(atPath: path).sorted()
         let older = all.filter { $0.hasPrefix(name.prefix) && $0.hasSuffix(BackupName.suffix) && $0 < name.text }
         var filesToRemove = keep.map { Array(older.dropLast($0 - 1)) } ?? []
         for file in all where file.hasPrefix("." + name.prefix) && file.hasSuffix(".tmp") {
             var status = stat()
-            // Another schedule may be writing one.
+            // Keep recent temporary files, because another schedule may still be writing them.
             if stat("\(path)/\(file)", &status) == 0, time(nil) - status.st_mtim.tv_sec > 3600 {
                 filesToRemove.append(file)
             }

@@ -3,9 +3,11 @@ import ApusTaskExecution
 import ApusWebClient
 import HTTPTypes
 
-/// Sends a backup to a web server, by PUT, under the rules of the type `http` for addresses, headers and secrets.
+/// Uploads a backup to a web server with PUT, under the same rules for addresses, headers and secrets as the `http`
+/// task type.
 ///
-/// A request's body is held in memory. So a large backup needs `{part}` in its address, and goes in parts of whole pages.
+/// A request body is held in memory, so a large backup needs `{part}` in its URL. It is then uploaded in parts that
+/// consist of whole pages.
 struct UploadBackupSink: BackupSink {
     static let partBytes = 16 << 20
     static let maxBodyBytes = 256 << 20
@@ -27,12 +29,12 @@ struct UploadBackupSink: BackupSink {
         self.attempt = attempt
         self.client = client
         self.secrets = secrets
-        // A wrong payload is told before the cluster is gone through.
+        // Validate the payload before exporting the rest of the cluster.
         _ = try makeRequest()
     }
 
     private func makeRequest() throws(HandlerError) -> (HTTPRequest, SecretMask) {
-        // With zeros before them the numbers sort as texts do.
+        // Pad the part number with zeros, so that the names sort in numeric order.
         let part = String(String(1_000_001 + parts).dropFirst())
         let payload = JSONValue.object([
             .init("url", .string(url.replacing("{part}", with: part))), .init("method", .string("PUT")),
@@ -66,7 +68,7 @@ struct UploadBackupSink: BackupSink {
         let (request, mask) = try makeRequest()
         var headers = request.headers
         if !headers.contains(.contentType) { headers[.contentType] = "application/x-ndjson" }
-        // It would name the task, and a server could take the second part for the first one again.
+        // The key is the task's ID, so a server could mistake the second part for a retry of the first.
         headers[.idempotencyKey] = nil
         let limit = Duration.milliseconds(Int64(attempt.spec.timeout))
         let response = try await client.send(.put, request.address, headers, body, within: limit)

@@ -1,7 +1,8 @@
 import ApusTaskExecution
 import ApusTaskLedger
 
-/// `echo`: the payload is the result, byte for byte. A payload with `count_file` is recorded (`RunRecord`).
+/// The `echo` task type, which returns its payload unchanged. If the payload has `count_file`, the run is recorded (see
+/// `RunRecord`).
 struct EchoHandler: TaskHandler {
     let taskType = "echo"
 

@@ -1,13 +1,13 @@
 import ApusPrimitives
 import ApusTaskExecution
 
-/// `fail`: fails, for tests of retries and dead letters: `{"message", "retryable", "times", "retry_after"}`, all
-/// optional, and perhaps `count_file` (`RunRecord`). `retry_after` is in seconds.
+/// The `fail` task type, which fails on purpose to test retries and dead letters. The payload's optional fields are
+/// `message`, `retryable`, `times`, `retry_after` (in seconds) and `count_file` (see `RunRecord`).
 ///
-/// With `times` only the first so many attempts fail, and later ones return `{"attempt": n}`. The attempt is the one of
-/// the token: it counts attempts that began in this run of the task as far as its owner knows, interrupted ones
-/// included, and starts anew with a manual retry. It may start anew when another node takes the task over: then more
-/// attempts fail than asked for, never fewer of one count.
+/// With `times`, only that many attempts fail, and later ones return `{"attempt": n}`. The attempt number comes from
+/// the fencing token. It counts the attempts of the task's current run that its owner knows of, including interrupted
+/// ones, and restarts after a manual retry. It may also restart after a failover, so more attempts than requested can
+/// fail, but never fewer.
 struct FailHandler: TaskHandler {
     let taskType = "fail"
 

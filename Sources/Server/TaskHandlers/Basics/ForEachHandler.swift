@@ -3,17 +3,20 @@ import ApusPrimitives
 import ApusTaskExecution
 import ApusTaskLedger
 
-/// `for_each`: adds a task to its own workflow for each of some items, with the item as its payload.
+/// The `for_each` task type, which adds one task per item to its own workflow, with the item as the payload.
 ///
 ///     {"task_type": "email", "items": [...], "then": "gather"}
 ///
-/// The items are `items`, or else what the one task that it depends on has returned: an array, or, with `from`, the array that is
-/// a member of that name. `then` adds one more task of that type, which waits for all of them and gets their results. They are
-/// called by its own name in the workflow and their number: `split-0`, `split-1`, ... `split-then`. A long name is shortened, to leave
-/// room for that. The result is `{"added": [id, ...]}`.
+/// The items come from `items` or, if that is absent, from the result of the task's only dependency. That result must
+/// be an array, or an object with an array in the field named by `from`. `then` adds one more task of the given type,
+/// which waits for all the others and receives their results.
 ///
-/// The tasks are a group if `group` names one, or if they are too many to be without: then it is called as this step is. Fewer are
-/// none, since the first group closes the way back to nodes of Apus 1.1.
+/// The new steps are named after this step: `split-0`, `split-1`, ..., `split-then`. A long name is shortened to fit
+/// the suffix. The result is `{"added": [id, ...]}`.
+///
+/// The tasks form a group if `group` is set or if there are too many for plain dependencies; in the latter case, the
+/// group is named after this step. Smaller sets are not grouped by default, because creating the first group prevents a
+/// downgrade to Apus 1.1.
 struct ForEachHandler: TaskHandler {
     let taskType = "for_each"
 
@@ -40,7 +43,7 @@ struct ForEachHandler: TaskHandler {
         let requiresGroup = tasks.count >= Limits.workflowTasks || then != nil && tasks.count > Limits.dependencies
         var ids: [TaskID] = []
         if let group = try groupName(fields) ?? (requiresGroup ? workflow.ref : nil) {
-            // Before any is added: the parts that came first would run.
+            // Check all payloads before adding any task, because earlier batches would already run.
             if let place = tasks.firstIndex(where: { $0.payload.count > Limits.payloadBytes }) {
                 throw HandlerError.invalidPayload(
                     """
@@ -54,7 +57,7 @@ struct ForEachHandler: TaskHandler {
                 attempt.reportProgress(
                     Double(ids.count) / Double(tasks.count), "\(ids.count) of \(tasks.count) tasks added")
             }
-            // It comes last, or it would find a group that has ended and is not whole.
+            // Add the final task last, or it could start when an incomplete group has finished.
             then?.afterGroup = group
             if let then { ids += try await addBatch([then], to: workflow) }
         } else {
@@ -66,10 +69,11 @@ struct ForEachHandler: TaskHandler {
     }
 
     private static let batchBound = Bound(count: Limits.workflowTasks, bytes: Limits.workflowBytes)
-    /// More than a task takes beside its payload, with its names and keys.
+    /// An upper bound on the size of a task without its payload, including names and keys.
     private static let taskOverheadBytes = 2048
 
-    /// The owner may still be busy with the parts before. That should cost no retry.
+    /// Adds a batch of tasks, retrying while the owner is still busy with earlier batches, so that the task does not
+    /// lose an attempt.
     private func addBatch(_ batch: [ChildTask], to workflow: WorkflowAccess) async throws -> [TaskID] {
         for pause in HandlerLimits.batchRetryDelays {
             do throws(HandlerError) {
@@ -90,7 +94,8 @@ struct ForEachHandler: TaskHandler {
         return name
     }
 
-    /// Two long names that begin alike are told apart by a digest: the same step always gives the same refs.
+    /// Returns the deterministic name of a child step. A shortened name includes a digest, which keeps long names with
+    /// a common prefix distinct.
     static func childRef(_ suffix: String, of step: String) -> String {
         let whole = "\(step)-\(suffix)"
         guard whole.utf8.count > Limits.nameBytes else { return whole }

@@ -2,10 +2,10 @@ import ApusPrimitives
 import ApusTaskExecution
 import ApusTaskLedger
 
-/// `gather`: what became of the tasks that this one waited for, as a JSON object `{"parents":[{"id","status","result"}]}` in
-/// the order of `depends_on`. `result` is null where there is none.
+/// The `gather` task type, which returns the outcomes of its dependencies as `{"parents":[{"id","status","result"}]}`,
+/// in the order of `depends_on`. `result` is null if a dependency has no result.
 ///
-/// Parents that come in pages, as the steps of a group do, are in the order of their ids. Each has its `ref` as well.
+/// Dependencies that are fetched in pages, such as the steps of a group, are ordered by ID and also have a `ref` field.
 struct GatherHandler: TaskHandler {
     let taskType = "gather"
 

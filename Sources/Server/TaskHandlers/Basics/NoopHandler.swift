@@ -1,8 +1,8 @@
 import ApusTaskExecution
 import ApusTaskLedger
 
-/// `noop`: does nothing, whatever the payload; the result is null. A payload with `count_file` is recorded
-/// (`RunRecord`).
+/// The `noop` task type, which does nothing and returns null. If the payload has `count_file`, the run is recorded (see
+/// `RunRecord`).
 struct NoopHandler: TaskHandler {
     let taskType = "noop"
 

@@ -1,7 +1,7 @@
 import ApusTaskExecution
 
-/// `sleep`: `{"seconds": 0.05}` or `{"milliseconds": 50}`, and perhaps `count_file` (`RunRecord`). Ends early when it
-/// is cancelled. The result is `{"slept": seconds}`.
+/// The `sleep` task type. The payload is `{"seconds": 0.05}` or `{"milliseconds": 50}`, with an optional `count_file`
+/// (see `RunRecord`). Cancellation ends the sleep early. The result is `{"slept": seconds}`.
 struct SleepHandler: TaskHandler {
     let taskType = "sleep"
 

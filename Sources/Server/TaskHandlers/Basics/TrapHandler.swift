@@ -1,9 +1,10 @@
 #if DEBUG
 import ApusTaskExecution
 
-/// `trap`, for tests: ends the process that runs it, as a fault in a handler does. Only a debug build has it, and only if it is asked for.
+/// The `trap` task type, which crashes its process to simulate a faulty handler in tests. It exists only in debug
+/// builds, and only if enabled.
 struct TrapHandler: TaskHandler {
-    /// A variable of the environment.
+    /// The environment variable that enables this handler.
     static let environmentVariable = "TEST_APUS_TRAP"
 
     let taskType = "trap"

@@ -1,7 +1,7 @@
 import ApusPrimitives
 import ApusTaskExecution
 
-/// `data`: a query on one table.
+/// The `data` task type, which runs a query on one table.
 ///
 ///     {"input": {"format": "csv", "text": "species,length\nsetosa,5.1\n..."},
 ///      "filter": [{"column": "length", "op": ">", "value": 4}],
@@ -9,13 +9,15 @@ import ApusTaskExecution
 ///      "aggregate": [{"op": "mean", "column": "length", "as": "mean_length"}, {"op": "count"}],
 ///      "sort": [{"column": "mean_length", "descending": true}], "limit": 10, "select": ["species", "mean_length"]}
 ///
-/// - `input`: `format` `csv` or `json`, with the content in `text`, `file` (a path under the work folder) or `file_id`
-///   (a file of the cluster); or JSON objects in `rows`. CSV takes `delimiter`, `header` (false: the first record is data) and `columns` (names that
-///   replace the header's). See `CSVTable` and `JSONTable` for what a field becomes.
-/// - `filter`: all of them must hold; see `Filter`. `aggregate`: see `Aggregate`. The order of steps: see
-///   `DataPipeline`.
+/// - `input`: `format` is `csv` or `json`, and the content is in `text`, `file` (a path in the work directory) or
+///   `file_id` (a file stored in the cluster). Alternatively, `rows` contains JSON objects. CSV also accepts
+///   `delimiter`, `header` (false if the first record is data) and `columns` (names that replace the header's).
+///   `CSVTable` and `JSONTable` describe type inference.
+/// - `filter`: Conditions that must all hold (see `Filter`).
+/// - `aggregate`: The aggregate functions (see `Aggregate`).
 ///
-/// The result is `{"columns": [names], "rows": [objects], "input_rows": n}`, and `"warnings"` if there are any (`DataWarnings`).
+/// `DataPipeline` describes the order of the steps. The result is `{"columns": [names], "rows": [objects],
+/// "input_rows": n}`, plus `"warnings"` if there are any (see `DataWarnings`).
 struct DataHandler: TaskHandler {
     let taskType = "data"
 

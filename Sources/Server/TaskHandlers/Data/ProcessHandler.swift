@@ -1,12 +1,12 @@
 import ApusTaskExecution
 
-/// `process`: data in the form at hand. A text is counted; anything else is a query of `data`.
+/// The `process` task type. For a string payload, it counts lines, words and characters. Any other payload is run as a
+/// `data` query.
 ///
 ///     "the quick brown fox"
 ///
-/// The result for a text is `{"lines", "words", "characters", "bytes"}`. Lines end with a line feed, a carriage return or
-/// both, or with the text; words are what white space separates; characters are those that a reader sees (extended
-/// grapheme clusters).
+/// The result for a string is `{"lines", "words", "characters", "bytes"}`. A line ends with LF, CR, CRLF or the end of
+/// the text. Words are separated by whitespace, and characters are extended grapheme clusters.
 struct ProcessHandler: TaskHandler {
     let taskType = "process"
 
@@ -17,7 +17,7 @@ struct ProcessHandler: TaskHandler {
         return text
     }
 
-    /// Nil: it is no text.
+    /// Returns the encoded counts for a string payload, or nil if the payload is not a string.
     private static func text(_ payload: [UInt8], _ flag: CancellationFlag) throws -> [UInt8]? {
         guard case .string(let text) = try JSONParser.parse(payload) else { return nil }
         var lines: Int64 = 0

@@ -1,9 +1,9 @@
 import Foundation
 
-/// Bodies in ASCII lines of at most 76 characters, with CRLF (RFC 2045, section 6).
+/// Encodes message bodies as ASCII lines of at most 76 characters that end with CRLF (RFC 2045, section 6).
 enum BodyEncoding {
-    /// A text part's lines, and the name of their encoding: as they are if that is allowed, else quoted-printable or
-    /// base64, whichever is shorter. Line ends of any kind become CRLF.
+    /// Returns the name of the transfer encoding and the encoded lines of a text part. Uses 7bit if possible, and
+    /// otherwise the shorter of quoted-printable and base64. All line endings become CRLF.
     static func encodeText(_ text: String) -> (name: String, lines: String) {
         let normal = lines(of: text)
         let isPlain = normal.allSatisfy { line in
@@ -15,7 +15,7 @@ enum BodyEncoding {
             return ("7bit", joined.isEmpty || joined.hasSuffix("\r\n") ? joined : joined + "\r\n")
         }
         let bytes = Array(normal.joined(separator: [0x0D, 0x0A]))
-        // Three for each byte that is not printable, against four for every three bytes.
+        // Quoted-printable needs three bytes per escaped byte, and base64 needs four bytes for every three.
         let escapes = bytes.count { $0 > 0x7E || $0 == UInt8(ascii: "=") }
         return escapes * 6 < bytes.count ? ("quoted-printable", quotedPrintable(normal)) : ("base64", base64(bytes))
     }
@@ -50,7 +50,7 @@ enum BodyEncoding {
                 let isLast = position == line.count - 1
                 let isPlain = (0x21...0x7E).contains(byte) && byte != UInt8(ascii: "=") || isBlank && !isLast
                 let unit = isPlain ? [byte] : escape(byte)
-                // Room for the "=" of a soft line break, which the end of a line does not need.
+                // Leave space for the "=" of a soft line break, except at the end of a line.
                 if length + unit.count > (isLast ? 76 : 75) {
                     output += "=\r\n".utf8
                     length = 0

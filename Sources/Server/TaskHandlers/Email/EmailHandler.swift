@@ -1,28 +1,32 @@
 import ApusPrimitives
 import ApusTaskExecution
 
-/// `email`, also called `send_email`: gives a message to the node's mail server. Without one it writes it to the outbox, the
-/// folder `outbox/` under the work folder, as `<task id>.eml`.
+/// The `email` task type, also named `send_email`, which sends a message through the node's mail server. Without a mail
+/// server, it writes the message to `outbox/<task id>.eml` in the work directory.
 ///
-///     {"to": ["Ann <ann@example.com>"], "from": "shop@example.com", "subject": "Your order", "text": "...", "html":
-///   "...",
+///     {"to": ["Ann <ann@example.com>"], "from": "shop@example.com", "subject": "Your order",
+///      "text": "...", "html": "...",
 ///      "attachments": [{"filename": "bill.pdf", "content_type": "application/pdf", "content_base64": "..."}]}
 ///
-/// - `to`, `cc`, `bcc`, `reply_to`: one address or an array of them; see `Mailbox`. One recipient of any kind is
-///   needed.
-/// - `from`: `apus@localhost` unless said. `subject`, `text` (or `body`), `html`: any text, or absent.
-/// - `attachments`: one may have the `file_id` of a file of the cluster, whose name and type count unless others are said.
-/// - `headers`: an object of further headers, such as `X-Campaign`. With a mail server a value may be `{"secret": NAME}`.
+/// - `to`, `cc`, `bcc`, `reply_to`: An address or an array of addresses (see `Mailbox`). At least one recipient is
+///   required.
+/// - `from`: The sender, which defaults to `apus@localhost`.
+/// - `subject`, `text` (or `body`), `html`: Optional strings.
+/// - `attachments`: An attachment can use the `file_id` of a file stored in the cluster, whose name and content type
+///   are then the defaults.
+/// - `headers`: An object of additional headers, such as `X-Campaign`. With a mail server, a value may be `{"secret":
+///   NAME}`.
 ///
-/// The file is what a mail server's pickup folder takes: the program that delivers it reads the recipients from its headers and
-/// removes `Bcc`, as `sendmail -t` does. It appears whole or not at all, and another run of the task replaces it by the
-/// same bytes. The result is `{"message_id", "path", "bytes"}`, or of a mail that was sent `{"message_id", "server",
-/// "recipients", "bytes"}`.
+/// An outbox file is suitable for a mail server's pickup directory: the delivering program reads the recipients from
+/// the headers and removes `Bcc`, as `sendmail -t` does. The file is written atomically, and another attempt replaces
+/// it with identical bytes. The result is `{"message_id", "path", "bytes"}` for the outbox, and `{"message_id",
+/// "server", "recipients", "bytes"}` for a sent message.
 ///
-/// A server gets no `Bcc`. A mail that is sent twice, since nobody heard that it was taken, has the same `Message-ID`.
+/// A message sent to a server has no `Bcc` header. If a message is sent twice because the confirmation was lost, both
+/// copies have the same `Message-ID`.
 struct EmailHandler: TaskHandler {
     var taskType = "email"
-    /// Nil: the outbox.
+    /// The SMTP server. If nil, messages are written to the outbox directory.
     var server: MailServer?
     var secrets: SecretDirectory?
 
@@ -48,7 +52,7 @@ struct EmailHandler: TaskHandler {
         ]).bytes
     }
 
-    /// No more of them are fetched than a message has room for.
+    /// Fetches the attached cluster files. Throws as soon as their total size exceeds the message size limit.
     private func fetchAttachments(of payload: JSONValue, _ attempt: TaskAttempt) async throws -> [TaskID: StoredFile] {
         var files: [TaskID: StoredFile] = [:]
         var bytes = 0

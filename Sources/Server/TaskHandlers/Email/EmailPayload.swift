@@ -2,11 +2,11 @@ import ApusPrimitives
 import ApusTaskExecution
 import Foundation
 
-/// The payload of `email`, decoded and checked. See `EmailHandler` for what it means.
+/// The decoded and validated payload of an `email` task. `EmailHandler` documents its fields.
 struct EmailPayload: Sendable {
     struct Attachment: Sendable {
         var filename: String
-        /// `type/subtype`, in lower case.
+        /// The media type as lowercase `type/subtype`.
         var contentType: String
         var content: [UInt8]
     }
@@ -27,10 +27,10 @@ struct EmailPayload: Sendable {
     var attachments: [Attachment]
     var headers: [Header]
 
-    /// What a header's value stands for that names a secret, by the value and its place.
+    /// Resolves a secret reference in a header value. Receives the reference and its location in the payload.
     typealias SecretResolver = (JSONValue, String) throws(HandlerError) -> String
 
-    /// - Parameter files: those that `storedFiles` has named.
+    /// - Parameter files: The cluster files that `storedFiles` lists for this payload.
     init(_ payload: JSONValue, files: [TaskID: StoredFile], resolveSecret: SecretResolver) throws(HandlerError) {
         let fields = try Fields(
             payload, at: "payload",
@@ -72,7 +72,7 @@ struct EmailPayload: Sendable {
         return mailboxes
     }
 
-    /// Refuses what could begin a new header, and what is longer than headers may be.
+    /// Throws if a header value is too long or contains control characters, which could inject another header.
     private static func validateHeaderValue(_ value: String, _ location: String) throws(HandlerError) {
         guard value.utf8.count <= HandlerLimits.headerBytes else {
             throw .invalidPayload("\(location) is longer than \(HandlerLimits.headerBytes) bytes")
@@ -82,7 +82,8 @@ struct EmailPayload: Sendable {
         }
     }
 
-    /// The files of the cluster that a payload attaches. What is wrong with it is told when it is read.
+    /// Returns the IDs of the cluster files that a payload attaches. Ignores invalid fields, which `init` reports
+    /// later.
     static func storedFiles(of payload: JSONValue) -> [TaskID] {
         func member(_ name: String, of value: JSONValue) -> JSONValue? {
             guard case .object(let members) = value else { return nil }
@@ -108,7 +109,7 @@ struct EmailPayload: Sendable {
             throw fields.fieldError(
                 "filename", "must be 1 to \(HandlerLimits.displayNameBytes) bytes long and must not contain / or \\")
         }
-        // The type of a file may have parameters, or be one that no single part can have.
+        // A stored file's content type may have parameters, or be a type that is not allowed for a single part.
         let storedType = file.map { $0.contentType.prefix { $0 != ";" && $0 != " " }.lowercased() }
         let fallback = storedType.flatMap { isSinglePartType($0) ? $0 : nil } ?? "application/octet-stream"
         let contentType = try fields.string("content_type")?.lowercased() ?? fallback
@@ -173,7 +174,7 @@ struct EmailPayload: Sendable {
         return headers
     }
 
-    /// Those that are structured, or that mean something to the program that delivers.
+    /// The headers that cannot be set, because they are structured or affect delivery.
     private static let reserved: Set<String> = [
         "from", "sender", "to", "cc", "bcc", "reply-to", "subject", "date", "message-id", "mime-version", "received",
         "return-path",

@@ -1,15 +1,15 @@
 import Foundation
 
-/// Header fields as lines of at most 78 characters where their words allow it (RFC 5322, section 2.2.3), in ASCII.
+/// Encodes header fields as ASCII, folded into lines of at most 78 characters where possible (RFC 5322, section 2.2.3).
 enum HeaderEncoding {
     static let lineLength = 78
-    /// What no line may exceed.
+    /// The hard limit on the length of a line.
     static let maxLineLength = 998
-    /// Lines with encoded words (RFC 2047, section 2).
+    /// The maximum length of a line that contains encoded words (RFC 2047, section 2).
     static let encodedLineLength = 76
 
-    /// Free text such as a subject: as it is, folded at spaces, if it is ASCII; else in encoded words. A long word, such as the
-    /// id of a message in `References`, has a line of its own.
+    /// Encodes a free-text header such as `Subject`. ASCII text is folded at spaces, and other text becomes encoded
+    /// words. A long word, such as a message ID in `References`, gets its own line.
     static func unstructuredHeader(_ name: String, _ value: String) -> String {
         let words = value.split(separator: " ", omittingEmptySubsequences: false)
         let isPlain =
@@ -19,7 +19,7 @@ enum HeaderEncoding {
         var lines = ["\(name):"]
         var length = name.utf8.count + 1
         for (index, word) in words.enumerated() {
-            // A fold stands for the space before a word; not where the word is empty, or a line would be blank.
+            // Fold at the space before a word, but not before an empty word, which would produce a blank line.
             if index > 0, !word.isEmpty, length + 1 + word.utf8.count > lineLength {
                 lines.append("")
                 length = 0
@@ -30,7 +30,7 @@ enum HeaderEncoding {
         return lines.joined(separator: "\r\n") + "\r\n"
     }
 
-    /// A list of mailboxes: a comma ends each line that another mailbox follows.
+    /// Encodes a header that contains a comma-separated list of mailboxes.
     static func mailboxListHeader(_ name: String, _ mailboxes: [Mailbox]) -> String {
         var header = "\(name):"
         var length = header.utf8.count
@@ -48,7 +48,7 @@ enum HeaderEncoding {
         return header + "\r\n"
     }
 
-    /// What must stay on one line each.
+    /// Returns the parts of a mailbox that must each stay on one line.
     private static func unbreakableParts(of mailbox: Mailbox, _ comma: String) -> [String] {
         guard !mailbox.name.isEmpty else { return [mailbox.address + comma] }
         return encodedDisplayName(mailbox.name) + ["<\(mailbox.address)>\(comma)"]
@@ -62,11 +62,12 @@ enum HeaderEncoding {
         return ["\"\(escaped)\""]
     }
 
-    /// `text` as encoded words of at most 75 characters, none of which splits a character.
-    /// - Parameter column: where the first of them begins; if hardly anything fits there, it will go onto the next
-    ///   line.
+    /// Encodes `text` as encoded words of at most 75 characters, without splitting a character.
+    ///
+    /// - Parameter column: The column at which the first word starts. If too little fits there, the word is sized for
+    ///   the next line.
     private static func encodedWords(_ text: String, after column: Int) -> [String] {
-        // 12 characters surround base64, which takes 4 for 3 bytes.
+        // An encoded word has 12 characters of overhead, and base64 needs 4 characters per 3 bytes.
         func capacity(_ length: Int) -> Int { (min(length, encodedLineLength - 1) - 12) / 4 * 3 }
         let first = capacity(encodedLineLength - column)
         var wordCapacity = first >= 12 ? first : capacity(encodedLineLength - 1)
@@ -86,14 +87,15 @@ enum HeaderEncoding {
         return words
     }
 
-    /// One encoded word a line; the first beside the name if it fits. Readers drop the line ends between them.
+    /// Puts each encoded word on its own line, with the first after the header name if it fits. Decoders ignore the
+    /// line breaks between them.
     private static func fold(_ start: String, _ words: [String]) -> String {
         let fits = start.utf8.count + 1 + (words.first?.utf8.count ?? 0) <= encodedLineLength
         return start + (fits ? " " : "\r\n ") + words.joined(separator: "\r\n ") + "\r\n"
     }
 
-    /// A parameter of a structured header, on lines of its own (RFC 2045 and RFC 2231): `;\r\n name="value"`, or in
-    /// percent encoding, in numbered sections where one line does not hold it.
+    /// Encodes a parameter of a structured header on its own lines (RFC 2045 and RFC 2231). The result is `;\r\n
+    /// name="value"` if possible, and otherwise percent-encoded, in numbered sections if it exceeds one line.
     static func encodedParameter(_ name: String, _ value: String) -> String {
         let isASCII = value.utf8.allSatisfy { (0x20...0x7E).contains($0) }
         let escaped = value.replacing("\\", with: "\\\\").replacing("\"", with: "\\\"")
@@ -101,7 +103,7 @@ enum HeaderEncoding {
             return ";\r\n \(name)=\"\(escaped)\""
         }
         var sections = ["utf-8''"]
-        // No section splits a character: some readers decode them one by one.
+        // Never split a character across sections, because some mail clients decode each section separately.
         for scalar in value.unicodeScalars {
             let unit = String(scalar).utf8.map { byte in
                 byte < 0x80 && isAttributeCharacter(byte)
@@ -114,7 +116,7 @@ enum HeaderEncoding {
         return sections.enumerated().map { ";\r\n \(name)*\($0.offset)*=\($0.element)" }.joined()
     }
 
-    /// RFC 2231, section 7: `attribute-char`.
+    /// Returns whether `byte` is an `attribute-char` (RFC 2231, section 7).
     private static func isAttributeCharacter(_ byte: UInt8) -> Bool {
         Mailbox.isAtomCharacter(byte) && !"*'%/?=".utf8.contains(byte) || byte == UInt8(ascii: ".")
     }

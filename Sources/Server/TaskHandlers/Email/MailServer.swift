@@ -3,13 +3,14 @@ import ApusTaskExecution
 import ApusWebClient
 import Foundation
 
-/// The server that takes the mails of a node: `smtp://HOST:PORT`, or `smtps://HOST:PORT` for one that is encrypted from its
-/// first byte, with `USER:PASSWORD@` before the host for a login.
+/// The SMTP server through which a node sends email: `smtp://HOST:PORT`, or `smtps://HOST:PORT` for implicit TLS. For a
+/// login, put `USER:PASSWORD@` before the host.
 ///
-/// What begins without encryption changes to it (STARTTLS) if the server can; with a login or `?ca=FILE` it has to.
-/// That file replaces the system's CA certificates. A path, as in `smtp://HOST/app.example.org`, sets the EHLO name.
+/// An `smtp` connection upgrades to TLS (STARTTLS) if the server supports it. With a login or `?ca=FILE`, TLS is
+/// mandatory. That file replaces the system's CA certificates. A path, as in `smtp://HOST/app.example.org`, sets the
+/// EHLO name.
 ///
-/// The password shows in no description of the value.
+/// Descriptions and reflection never reveal the password.
 public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomReflectable {
     let url: String
     let user: String?
@@ -26,7 +27,7 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
             let host = parts.host, !host.isEmpty, Self.isEHLOName(parts.path.dropFirst()),
             (parts.queryItems ?? []).allSatisfy({ $0.name == "ca" && $0.value != nil })
         else {
-            // Not what it is instead: that may hold a password.
+            // Do not quote the input, because it may contain a password.
             throw Invalid(
                 description:
                     "expected smtp://USER:PASSWORD@HOST:PORT or smtps://..., optionally followed by /EHLO-NAME and ?ca=FILE"
@@ -39,7 +40,8 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
         certificates = parts.queryItems?.first?.value
     }
 
-    /// Accepts an empty name, for which libcurl sends the machine's host name.
+    /// Returns whether `name` is a valid EHLO name. An empty name is valid, and makes libcurl send the machine's host
+    /// name.
     private static func isEHLOName(_ name: Substring) -> Bool {
         name.utf8.count <= Limits.hostBytes
             && name.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "-._".contains($0)) }
@@ -49,12 +51,12 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
     public var description: String { url }
     public var customMirror: Mirror { Mirror(self, children: []) }
 
-    /// Nil: there is none to be read, or those of the system count.
+    /// The path of the configured CA file if it is unreadable. Nil if it is readable or none is configured.
     public var unreadableCertificates: String? {
         certificates.flatMap { access($0, R_OK) == 0 ? nil : $0 }
     }
 
-    /// Gives a mail to the server, for all of its recipients or for none.
+    /// Sends a message to the server, for either all of its recipients or none.
     func send(_ message: [UInt8], _ payload: EmailPayload) async throws {
         func failure(_ reason: String, isRetryable: Bool = true) -> HandlerError {
             HandlerError(type: "mail_server", message: "\(self): \(reason)", isRetryable: isRetryable)
@@ -80,9 +82,9 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
         }
         switch reply {
         case .accepted: return
-        // 4xx: not now; 5xx: never (RFC 5321, section 4.2.1).
+        // 4xx replies are temporary, and 5xx replies are permanent (RFC 5321, section 4.2.1).
         case .rejected(let code, let text): throw failure(text, isRetryable: code < 500)
-        // The mail can still be sent once the operator has corrected the settings.
+        // The error is retryable, because the operator can still correct the settings.
         case .sessionRejected(let text): throw failure("\(text); check the credentials and the EHLO name in --smtp")
         case .untrustedCertificate(let reason):
             throw failure(

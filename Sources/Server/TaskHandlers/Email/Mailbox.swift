@@ -1,11 +1,11 @@
 import ApusTaskExecution
 
-/// An address with an optional display name: `ann@example.com`, `Ann <ann@example.com>`, `"Ann, B." <ann@example.com>`
-/// (RFC 5322, section 3.4; the forms that people write).
+/// An email address with an optional display name: `ann@example.com`, `Ann <ann@example.com>` or `"Ann, B."
+/// <ann@example.com>`. These are the common forms of RFC 5322, section 3.4.
 ///
-/// Addresses are ASCII: others need SMTPUTF8 on the whole way, and a domain can be written in its `xn--` form. Quoted
-/// local parts, comments, groups and address literals are refused. Display names may be any text without control
-/// characters.
+/// Addresses must be ASCII, because other addresses require SMTPUTF8 on every hop. A domain can use its `xn--` form.
+/// Quoted local parts, comments, groups and address literals are rejected. A display name can be any text without
+/// control characters.
 struct Mailbox: Hashable, Sendable {
     let name: String
     let address: String
@@ -38,9 +38,10 @@ struct Mailbox: Hashable, Sendable {
         if let reason = Self.validationError(of: address) { throw invalidMailboxError(reason) }
     }
 
-    /// Several in one text, as people type them: `ann@example.com, Bob <bob@example.com>`.
+    /// Parses a list of mailboxes, such as `ann@example.com, Bob <bob@example.com>`.
     ///
-    /// A comma or a semicolon divides them where an address is complete, so that `Doe, Ann <ann@example.com>` is one.
+    /// A comma or semicolon is a separator only after a complete address, so `Doe, Ann <ann@example.com>` is one
+    /// mailbox.
     static func parseList(_ text: String, at location: String) throws(HandlerError) -> [Mailbox] {
         var parts = [""]
         var isQuoted = false
@@ -60,7 +61,7 @@ struct Mailbox: Hashable, Sendable {
         return mailboxes
     }
 
-    /// Nil if quotes do not match.
+    /// Returns the trimmed and unquoted display name, or nil if its quotes are unbalanced.
     private static func displayName(_ text: Substring) -> String? {
         var text = text
         while text.first == " " { text.removeFirst() }
@@ -84,7 +85,7 @@ struct Mailbox: Hashable, Sendable {
         return isEscaped ? nil : name
     }
 
-    /// What is wrong with an address; nil for a good one.
+    /// Returns why `address` is invalid, or nil if it is valid.
     private static func validationError(of address: String) -> String? {
         guard address.utf8.allSatisfy({ (0x21...0x7E).contains($0) }) else {
             return "the address must contain only printable ASCII characters and no spaces"
@@ -103,7 +104,7 @@ struct Mailbox: Hashable, Sendable {
         return nil
     }
 
-    /// RFC 5322, section 3.2.3: `atext`.
+    /// Returns whether `byte` is an `atext` character (RFC 5322, section 3.2.3).
     static func isAtomCharacter(_ byte: UInt8) -> Bool {
         isAlphanumeric(byte) || "!#$%&'*+-/=?^_`{|}~".utf8.contains(byte)
     }

@@ -1,12 +1,11 @@
 import ApusPrimitives
 import Foundation
 
-/// Writes one message (RFC 5322 with MIME) as bytes.
+/// Encodes one email message (RFC 5322 with MIME).
 ///
-/// Everything follows from the payload and the task's id, so that another run of the task writes the same bytes: the
-/// date is the id's, the message id and the boundaries hold it. Boundaries contain `=_`, which neither base64 nor
-/// quoted-printable nor a plain line that we write can begin a line with after `--`, since texts that hold them are
-/// encoded.
+/// The output depends only on the payload and the task ID, so every attempt produces the same bytes: the date, the
+/// message ID and the boundaries are all derived from the task ID. Boundaries contain `=_`, which cannot occur in
+/// base64 or quoted-printable. Plain text that contains it is encoded, so no content line can match a boundary.
 struct MessageWriter {
     let payload: EmailPayload
     let task: TaskID
@@ -21,7 +20,7 @@ struct MessageWriter {
         ] where !list.isEmpty {
             headers += HeaderEncoding.mailboxListHeader(name, list)
         }
-        // A long domain leaves no room beside the name.
+        // Fold the header if a long domain does not fit on the first line.
         headers += "Message-ID:\(messageID.utf8.count > 65 ? "\r\n" : "") \(messageID)\r\n"
         if !payload.subject.isEmpty { headers += HeaderEncoding.unstructuredHeader("Subject", payload.subject) }
         for header in payload.headers { headers += HeaderEncoding.unstructuredHeader(header.name, header.value) }
@@ -34,7 +33,7 @@ struct MessageWriter {
         return Array((headers + content).utf8)
     }
 
-    /// The texts: each as a part, or both as alternatives, the better one last.
+    /// The MIME body: a single text or HTML part, or both as alternatives with the preferred HTML part last.
     private var body: String {
         switch (payload.text, payload.html) {
         case (let text?, let html?): multipart("alternative", [textPart("plain", text), textPart("html", html)])
@@ -64,7 +63,7 @@ struct MessageWriter {
         return "Content-Type: multipart/\(subtype);\r\n boundary=\"\(boundary)\"\r\n\r\n\(delimited)--\(boundary)--\r\n"
     }
 
-    /// `Thu, 01 Jan 1970 00:00:00 +0000`
+    /// Formats a timestamp as an RFC 5322 date, such as `Thu, 01 Jan 1970 00:00:00 +0000`.
     static func formatDate(_ timestamp: Timestamp) -> String {
         var seconds = time_t(timestamp.milliseconds / 1000)
         var parts = tm()

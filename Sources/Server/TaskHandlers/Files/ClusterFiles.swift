@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusTaskExecution
 
 extension Fields {
-    /// The member `file_id`: a file that the cluster keeps, so that every node can read it.
+    /// Returns the `file_id` field, which identifies a file stored in the cluster, or nil if the field is absent.
     func fileID() throws(HandlerError) -> TaskID? {
         guard let text = try string("file_id") else { return nil }
         guard let id = TaskID(text) else {

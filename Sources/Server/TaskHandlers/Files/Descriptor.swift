@@ -2,21 +2,22 @@ import ApusEventLoop
 import ApusTaskExecution
 import Foundation
 
-/// An open file or folder, closed with its last reference.
+/// The descriptor of an open file or directory. It is closed when the last reference is released.
 final class Descriptor: Sendable {
     let number: Int32
 
-    /// Takes what `open` returned, right after it.
+    /// Takes ownership of the result of `open`, or throws if it is negative. Must be called immediately after `open`,
+    /// while `errno` is valid.
     init(_ number: Int32, _ action: String, _ location: String) throws(HandlerError) {
         guard number >= 0 else { throw Self.errnoError(action, location) }
         self.number = number
     }
 
-    /// Nothing could be done about a failure: what was written is synced before.
+    /// Errors from `close` are ignored, because written data has already been synced.
     deinit { close(number) }
 
-    /// What `errno` says. Whether trying again may help depends on it: a name that is wrong stays wrong, a full disk
-    /// need not stay full.
+    /// Returns a handler error for the current `errno`. Errors such as a wrong path are permanent, and others, such as
+    /// a full disk, are retryable.
     static func errnoError(_ action: String, _ location: String) -> HandlerError {
         let code = errno
         let isPermanent = [ENOENT, ENOTDIR, ELOOP, EISDIR, ENAMETOOLONG, EACCES, EPERM, ENXIO].contains(code)
@@ -32,7 +33,7 @@ final class Descriptor: Sendable {
             isRetryable: !isPermanent)
     }
 
-    /// Opens what stands in this folder under `name`.
+    /// Opens the entry `name` in this directory.
     func open(_ name: String, _ flags: Int32, mode: mode_t, _ location: String) throws(HandlerError) -> Descriptor {
         try Descriptor(openat(number, name, flags, mode), "open", "\(location) (\(name))")
     }
@@ -46,7 +47,7 @@ final class Descriptor: Sendable {
         return Int(status.st_size)
     }
 
-    /// As many bytes from `offset` on; fewer only at the end.
+    /// Reads `count` bytes at `offset`. Returns fewer only at the end of the file.
     func read(_ count: Int, at offset: Int, _ location: String) throws(HandlerError) -> [UInt8] {
         var length = 0
         let bytes = [UInt8](unsafeUninitializedCapacity: count) { buffer, initialized in
@@ -63,7 +64,8 @@ final class Descriptor: Sendable {
         return bytes
     }
 
-    /// Everything up to the end, which may have moved since the size was asked.
+    /// Reads to the end of the file. Enforces `limit` again, because the file may have grown since its size was
+    /// checked.
     func read(upTo limit: Int, _ location: String) throws(HandlerError) -> [UInt8] {
         var bytes: [UInt8] = []
         var chunk = [UInt8](repeating: 0, count: 1 << 18)

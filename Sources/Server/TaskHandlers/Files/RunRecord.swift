@@ -1,13 +1,14 @@
 import ApusTaskExecution
 
-/// Counts how often handlers really ran, for tests and drills: with `count_file` in its payload, a run appends a line
-/// `<task id> <token> <node>` to that file of the work folder before it does anything else. The folder may be shared by
-/// nodes: each line is one append, and the file is bounded.
+/// Records how often handlers actually ran, for tests and drills.
+///
+/// If the payload has `count_file`, each run first appends the line `<task id> <token> <node>` to that file in the work
+/// directory. Nodes can share the directory, because each line is a single append. The file's size is limited.
 enum RunRecord {
     static let fieldName = "count_file"
 
-    /// Looks for the member in a payload that is otherwise none of the handler's business. Payloads without it are not
-    /// parsed.
+    /// Records a run if the otherwise opaque payload has a `count_file` field. A payload that does not contain that
+    /// string is not parsed.
     static func write(_ attempt: TaskAttempt) async throws {
         guard contains(attempt.payload, Array("\"\(fieldName)\"".utf8)),
             case .object(let members) = try JSONParser.parse(attempt.payload),
@@ -19,7 +20,7 @@ enum RunRecord {
         try await write(attempt, to: name)
     }
 
-    /// Does nothing without a name.
+    /// Appends a run record to the file `name`. Does nothing if `name` is nil.
     static func write(_ attempt: TaskAttempt, to name: String?) async throws {
         guard let name else { return }
         let line = Array("\(attempt.id) \(attempt.token) \(attempt.node)\n".utf8)

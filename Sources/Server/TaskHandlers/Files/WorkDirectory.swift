@@ -2,17 +2,17 @@ import ApusEventLoop
 import ApusTaskExecution
 import Foundation
 
-/// The folder in which handlers read and write files, and nothing outside of it.
+/// The directory to which the file access of handlers is confined.
 ///
-/// Names are relative paths with `/`. They are opened component by component from the folder's descriptor, and no
-/// symbolic link is followed on the way, so neither `..`, nor an absolute path, nor a link that somebody puts there
-/// leads outside, also when the tree changes meanwhile. The folder itself is the operator's choice and may be a link.
+/// Names are relative paths separated by `/`. They are opened one component at a time from the directory's descriptor,
+/// without following symbolic links. Neither `..`, an absolute path nor a planted link can therefore escape, even if
+/// the tree changes concurrently. The directory itself is chosen by the operator, and may be a link.
 struct WorkDirectory: Sendable {
     let path: String
 
     init(_ path: String) { self.path = path }
 
-    /// The components of `name`, if it is one that may be used.
+    /// Splits `name` into its components. Throws unless it is a safe relative path.
     static func validatedComponents(of name: String, _ location: String) throws(HandlerError) -> [String] {
         func invalidPathError(_ reason: String) -> HandlerError {
             .invalidPayload("\(location) is \"\(name)\": \(reason); expected a relative path inside the work directory")
@@ -34,23 +34,24 @@ struct WorkDirectory: Sendable {
         return components
     }
 
-    /// A regular file, to be read.
+    /// Opens a regular file for reading.
     func open(_ name: String, at location: String) throws -> Descriptor {
         let components = try Self.validatedComponents(of: name, location)
-        // It holds the mails of all queues, which a token with patterns must not reach.
+        // The outbox contains the email of all queues, which an API token restricted by patterns must not be able to
+        // read.
         guard components.count == 1 || components[0] != "outbox" else {
             throw HandlerError.invalidPayload(
                 "\(location) is \"\(name)\": tasks are not allowed to read the email outbox directory")
         }
         let parent = try openParent(components, at: location, creating: false)
-        // Without O_NONBLOCK, opening a named pipe would wait for its writer.
+        // Without O_NONBLOCK, opening a named pipe would block until it has a writer.
         let flags = O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC
         let file = try parent.open(components[components.count - 1], flags, mode: 0, location)
         _ = try file.regularFileSize(location)
         return file
     }
 
-    /// The whole of a regular file of at most `limit` bytes.
+    /// Reads a whole regular file. Throws if it is larger than `limit` bytes.
     func read(_ name: String, at location: String, upTo limit: Int) throws -> [UInt8] {
         let file = try open(name, at: location)
         let size = try file.regularFileSize(location)
@@ -62,9 +63,9 @@ struct WorkDirectory: Sendable {
         return try file.read(upTo: limit, location)
     }
 
-    /// Writes a file so that its name leads to all of the bytes, on disk, or to what stood there before: a temporary
-    /// file next to it is renamed. Folders on the way are made. Attempts do not touch each other's temporary file; one
-    /// that is killed in the middle leaves its own behind, with a name that begins with a dot.
+    /// Writes a file atomically and durably by renaming a temporary file, and creates missing parent directories. Each
+    /// attempt has its own temporary file. An attempt that is killed leaves that file behind, under a name that starts
+    /// with a dot.
     func write(_ bytes: [UInt8], to name: String, for attempt: TaskAttempt) throws {
         let components = try Self.validatedComponents(of: name, "the output file name")
         let parent = try openParent(components, at: name, creating: true)
@@ -79,17 +80,17 @@ struct WorkDirectory: Sendable {
                 throw Descriptor.errnoError("rename", name)
             }
         } catch {
-            // The error that counts is on its way; a temporary file that cannot be removed either is only untidy.
+            // Ignore a cleanup failure, because the original error is the one to report.
             _ = unlinkat(parent.number, temporary, 0)
             throw error
         }
-        // Else a power cut could undo the rename after the task was reported as done.
+        // Without this sync, a power loss could undo the rename after the task was reported as completed.
         guard DurableFile.sync(openDirectory: parent.number) == 0 else {
             throw Descriptor.errnoError("sync the directory of", name)
         }
     }
 
-    /// Appends `line` with one write, so that lines of several processes never mix.
+    /// Appends `line` with a single write, so that lines from different processes never interleave.
     func append(_ line: [UInt8], to name: String, at location: String, upTo limit: Int) throws {
         let components = try Self.validatedComponents(of: name, location)
         let parent = try openParent(components, at: location, creating: true)
@@ -105,7 +106,7 @@ struct WorkDirectory: Sendable {
         guard written == line.count else { throw Descriptor.errnoError("append to", location) }
     }
 
-    /// The folder in which the last component stands.
+    /// Opens the directory that contains the last component.
     private func openParent(_ components: [String], at location: String, creating: Bool) throws -> Descriptor {
         let flags = O_RDONLY | O_DIRECTORY | O_CLOEXEC
         if creating, mkdir(path, 0o755) != 0, errno != EEXIST {

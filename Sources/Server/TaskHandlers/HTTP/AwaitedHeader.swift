@@ -1,11 +1,14 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// The header `Apus-Awaited`, which tells an endpoint what earlier attempts have waited for: `[{"id", "signal", "status"}]`.
+/// Builds the `Apus-Awaited` header, which lists for an endpoint what earlier attempts have waited for: `[{"id",
+/// "signal", "status"}]`.
 ///
-/// It has no results: no signature covers a header, and servers take few bytes of it. The receiver reads them at the cluster.
+/// The header omits results, because headers are not signed and servers limit their size. The receiver fetches results
+/// from the cluster.
 enum AwaitedHeader {
-    /// JSON in ASCII, with the latest ones that fit `HandlerLimits.awaitedHeaderBytes`. Nil: it has not waited for any.
+    /// Returns ASCII-only JSON with the latest entries that fit `HandlerLimits.awaitedHeaderBytes`, or nil if there are
+    /// no entries.
     static func value(for awaited: [Awaited]) -> String? {
         var remainingBytes = HandlerLimits.awaitedHeaderBytes - 1
         let latest = awaited.map { encodeEntry($0) }.reversed().prefix { entry in

@@ -4,18 +4,19 @@ import ApusTaskLedger
 import ApusWebClient
 import HTTPTypes
 
-/// Delivers what is told of the end of a task (`TaskLedger/Callbacks`), as a message of Standard Webhooks.
+/// Delivers the callback for a finished task as a Standard Webhooks message.
 ///
-/// POST of the message with the headers `webhook-id` (the delivery's id: the same at each repeat, and after a manual retry of
-/// the delivery), `webhook-timestamp` and `webhook-signature`. As the specification advises:
+/// The message is sent with POST and the headers `webhook-id`, `webhook-timestamp` and `webhook-signature`.
+/// `webhook-id` is the delivery's ID, which stays the same across automatic and manual retries. As the specification
+/// recommends:
 ///
-/// - Any 2xx is a success. 410 says that nobody wants it any more: it fails for good. Everything else is tried again, also
-///   what says that the request is wrong, since receivers are mended; `Retry-After` of 429, 502, 503 and 504 is kept to.
-/// - Redirects are not followed: they are failures.
+/// - Any 2xx status is a success, and 410 is a permanent failure. Every other status is retried, including client
+///   errors, because the receiver may be fixed. `Retry-After` is honored for 429, 502, 503 and 504.
+/// - Redirects are not followed, and count as failures.
 struct CallbackHandler: TaskHandler {
     let taskType = TaskSpec.deliveryType
     let client: OutboundHTTP
-    /// Nil: this node has none, and leaves deliveries to others.
+    /// The signing secrets. If nil, attempts on this node fail and are retried, possibly on another node.
     let secrets: WebhookSecrets?
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
@@ -28,7 +29,7 @@ struct CallbackHandler: TaskHandler {
         }
         let members = try JSONParser.rawMembers(of: attempt.payload)
         guard let message = members["message"], let url = members["url"],
-            // Dropped: the attempt fails with that.
+            // Dropped: the attempt fails with its own error.
             case .string(let text) = try JSONParser.parse(Array(url)), let address = try? WebAddress(text)
         else {
             throw HandlerError.invalidPayload(
@@ -68,7 +69,7 @@ extension HTTPField.Name {
     static let fencingToken = validatedName("Apus-Fencing-Token")
     static let traceParent = validatedName("traceparent")
 
-    /// A name that is a token, so that there always is one.
+    /// Creates a header name from a constant, and traps if the name is invalid.
     private static func validatedName(_ name: String) -> HTTPField.Name {
         guard let field = HTTPField.Name(name) else { preconditionFailure("\(name) is not a valid header name") }
         return field

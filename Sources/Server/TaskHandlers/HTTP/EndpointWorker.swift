@@ -7,31 +7,32 @@ import Foundation
 import HTTPTypes
 public import Logging
 
-/// Runs the tasks whose type has an endpoint: a worker inside of a node, which posts them there. Each node has one.
+/// A worker inside each node that runs tasks by posting them to the HTTP endpoint of their type.
 ///
-/// POST of the payload, signed as callbacks are, with the task's id as `Idempotency-Key` and `webhook-id`. See also `AwaitedHeader`.
+/// The payload is sent with POST and signed like a callback, with the task ID as `Idempotency-Key` and `webhook-id`.
+/// See also `AwaitedHeader`.
 ///
-/// | the answer | the attempt |
+/// | Response | Effect on the attempt |
 /// | --- | --- |
-/// | 202 | goes on: the receiver ends it at `/api/leases/LEASE/complete` or `fail`. `Apus-Lease` names the lease |
-/// | another 2xx | completes; its body is the result, as JSON if it is some, else as a text |
-/// | 408, 425, 429, 5xx, none | fails, and is tried again, when `Retry-After` says so |
-/// | another one | fails for good |
+/// | 202 | Continues until the receiver calls `/api/leases/LEASE/complete` or `fail`. `Apus-Lease` contains the lease |
+/// | Other 2xx | Completes. The body is the result, as JSON if it is valid and otherwise as a string |
+/// | 408, 425, 429, 5xx or no response | Fails and is retried, honoring `Retry-After` |
+/// | Any other status | Fails permanently |
 ///
-/// What was answered by 202 is kept for the receiver as long as this node lives, and until the task's timeout is over. It takes no
-/// place among the `HandlerLimits.posts` that are under way.
+/// After a 202, the worker holds the lease for the receiver until the task times out or this node stops. Such leases do
+/// not count toward `HandlerLimits.concurrentEndpointRequests`.
 public actor EndpointWorker {
     private let service: any ClusterService
     private let client: OutboundHTTP
     private let secrets: WebhookSecrets?
-    /// The name under which it asks for tasks. A worker has `Limits.leasesOfWorker` at most, so it goes on under another one before these
-    /// are all with their receivers.
+    /// The worker name used for lease requests. A worker can hold at most `Limits.leasesPerWorker` leases, so this
+    /// worker switches to a new name before the leases held for receivers reach that limit.
     private var name: NodeName
     private let logger: Logger
-    /// Why there are no tasks now, as the log has it; nil: there may be some.
+    /// The most recently logged reason why no tasks can be delivered. Nil if there is none.
     private var blocker: String?
-    /// By lease. Nil: the receiver has it.
-    private var held: [WorkerLease: Task<Void, Never>?] = [:]  // Bound: open tasks of the cluster.
+    /// The request in progress for each held lease. The value is nil if the receiver responded with 202.
+    private var held: [WorkerLease: Task<Void, Never>?] = [:]  // Bound: the cluster's unfinished tasks.
 
     public init(at service: any ClusterService, client: OutboundHTTP, secrets: WebhookSecrets?, logger: Logger) {
         self.logger = logger
@@ -41,7 +42,7 @@ public actor EndpointWorker {
         name = Self.newName(at: service)
     }
 
-    /// One that no other process has, whatever the node is called.
+    /// Returns a random worker name, which is unique across processes regardless of the node's name.
     private static func newName(at service: any ClusterService) -> NodeName {
         NodeName("push-\(String(UInt64.random(in: 0...UInt64.max), radix: 36))") ?? service.nodeName
     }
@@ -50,8 +51,8 @@ public actor EndpointWorker {
         held.keys.filter { $0.holder.name == name }.sorted { $0.description < $1.description }
     }
 
-    /// Until its Swift task is cancelled. Then it takes nothing more, and waits a while for the answers that are due. A node without a
-    /// secret takes nothing at all: others may have one.
+    /// Leases and delivers tasks until the calling Swift task is cancelled, then waits briefly for outstanding
+    /// responses. A node without webhook secrets leases no tasks, and leaves them to other nodes.
     public func run() async {
         while !Task.isCancelled {
             let types = (service.settings?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
@@ -75,7 +76,7 @@ public actor EndpointWorker {
             }
             let ours = leases(of: name)
             let freeSlots = HandlerLimits.concurrentEndpointRequests - held.values.count { $0 != nil }
-            // Not long, since there may be other types by then.
+            // Keep the long poll short, because the set of task types with endpoints can change.
             let request = LeaseRequest(
                 worker: name, taskTypes: types, limit: types.isEmpty ? 0 : ours.count + max(0, freeSlots),
                 wait: HandlerLimits.endpointInterval, heldLeases: ours)
@@ -84,7 +85,7 @@ public actor EndpointWorker {
         await drainRequests()
     }
 
-    /// - Returns: false: the node can give nothing now.
+    /// Sends a lease request and starts the leased tasks. Returns false if the node cannot currently lease tasks.
     @discardableResult private func acquireLeases(_ request: LeaseRequest, _ secrets: WebhookSecrets) async -> Bool {
         var request = request
         request.isForEndpoints = true
@@ -101,7 +102,7 @@ public actor EndpointWorker {
         return false
     }
 
-    /// Logs why nothing is posted, once for each reason.
+    /// Logs why no tasks can be delivered, unless the reason is unchanged.
     private func logBlocker(_ blocker: String?) {
         defer { self.blocker = blocker }
         guard let blocker, blocker != self.blocker else { return }
@@ -111,7 +112,7 @@ public actor EndpointWorker {
     private func drainRequests() async {
         let deadline = ContinuousClock.now + HandlerLimits.endpointShutdownTimeout
         while held.contains(where: { $0.value != nil }), .now < deadline {
-            // This task is cancelled: a sleep in it would return at once.
+            // Sleep in a new task, because this task is cancelled and would return immediately.
             _ = await Task { await Task.pause(for: .milliseconds(20)) }.value
         }
         let unfinished = held.filter { $0.value != nil }
@@ -134,7 +135,7 @@ public actor EndpointWorker {
                     isRetryable: error.isRetryable,
                     retryAfter: error.retryAfter.map { UInt32(clamping: $0.milliseconds) }))
         } catch {
-            // Nobody wants it any more.
+            // The attempt was cancelled, so release the lease.
             outcome = .released
         }
         while held[task.lease] != nil {
@@ -144,10 +145,11 @@ public actor EndpointWorker {
         held[task.lease] = nil
     }
 
-    /// - Returns: nil: the receiver will say later how it has ended.
+    /// Posts a task to its endpoint and returns the result. Returns nil if the receiver responded with 202 and will
+    /// report the outcome later.
     private func callEndpoint(_ task: LeasedTask, _ secrets: WebhookSecrets) async throws -> [UInt8]? {
         let (id, token) = ("\(task.lease.attempt.id)", task.lease.attempt.token)
-        // Dropped: nobody wants the task posted any more.
+        // Dropped: the type has no valid endpoint any more, so the lease is released.
         guard let text = service.settings?.type(task.spec.type).endpoint, let address = try? WebAddress(text) else {
             throw CancellationError()
         }

@@ -4,31 +4,36 @@ import ApusWebClient
 import Foundation
 import HTTPTypes
 
-/// `http`: asks a web server.
+/// The `http` task type, which sends an HTTP request.
 ///
 ///     {"url": "https://example.com/orders", "method": "POST", "headers": {"Authorization": "Bearer ..."},
 ///      "json": {"id": 7}, "timeout": 10, "expect": [200, 201]}
 ///
-/// - `method`: GET, or POST if there is a body, unless said. `body` (a text) or `json` (sent byte for byte). `timeout`: seconds for
-///   everything, 30 unless said. `expect`: statuses that are a success, 200...299 unless said.
-/// - `fill`: true puts results of the tasks that this one waited for, or undoes, into `url`, `headers`, `body` and `json`; see
-///   `ResultPlaces`.
-/// - Every request carries `Idempotency-Key`, the task's id unless the payload says another one, so that a server can tell a
-///   repeat; and `Apus-Fencing-Token` (run.term.attempt), of which the later one is the greater.
-/// - A value of `headers` may be `{"secret": NAME}`; see `AttemptSecrets`. A redirect to another origin loses that header.
-/// - Redirects are followed, `HandlerLimits.redirects` at most, from https to https only.
+/// - `method`: Defaults to POST if there is a body, and to GET otherwise.
+/// - `body` or `json`: A string, or JSON that is sent byte for byte.
+/// - `timeout`: The total timeout in seconds. Defaults to 30.
+/// - `expect`: The statuses that count as success. Defaults to 200...299.
+/// - `fill`: If true, substitutes the results of the task's dependencies, or of the task that it undoes, into `url`,
+///   `headers`, `body` and `json` (see `ResultPlaceholders`).
+/// - `headers`: A value may be `{"secret": NAME}` (see `AttemptSecrets`). Such a header is dropped on a redirect to
+///   another origin.
 ///
-/// The result is `{"status", "headers", "body"}`: JSON where the answer is JSON, else a text, else base64 as `body_base64`.
-/// Several fields of a name are one text with commas, but for `set-cookie`: several of these are a list.
-/// Of an answer of more than `HandlerLimits.responseBytes` the beginning is kept, as a text or base64, with `"truncated": true`.
+/// Every request has an `Idempotency-Key`, by default the task ID, so that a server can detect retries. It also has an
+/// `Apus-Fencing-Token` (run.term.attempt), which increases with each attempt. Up to `HandlerLimits.redirects`
+/// redirects are followed, but never from HTTPS to HTTP.
 ///
-/// | the answer | the attempt |
+/// The result is `{"status", "headers", "body"}`. The body is JSON if the response is JSON, otherwise a string, or
+/// `body_base64` for binary data. Repeated header fields are joined with commas, except for `set-cookie`, which becomes
+/// an array. A body longer than `HandlerLimits.responseBytes` is truncated, and returned as a string or base64 with
+/// `"truncated": true`.
+///
+/// | Response | Effect on the attempt |
 /// | --- | --- |
-/// | an expected status | completes |
-/// | 408, 409, 425, 429, 5xx | fails, may be tried again; after 429 and 503 when their `Retry-After` says |
-/// | another one | fails for good |
-/// | none: refused, unknown host, reset, timeout, TLS | fails, may be tried again |
-/// | an address that `OutboundReach` refuses | fails for good |
+/// | An expected status | Completes |
+/// | 408, 409, 425, 429, 5xx | Fails and can be retried, honoring `Retry-After` for 429 and 503 |
+/// | Any other status | Fails permanently |
+/// | No response: connection, DNS, timeout or TLS error | Fails and can be retried |
+/// | The address is forbidden by `OutboundPolicy` | Fails permanently |
 struct HTTPHandler: TaskHandler {
     let taskType = "http"
     let client: OutboundHTTP
@@ -126,7 +131,8 @@ struct HTTPHandler: TaskHandler {
         return result + [UInt8(ascii: "}")]
     }
 
-    /// The value of a field that came before, and another one. Cookies have commas of their own (RFC 9110, section 5.3).
+    /// Combines the values of a repeated header field. `set-cookie` values become an array, because they contain commas
+    /// (RFC 9110, section 5.3).
     private static func combinedHeaderValue(_ first: JSONValue, _ next: String, _ name: String) -> JSONValue {
         switch first {
         case .string(let text) where name != "set-cookie": .string(text + ", " + next)
@@ -139,6 +145,6 @@ struct HTTPHandler: TaskHandler {
         guard !response.isTruncated, let type = response.headers[.contentType] else { return false }
         let name = type.prefix { $0 != ";" }.lowercased()
         guard name.hasPrefix("application/json") || name.hasSuffix("+json") else { return false }
-        return (try? JSONParser.parse(response.body)) != nil  // Dropped: the answer is that it is none.
+        return (try? JSONParser.parse(response.body)) != nil  // Dropped: a parse error means that the body is not JSON.
     }
 }

@@ -2,33 +2,33 @@ import ApusPrimitives
 import ApusTaskExecution
 import HTTPTypes
 
-/// The payload of an `http` task, read strictly.
+/// The decoded and strictly validated payload of an `http` task.
 struct HTTPRequest {
     var address: WebAddress
     var method: HTTPTypes.HTTPRequest.Method
     var headers = HTTPFields()
     var body: [UInt8]?
     var timeout: Duration
-    /// Statuses that are a success; nil: 200...299.
+    /// The statuses that count as success. Nil means 200...299.
     var expected: [Int]?
-    /// Headers that have a secret.
+    /// The names of the headers that contain a secret.
     private var secretHeaders: [HTTPField.Name] = []
 
     private static let methods: [HTTPTypes.HTTPRequest.Method] = [
         .get, .head, .post, .put, .patch, .delete, .options,
     ]
-    /// What frames a request, or belongs to a connection, is the client's own.
+    /// The framing and connection headers, which the HTTP client sets itself.
     private static let reservedHeaders: Set<String> = [
         "host", "content-length", "transfer-encoding", "connection", "upgrade", "te", "trailer", "keep-alive", "expect",
         "proxy-authorization", "proxy-connection",
     ]
 
-    /// - Parameter payload: with what is filled into that of the attempt.
+    /// - Parameter payload: The attempt's payload, with result placeholders already substituted.
     init(_ attempt: TaskAttempt, _ payload: [UInt8], _ secrets: inout AttemptSecrets) throws(HandlerError) {
         let fields = try Fields(
             try JSONParser.parse(payload, verbatimMember: "json"), at: "payload",
             known: ["url", "method", "headers", "body", "json", "timeout", "expect", "fill"])
-        // It is done by now.
+        // `fill` has already been applied, so only validate its type.
         _ = try fields.boolean("fill")
         let url = try fields.required("url", try fields.string("url"))
         do throws(WebAddress.Invalid) {
@@ -40,7 +40,7 @@ struct HTTPRequest {
         switch (try fields.string("body"), fields.value("json")) {
         case (.some, .some): throw fields.fieldError("json", "cannot be combined with \"body\"")
         case (let text?, nil): body = Array(text.utf8)
-        // As it was sent: numbers too large for any of our types stay as they are.
+        // Send the JSON verbatim, so that numbers that are too large for Swift's types are preserved.
         case (nil, .some): body = json.map { Array($0) }
         case (nil, nil): body = nil
         }
@@ -116,22 +116,22 @@ struct HTTPRequest {
         func add(_ name: HTTPField.Name, _ value: String) { if !headers.contains(name) { headers[name] = value } }
         add(.userAgent, "apus/1")
         add(.accept, "*/*")
-        // A receiver can tell a repeat of a task by the first, and which of two attempts is the later one by the second.
+        // The idempotency key lets a receiver detect retries, and the fencing token lets it order attempts.
         add(.idempotencyKey, "\(attempt.id)")
         headers[.fencingToken] = "\(attempt.token)"
         if let trace = attempt.spec.labels["traceparent"] { add(.traceParent, trace) }
         if body != nil { add(.contentType, isJSON ? "application/json" : "text/plain; charset=utf-8") }
     }
 
-    /// Goes where an answer of 3xx leads.
+    /// Updates the request to follow a redirect to `next`.
     mutating func followRedirect(_ status: Int, to next: WebAddress) {
-        // As all clients do (RFC 9110, section 15.4): only 307 and 308 ask for the same again.
+        // As in other clients, only 307 and 308 always preserve the method and the body (RFC 9110, section 15.4).
         if status == 303 && method != .head || (301...302).contains(status) && method == .post {
             method = .get
             body = nil
             headers[.contentType] = nil
         }
-        // What was meant for one site is not told to another.
+        // Never forward credentials to another origin.
         if !next.isSameOrigin(as: address) {
             headers[.authorization] = nil
             headers[.cookie] = nil

@@ -4,12 +4,12 @@ import ApusTaskExecution
 import ApusWebClient
 import HTTPTypes
 
-/// The HTTP client of a node's handlers: one for all of them, so that connections are used again.
+/// The HTTP client that all handlers of a node share, so that connections are reused.
 ///
-/// - An address that `reach` does not allow is refused once it is known, before it is connected to.
-/// - An answer is read up to `HandlerLimits.responseBytes`; what comes after that is not waited for.
-/// - It follows no redirects by itself, and does not try again: a task has retries of its own.
-/// - Environment variables that name proxies are not looked at.
+/// - An address that `policy` forbids is rejected after DNS resolution and before connecting.
+/// - A response body is read up to `HandlerLimits.responseBytes`, without waiting for the remainder.
+/// - The client does not follow redirects or retry requests, because tasks have their own retries.
+/// - Proxy environment variables are ignored.
 public final class OutboundHTTP: Sendable {
     private let client: HTTPClient
     private let policy: OutboundPolicy
@@ -19,18 +19,19 @@ public final class OutboundHTTP: Sendable {
         self.policy = policy
     }
 
-    /// Ends all connections. Nothing may be asked after this.
+    /// Closes all connections. No request may be sent afterwards.
     public func shutdown() async { await client.shutdown() }
 
-    /// One request, one answer.
+    /// Sends one request and returns its response.
     ///
-    /// - Throws: `HandlerError` if there is none, or that it was cancelled.
+    /// - Throws: `HandlerError` if there is no response, or `CancellationError`.
     func send(
         _ method: HTTPTypes.HTTPRequest.Method, _ address: WebAddress, _ headers: HTTPFields, _ body: [UInt8]?,
         within limit: Duration
     ) async throws -> OutboundResponse {
         do throws(TransferError) {
-            // In digits it need not even be tried; a kept connection would not be asked again either.
+            // Check a numeric address up front. This needs no connection attempt, and a reused connection would skip
+            // the address filter.
             if let numeric = SocketIP(address.host), let reason = policy.rejectionReason(of: numeric) {
                 throw .refused(address: address.host, reason: reason)
             }
@@ -69,6 +70,6 @@ public final class OutboundHTTP: Sendable {
 }
 
 extension WebAddress {
-    /// For messages: a query may have secrets.
+    /// The URL without its query, which may contain secrets. Used in messages.
     var withoutQuery: String { String(description.prefix { $0 != "?" }) }
 }

@@ -1,35 +1,36 @@
 import ApusWebClient
 
-/// Which addresses the handlers of a node may connect to. A client that can submit tasks could else have a node ask what only
-/// this node can reach (server-side request forgery).
+/// Determines which addresses a node's handlers may connect to. Without this policy, a client that can submit tasks
+/// could reach services that only the node can reach (server-side request forgery).
 ///
-/// What counts is the address that a connection really has, after names were resolved: no name that changes its address in
-/// between gets past it. Nothing is sent before.
+/// The policy applies to the actual address of each connection, after DNS resolution and before anything is sent, so
+/// DNS rebinding cannot bypass it.
 ///
-/// | | `private` | `public` | `any` |
+/// | Addresses | `private` | `public` | `any` |
 /// | --- | --- | --- | --- |
-/// | link-local (169.254.0.0/16, fe80::/10), where clouds tell machines their secrets, and such addresses elsewhere | no | no | yes |
-/// | multicast, broadcast, "this network" but 0.0.0.0 | no | no | yes |
-/// | loopback, private (RFC 1918, fc00::/7), shared (100.64.0.0/10), 0.0.0.0 | yes | no | yes |
-/// | all others | yes | yes | yes |
+/// | Link-local (169.254.0.0/16, fe80::/10) and other cloud metadata addresses | no | no | yes |
+/// | Multicast, broadcast, and "this network" except 0.0.0.0 | no | no | yes |
+/// | Loopback, private (RFC 1918, fc00::/7), shared (100.64.0.0/10) and 0.0.0.0 | yes | no | yes |
+/// | All others | yes | yes | yes |
 ///
-/// An IPv4 address inside an IPv6 one (mapped, NAT64, 6to4) counts as itself.
+/// An IPv4 address embedded in an IPv6 address (mapped, NAT64 or 6to4) is treated as that IPv4 address.
 public enum OutboundPolicy: String, Sendable, CaseIterable {
     case `private`
     case `public`
     case any
 
-    /// Why a connection to the address is refused, as the end of a sentence that names it; nil: it is not.
+    /// Returns why connections to `address` are forbidden, or nil if they are allowed. The text completes a sentence
+    /// that starts with the address.
     func rejectionReason(of address: SocketIP) -> String? {
         address.bytes.count == 4 ? rejectionReason(v4: address.bytes) : rejectionReason(v6: address.bytes)
     }
 
-    /// Four bytes.
+    /// Returns why a 4-byte IPv4 address is forbidden, or nil if it is allowed.
     func rejectionReason(v4 bytes: [UInt8]) -> String? {
         if self == .any { return nil }
         switch (bytes[0], bytes[1], bytes[2], bytes[3]) {
         case (169, 254, _, _): return "is a link-local address"
-        // The metadata of Alibaba Cloud and of Azure.
+        // The metadata services of Alibaba Cloud and Azure.
         case (100, 100, 100, 200), (168, 63, 129, 16): return "is a cloud metadata address"
         case (224...255, _, _, _): return "is a multicast or reserved address"
         case (0, let b, let c, let d) where (b, c, d) != (0, 0, 0): return "is a reserved address"
@@ -40,13 +41,13 @@ public enum OutboundPolicy: String, Sendable, CaseIterable {
         }
     }
 
-    /// Sixteen bytes.
+    /// Returns why a 16-byte IPv6 address is forbidden, or nil if it is allowed.
     func rejectionReason(v6 bytes: [UInt8]) -> String? {
         if self == .any { return nil }
         if let inner = Self.embeddedIPv4(in: bytes) { return rejectionReason(v4: inner) }
         switch (bytes[0], bytes[1]) {
         case (0xFE, 0x80...0xBF): return "is a link-local address"
-        // The metadata of AWS.
+        // The metadata service of AWS.
         case (0xFD, 0x00) where bytes == [0xFD, 0x00, 0x0E, 0xC2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x02, 0x54]:
             return "is a cloud metadata address"
         case (0xFF, _): return "is a multicast address"

@@ -3,12 +3,14 @@ import ApusService
 import ApusTaskExecution
 import Foundation
 
-/// Results of earlier tasks in the payload of an `http` task, if it has `"fill": true`:
+/// Substitutes the results of earlier tasks into the payload of an `http` task that has `"fill": true`:
 ///
-///     {"url": "https://example.com/charges/{{result.body.id}}/refunds", "json": {"amount": "{{result.body.amount}}"}, "fill": true}
+///     {"url": "https://example.com/charges/{{result.body.id}}/refunds",
+///      "json": {"amount": "{{result.body.amount}}"}, "fill": true}
 ///
-/// `result` is that of the one task that this one waited for, or that it undoes; `results.0`, `results.1` ... are those of
-/// several, in the order of `depends_on`. What is not there fails the task for good. In `url` values are percent-encoded.
+/// `result` refers to the task's only dependency, or to the task that it undoes. `results.0`, `results.1` and so on
+/// refer to several dependencies, in the order of `depends_on`. A missing value fails the task permanently. Values in
+/// `url` are percent-encoded.
 enum ResultPlaceholders {
     static func filledPayload(of attempt: TaskAttempt) async throws -> [UInt8] {
         let members = try JSONParser.rawMembers(of: attempt.payload)
@@ -52,7 +54,7 @@ enum ResultPlaceholders {
         return filled + [UInt8(ascii: "}")]
     }
 
-    /// Whose result a path means.
+    /// Returns the index of the dependency that a placeholder refers to, or nil if there is no such dependency.
     private static func dependencyIndex(_ path: String, of count: Int) -> Int? {
         let steps = path.split(separator: ".")
         if steps.first == "result" { return count == 1 ? 0 : nil }
@@ -62,7 +64,7 @@ enum ResultPlaceholders {
 
     private static func percentEncoded(_ value: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
         var text = String(decoding: value, as: UTF8.self)
-        // Dropped: what is no text stands for itself.
+        // Dropped: a value that is not a JSON string is used verbatim.
         if case .string(let content)? = try? JSONParser.parse(Array(value)) { text = content }
         return JSONValue.string(text.urlEscaped).bytes[...]
     }

@@ -2,12 +2,14 @@ import ApusDigests
 import ApusPrimitives
 import Foundation
 
-/// The secrets that callbacks are signed with, as Standard Webhooks has them: `whsec_` and the base64 of 24 to 64 bytes.
+/// The secrets with which callbacks are signed, in the Standard Webhooks format: `whsec_` followed by 24 to 64 bytes in
+/// base64.
 ///
-/// Several, one a line, are for a change of secrets: every message is signed with each, and a receiver takes a message if one
-/// of the signatures is right. So the new one is added at all nodes first, then receivers change, then the old one goes.
+/// Multiple secrets, one per line, allow rotation. Every message is signed with each secret, and a receiver accepts it
+/// if any signature is valid. To rotate, add the new secret on all nodes, update the receivers, and then remove the old
+/// secret.
 ///
-/// They show in no description of the value.
+/// Descriptions and reflection never reveal the secrets.
 public struct WebhookSecrets: Sendable, Equatable, CustomStringConvertible, CustomReflectable {
     private let keys: [[UInt8]]
 
@@ -15,8 +17,7 @@ public struct WebhookSecrets: Sendable, Equatable, CustomStringConvertible, Cust
         public let description: String
     }
 
-    /// - Parameter text: a secret a line, or several with spaces between them; blank lines, and those that begin with `#`, are
-    ///   skipped.
+    /// Parses secrets that are separated by line breaks or spaces. Skips blank lines and lines that start with `#`.
     public init(_ text: String) throws(Invalid) {
         var keys: [[UInt8]] = []
         for (index, line) in text.fileLines.enumerated() {
@@ -26,7 +27,7 @@ public struct WebhookSecrets: Sendable, Equatable, CustomStringConvertible, Cust
                     let key = Data(base64Encoded: String(word.dropFirst(Self.prefix.count))),
                     (24...64).contains(key.count)
                 else {
-                    // Not what it is instead: that may be a secret.
+                    // Do not quote the input, because it may be a secret.
                     throw Invalid(
                         description: "line \(index + 1): expected \(Self.prefix) followed by 24 to 64 bytes in base64")
                 }
@@ -43,16 +44,16 @@ public struct WebhookSecrets: Sendable, Equatable, CustomStringConvertible, Cust
 
     public static let prefix = "whsec_"
 
-    /// A secret, as a line of text.
+    /// Returns a new random secret in its text format.
     public static func random() -> String {
         var random = SystemRandomNumberGenerator()
         let bytes = (0..<32).map { _ in UInt8.random(in: .min ... .max, using: &random) }
         return prefix + Data(bytes).base64EncodedString()
     }
 
-    /// The value of the header `webhook-signature`.
+    /// Returns the value of the `webhook-signature` header.
     ///
-    /// - Parameter timestamp: seconds since 1970.
+    /// - Parameter timestamp: The time in seconds since 1970.
     func signature(id: String, timestamp: Int64, body: [UInt8]) -> String {
         let signed = Array("\(id).\(timestamp).".utf8) + body
         return keys.map { key in

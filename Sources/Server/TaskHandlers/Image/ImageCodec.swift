@@ -1,14 +1,14 @@
 import ApusCImages
 import ApusTaskExecution
 
-/// libvips, behind the target `CImages`: this file alone imports it.
+/// Processes images with libvips. This is the only file that imports the `CImages` target.
 enum ImageCodec {
     struct Encoded: Sendable {
         var bytes: [UInt8]
         var size: ImageGeometry.Size
     }
 
-    /// Decodes, turns upright, sizes and encodes; in the calling thread, which it blocks.
+    /// Decodes, orients, resizes and encodes an image. Blocks the calling thread.
     static func render(
         _ bytes: [UInt8], _ request: ImageRequest, _ flag: CancellationFlag
     ) throws -> Encoded {
@@ -31,7 +31,7 @@ enum ImageCodec {
             guard let context else { return false }
             return Unmanaged<CancellationFlag>.fromOpaque(context).takeUnretainedValue().isCancelled
         }
-        // Not retained: the flag is kept alive for the whole call, and C keeps nothing after it.
+        // An unretained reference is safe, because the flag outlives the call and the C code does not store it.
         order.context = Unmanaged.passUnretained(flag).toOpaque()
         try withExtendedLifetime(flag) {
             try callLibrary { message in
@@ -45,7 +45,7 @@ enum ImageCodec {
             size: ImageGeometry.Size(width: Int(output.width), height: Int(output.height)))
     }
 
-    /// The size of the upright image, from its first bytes, and what becomes of it, both within their limits.
+    /// Reads the image's size from its header, and computes the output size. Throws if either exceeds its limit.
     private static func planResize(_ bytes: [UInt8], _ request: ImageRequest) throws -> ImageGeometry.Plan {
         var header = images_header()
         try callLibrary { message in
@@ -55,7 +55,7 @@ enum ImageCodec {
         guard stored.pixels <= HandlerLimits.inputPixels else {
             throw tooLarge("the image is \(stored.width)x\(stored.height)", HandlerLimits.inputPixels)
         }
-        // Orientations from 5 on are those on their side.
+        // EXIF orientations 5 to 8 swap the width and the height.
         let isOnItsSide = header.orientation >= 5
         let plan = request.geometry.plan(
             for: isOnItsSide ? ImageGeometry.Size(width: stored.height, height: stored.width) : stored)
@@ -75,7 +75,7 @@ enum ImageCodec {
     private static func callLibrary(_ function: (UnsafeMutablePointer<CChar>) -> images_status) throws {
         var buffer = [CChar](repeating: 0, count: IMAGES_MESSAGE_BYTES)
         let status = buffer.withUnsafeMutableBufferPointer { buffer in
-            // Never empty, so it has a base address; the other status says what to do if that ever changes.
+            // The buffer is never empty, so it has a base address. The fallback status only avoids a forced unwrap.
             buffer.baseAddress.map(function) ?? IMAGES_FAILED
         }
         let message = String(decoding: buffer.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)

@@ -1,8 +1,11 @@
-/// Which size an image gets.
+/// Computes the output size of an image.
 ///
-/// `contain` (unless said): as large as fits into the box of width and height, either of which may be open; proportions
-/// stay. `cover`: the smallest that covers the box, then the middle of it is cut out. `fill`: exactly the box,
-/// proportions go. What may not enlarge stays as it is in a direction in which it is smaller than asked for.
+/// - `contain` (the default): The largest size that fits into the box and preserves the aspect ratio. Either the width
+///   or the height may be omitted.
+/// - `cover`: The smallest size that covers the box, cropped to the center.
+/// - `fill`: Exactly the size of the box, ignoring the aspect ratio.
+///
+/// Unless `mayEnlarge` is true, a dimension that is smaller than requested stays unchanged.
 struct ImageGeometry: Sendable {
     enum Fit: String, CaseIterable, Sendable {
         case contain
@@ -17,7 +20,7 @@ struct ImageGeometry: Sendable {
         var pixels: Int { width.multipliedReportingOverflow(by: height).overflow ? .max : width * height }
     }
 
-    /// What to scale to, and what to keep of that.
+    /// The size to scale the image to, and the size to crop it to afterwards.
     struct Plan: Hashable, Sendable {
         var scaled: Size
         var cropped: Size
@@ -28,7 +31,7 @@ struct ImageGeometry: Sendable {
     var fit: Fit
     var mayEnlarge: Bool
 
-    /// - Parameter source: the size of the upright image.
+    /// Returns the resize plan for an image whose upright size is `source`.
     func plan(for source: Size) -> Plan {
         let widthRatio = width.map { Double($0) / Double(source.width) }
         let heightRatio = height.map { Double($0) / Double(source.height) }

@@ -2,20 +2,23 @@ import ApusPrimitives
 import ApusTaskExecution
 import Foundation
 
-/// `image`: one image from another.
+/// The `image` task type, which resizes or converts an image.
 ///
 ///     {"operation": "thumbnail", "input": {"base64": "..."}, "width": 128, "height": 128, "format": "jpeg"}
 ///
-/// - `operation`: `thumbnail` sizes down, `resize` also up, `convert` keeps the size.
-/// - `input`: JPEG, PNG, WebP or the first frame of a GIF, as `base64`, as a `file` under the work folder, or by the `file_id`
-///   of a file of the cluster.
-/// - `width`, `height`, `fit`: see `ImageGeometry`. `format`: `jpeg` (unless said), `png`, `webp`. `quality`: 1...100
-///   (80).
-/// - `output`: `file` (unless said), `base64`, or `file_id`: a file of the cluster, which is kept for `file_ttl` seconds (a day).
+/// - `operation`: `thumbnail` only shrinks, `resize` can also enlarge, and `convert` keeps the size.
+/// - `input`: A JPEG, PNG, WebP or the first frame of a GIF, given as `base64`, as a `file` in the work directory, or
+///   as the `file_id` of a file stored in the cluster.
+/// - `width`, `height`, `fit`: See `ImageGeometry`.
+/// - `format`: `jpeg` (the default), `png` or `webp`.
+/// - `quality`: 1 to 100. Defaults to 80.
+/// - `output`: `file` (the default), `base64`, or `file_id`, which stores the image in the cluster for `file_ttl`
+///   seconds (one day by default).
 ///
-/// The image is turned upright as EXIF says, converted to sRGB, and written without metadata, to `images/<task
-/// id>.<format>` in the work folder: another run of the task replaces the file by the same one. The result is
-/// `{"format", "width", "height", "bytes", "file"}`, with `base64` or `file_id` in place of `file` if asked for.
+/// The image is rotated according to its EXIF orientation, converted to sRGB, stripped of metadata, and written to
+/// `images/<task id>.<format>` in the work directory. Another attempt replaces the file with an identical one. The
+/// result is `{"format", "width", "height", "bytes", "file"}`, with `base64` or `file_id` instead of `file` if
+/// requested.
 struct ImageHandler: TaskHandler {
     let taskType = "image"
 
@@ -47,7 +50,7 @@ struct ImageHandler: TaskHandler {
         return try await OffloadPool.shared.run { flag in try ImageCodec.render(try input(), request, flag) }
     }
 
-    /// Puts the image where it is wanted, and says where that is.
+    /// Stores the image at the requested destination, and returns the result field that refers to it.
     private func storeOutput(
         _ image: [UInt8], _ request: ImageRequest, _ attempt: TaskAttempt
     ) async throws -> JSONValue.Member {

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusTaskExecution
 import Foundation
 
-/// The payload of `image`, decoded. See `ImageHandler` for what it means.
+/// The decoded payload of an `image` task. `ImageHandler` documents its fields.
 struct ImageRequest: Sendable {
     enum Operation: String, CaseIterable, Sendable {
         case thumbnail
@@ -26,9 +26,9 @@ struct ImageRequest: Sendable {
 
     enum Input: Sendable {
         case bytes([UInt8])
-        /// A path under the work folder.
+        /// A path in the work directory.
         case file(String)
-        /// A file of the cluster.
+        /// A file stored in the cluster.
         case stored(TaskID)
     }
 
@@ -38,7 +38,7 @@ struct ImageRequest: Sendable {
     var format: Format
     var quality: Int
     var destination: Destination
-    /// Seconds for which the cluster keeps the image.
+    /// How long the cluster keeps the output image, if the destination is `stored`.
     var fileTTLSeconds: Int
 
     init(_ payload: JSONValue) throws(HandlerError) {

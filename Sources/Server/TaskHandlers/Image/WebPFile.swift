@@ -1,6 +1,7 @@
-/// The chunks of a WebP file (RFC 9649).
+/// Edits the chunks of a WebP file (RFC 9649).
 enum WebPFile {
-    /// libvips writes EXIF data into every WebP file, whatever it is told, and some of it may come from the camera.
+    /// Returns the file without its EXIF, XMP and ICC chunks. libvips writes EXIF data into every WebP file regardless
+    /// of its options, and some of that data may come from the camera.
     static func withoutMetadata(_ file: [UInt8]) -> [UInt8] {
         guard file.count >= 12, file.starts(with: "RIFF".utf8), file[8..<12].elementsEqual("WEBP".utf8) else {
             return file
@@ -10,12 +11,12 @@ enum WebPFile {
         while position + 8 <= file.count {
             let name = String(decoding: file[position..<position + 4], as: UTF8.self)
             let length = (0..<4).reduce(0) { $0 | Int(file[position + 4 + $1]) << (8 * $1) }
-            // Padded to an even length.
+            // Chunks are padded to an even length.
             let end = min(position + 8 + length + length % 2, file.count)
             if !["EXIF", "XMP ", "ICCP"].contains(name) {
                 let start = kept.count
                 kept += file[position..<end]
-                // It says which of them there are.
+                // Clear the flags that announce the removed chunks.
                 if name == "VP8X", end > position + 8 { kept[start + 8] &= ~0b10_1100 }
             }
             position = end

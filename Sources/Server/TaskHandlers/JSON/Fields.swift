@@ -1,10 +1,10 @@
 import ApusPrimitives
 import ApusTaskExecution
 
-/// The members of one JSON object of a payload, read strictly: a member that is not known is an error that names it and
-/// the nearest known name, and so is a value of another kind. A member that is `null` counts as absent.
+/// Strict, typed access to the fields of one JSON object in a payload. An unknown field is an error that suggests the
+/// closest known name, and a value of the wrong type is also an error. A `null` field counts as absent.
 struct Fields {
-    /// Where the object stands, for messages: `payload`, `payload.filter[2]`.
+    /// The object's path for error messages, such as `payload` or `payload.filter[2]`.
     let location: String
     private let members: [String: JSONValue]
 
@@ -73,7 +73,7 @@ struct Fields {
         return value
     }
 
-    /// An empty array if the member is absent.
+    /// Returns the elements of an array field, or an empty array if the field is absent.
     func array(_ name: String, upTo limit: Int) throws(HandlerError) -> [JSONValue] {
         switch members[name] {
         case nil: return []
@@ -97,7 +97,7 @@ struct Fields {
         return strings
     }
 
-    /// One of the raw values of `Choice`.
+    /// Returns the case of `Choice` whose raw value is in the field, or nil if the field is absent.
     func choice<Choice: RawRepresentable & CaseIterable>(
         _ name: String, _: Choice.Type
     ) throws(HandlerError) -> Choice? where Choice.RawValue == String {
@@ -109,7 +109,7 @@ struct Fields {
         return choice
     }
 
-    /// A required member: what is read must be there.
+    /// Returns `value`, or throws an error that the field `name` is required if `value` is nil.
     func required<Value>(_ name: String, _ value: Value?) throws(HandlerError) -> Value {
         guard let value else { throw fieldError(name, "is required") }
         return value

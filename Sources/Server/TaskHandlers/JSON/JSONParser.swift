@@ -1,15 +1,19 @@
 import ApusPrimitives
 import ApusTaskExecution
 
-/// Makes a tree of what `JSONPullParser` reads. It also refuses a name twice in one object, and a number beyond a double.
-/// A document is at most `Limits.handledDepth` deep.
+/// Builds a `JSONValue` tree with `JSONPullParser`. Also rejects duplicate field names, numbers that overflow a double,
+/// and nesting deeper than `Limits.handlerJSONDepth`.
 struct JSONParser {
     private var reader: JSONPullParser
-    /// The value is handed on as it is spelled: what no reader of ours could hold is not refused.
+    /// Whether the current value is passed through verbatim, in which case duplicate fields and out-of-range numbers
+    /// are allowed.
     private var isVerbatim = false
     private var verbatimMember: String?
 
-    /// - Parameter name: of a member of the document whose value is only handed on.
+    /// Parses one JSON document.
+    ///
+    /// - Parameter name: A top-level field whose value is only passed through, and is therefore validated less
+    ///   strictly.
     static func parse(_ bytes: [UInt8], verbatimMember name: String? = nil) throws(HandlerError) -> JSONValue {
         try withParser(bytes) { parser throws(JSONError) in
             parser.verbatimMember = name
@@ -17,7 +21,7 @@ struct JSONParser {
         }
     }
 
-    /// Documents one after the other, as JSON lines are, or only one.
+    /// Parses one or more consecutive documents, as in JSON Lines.
     static func parseDocuments(_ bytes: [UInt8]) throws(HandlerError) -> [JSONValue] {
         try withParser(bytes, reportsLine: true) { parser throws(JSONError) in
             var values: [JSONValue] = []
@@ -29,22 +33,24 @@ struct JSONParser {
         }
     }
 
-    /// What a program or a server has answered, as a result: JSON as it is spelled, anything else as a text.
+    /// Converts the output of a program or server to a task result: valid JSON verbatim, and anything else as a JSON
+    /// string.
     ///
-    /// Blanks around JSON go, and so does a byte-order mark, which no document may have in its middle.
+    /// Removes whitespace around the JSON, and also a byte order mark, which is not allowed inside the enclosing
+    /// document.
     static func taskResult(from bytes: [UInt8]) -> [UInt8] {
         var parser = JSONParser(bytes)
         parser.isVerbatim = true
         parser.reader.skipWhitespace()
         let start = parser.reader.position
-        // Dropped: it is a text then.
+        // Dropped: invalid JSON is returned as a string.
         guard (try? parser.parseDocument()) != nil, let last = bytes.lastIndex(where: { $0 > 0x20 }) else {
             return JSONValue.string(String(decoding: bytes, as: UTF8.self)).bytes
         }
         return Array(bytes[start...last])
     }
 
-    /// The members of a document that is an object, as they are spelled.
+    /// Returns the unparsed bytes of each field of a JSON object.
     static func rawMembers(of bytes: [UInt8]) throws(HandlerError) -> [String: ArraySlice<UInt8>] {
         try withParser(bytes) { parser throws(JSONError) in
             var members: [String: ArraySlice<UInt8>] = [:]
@@ -63,7 +69,9 @@ struct JSONParser {
 
     private init(_ bytes: [UInt8]) { reader = JSONPullParser(bytes, maximumDepth: Limits.handlerJSONDepth) }
 
-    /// - Parameter reportsLine: adds the line number to an error, for files that people edit.
+    /// Runs `body` with a new parser, and converts syntax errors to `HandlerError`.
+    ///
+    /// - Parameter reportsLine: Adds the line number to errors, for files that people edit.
     private static func withParser<Value>(
         _ bytes: [UInt8], reportsLine: Bool = false, _ body: (inout JSONParser) throws(JSONError) -> Value
     ) throws(HandlerError) -> Value {
@@ -121,7 +129,7 @@ struct JSONParser {
         try forEachMember { parser, name throws(JSONError) in
             guard names.insert(ExactText(name)).inserted || parser.isVerbatim else {
                 var error = parser.duplicateFieldError(name)
-                // The reader is past the colon already.
+                // The reader is already past the colon, so move the error's offset back to the field name.
                 while parser.reader.bytes[error.offset - 1] != UInt8(ascii: "\"") { error.offset -= 1 }
                 throw error
             }
@@ -146,6 +154,7 @@ struct JSONParser {
 }
 
 extension Limits {
-    /// Nesting of what handlers read: a document that was accepted, in a message around it.
+    /// The maximum JSON nesting depth for handlers: the depth of an accepted document, plus a margin for an enclosing
+    /// message.
     static let handlerJSONDepth = jsonDepth + 8
 }

@@ -1,14 +1,14 @@
 import ApusPrimitives
 
-/// A JSON document, with what decoders to Swift types lose: the order of members, and how a number was written.
+/// A JSON value that preserves what `Codable` loses: the order of fields and the spelling of numbers.
 enum JSONValue: Hashable, Sendable, JSONWritable {
     case null
     case boolean(Bool)
-    /// Written without fraction and exponent, and within 64 bits.
+    /// A 64-bit integer that was written without a fraction or an exponent.
     case integer(Int64)
-    /// Any other number that is written as Swift writes it; always finite.
+    /// Any other finite number whose spelling matches Swift's formatting of the double.
     case number(Double)
-    /// Any other number, as it was written: `1.10`, or one with more digits than a double has.
+    /// Any other number, kept as written, such as `1.10` or a number with more digits than a double can hold.
     case numeral(String)
     case string(String)
     case array([JSONValue])
@@ -24,7 +24,7 @@ enum JSONValue: Hashable, Sendable, JSONWritable {
         }
     }
 
-    /// For messages: "a string", "an object" ...
+    /// The JSON type for error messages, such as "a string" or "an object".
     var kind: String {
         switch self {
         case .null: "null"
@@ -36,7 +36,7 @@ enum JSONValue: Hashable, Sendable, JSONWritable {
         }
     }
 
-    /// The document in as few bytes as it takes.
+    /// The value encoded as compact JSON.
     var bytes: [UInt8] { JSONWriter.bytes(of: self, reserving: 0) }
 
     func write(to json: inout JSONWriter) {
@@ -44,7 +44,7 @@ enum JSONValue: Hashable, Sendable, JSONWritable {
         case .null: json.writeNull()
         case .boolean(let value): value.write(to: &json)
         case .integer(let value): value.write(to: &json)
-        // The shortest digits that read back as the same value; `1.0` keeps its fraction.
+        // Write the shortest representation that round-trips. `1.0` keeps its fraction.
         case .number(let value): json.writeRaw((value.isFinite ? value.description : "null").utf8)
         case .numeral(let text): json.writeRaw(text.utf8)
         case .string(let value): json.writeString(value)

@@ -1,12 +1,12 @@
-/// Numbers as they are written.
+/// Classifies and compares numbers in their JSON text form.
 enum Numeral {
     enum Form: Sendable {
         case integer
-        /// With a fraction or an exponent.
+        /// A number with a fraction or an exponent.
         case number
     }
 
-    /// What JSON takes the bytes for; nil: for no number.
+    /// Returns the form of the JSON number in `bytes`, or nil if they are not a valid JSON number.
     static func form(of bytes: ArraySlice<UInt8>) -> Form? {
         var position = bytes.startIndex
         var form = Form.integer
@@ -32,7 +32,7 @@ enum Numeral {
         return position == bytes.endIndex ? form : nil
     }
 
-    /// The sign of the difference between two numbers, however many digits they have.
+    /// Compares two numbers of any precision exactly, and returns -1, 0 or 1.
     static func compare(_ a: String, _ b: String) -> Int {
         let (a, b) = (Digits(a), Digits(b))
         if a.sign != b.sign { return a.sign < b.sign ? -1 : 1 }
@@ -41,7 +41,8 @@ enum Numeral {
         return a.digits.lexicographicallyPrecedes(b.digits) ? -a.sign : a.sign
     }
 
-    /// 0.DIGITS times ten to the power of the exponent, with no zero at either end of the digits.
+    /// A number normalized to 0.DIGITS times 10 to the power of `exponent`, without leading or trailing zeros in the
+    /// digits.
     private struct Digits {
         var sign = 1
         var digits: [UInt8] = []
@@ -55,20 +56,21 @@ enum Numeral {
                 case UInt8(ascii: "-"): sign = -1
                 case UInt8(ascii: "."): isFraction = true
                 case UInt8(ascii: "e"), UInt8(ascii: "E"):
-                    // Of 0 it says nothing.
+                    // The exponent of zero is irrelevant.
                     if !digits.isEmpty { exponent = Self.saturatingSum(exponent, Self.saturatedExponent(remaining)) }
                     remaining = remaining[remaining.endIndex...]
                 default:
                     let isLeading = digits.isEmpty && byte == UInt8(ascii: "0")
                     if !isLeading { digits.append(byte) }
-                    if isLeading == isFraction { exponent += isFraction ? -1 : 1 }  // Holds: one for each digit.
+                    if isLeading == isFraction { exponent += isFraction ? -1 : 1 }  // Holds: changes by at most one per digit.
                 }
             }
             while digits.last == UInt8(ascii: "0") { digits.removeLast() }
             if digits.isEmpty { (sign, exponent) = (0, 0) }
         }
 
-        /// Saturated: `1e-99999999999999999999` is smaller than all that have fewer digits there.
+        /// Parses an exponent and clamps it on overflow, so that `1e-99999999999999999999` is smaller than any number
+        /// with a shorter exponent.
         private static func saturatedExponent(_ digits: Substring.UTF8View) -> Int {
             Int(String(Substring(digits))) ?? (digits.first == UInt8(ascii: "-") ? .min : .max)
         }
@@ -81,9 +83,7 @@ enum Numeral {
 }
 
 extension JSONValue {
-    /// A number, so that it is written again as it is.
-    ///
-    /// - Returns: nil if a double cannot hold about that.
+    /// Returns a JSON number that is encoded again exactly as `text`, or nil if the number overflows a double.
     static func number(written text: String, _ form: Numeral.Form) -> JSONValue? {
         if form == .integer, let value = Int64(text), text != "-0" { return .integer(value) }
         guard let value = Double(text), value.isFinite else { return nil }

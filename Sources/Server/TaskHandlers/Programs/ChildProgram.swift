@@ -6,33 +6,36 @@ import ApusTaskLedger
 import Foundation
 import Synchronization
 
-/// One run of a program, from its start to its end, on a thread of its own: the program ends with it, and so with the node.
+/// Runs a child program on a dedicated thread. The kernel kills the program if that thread ends, and thus when the node
+/// dies.
 ///
-/// As many run at a time as this process has files for. Others wait: one that fails for that would cost its task an attempt.
+/// The open file limit bounds the number of concurrent programs. Further programs wait, because a failure to start
+/// would cost the task an attempt.
 struct ChildProgram: Sendable {
     let path: String
     let arguments: [String]
     let environment: [String: String]
-    /// In which it works.
+    /// The program's working directory.
     let directory: String
-    /// On its standard input.
+    /// The bytes written to the program's standard input.
     let input: [UInt8]
-    /// That it may write to its standard output.
+    /// The maximum number of bytes that the program may write to standard output.
     var outputBytes = Limits.resultBytes
-    /// For its standard error, which is cut while it runs: of half a secret nothing would be found afterwards.
+    /// Masks secrets in standard error. The mask is applied before each truncation, because a partial secret could not
+    /// be recognized later.
     var mask = SecretMask()
-    /// Called for each line that it writes to descriptor 3.
+    /// Called for each line that the program writes to file descriptor 3.
     let onLine: @Sendable ([UInt8]) -> Void
 
     private static let runSlots = DispatchSemaphore(value: max(1, OpenFileLimit.current.maxPrograms))
-    /// Held while a program has both ends of its pipes: of all that begin at a time, one has so many files.
+    /// Serializes spawning, so that only one program at a time needs descriptors for both ends of its pipes.
     private static let spawnLock = Mutex(())
 
     struct Termination {
-        /// Of `waitpid`.
+        /// The status from `waitpid`.
         var status: Int32
         var output: [UInt8]
-        /// The last of what it has written to standard error.
+        /// The end of the program's standard error output.
         var standardError: [UInt8]
     }
 
@@ -49,7 +52,7 @@ struct ChildProgram: Sendable {
         }
     }
 
-    /// A pipe's end that this process has.
+    /// The non-blocking end of a pipe in this process, and the bytes read from it.
     private struct Channel {
         var descriptor: Descriptor?
         var bytes: [UInt8] = []
@@ -59,7 +62,7 @@ struct ChildProgram: Sendable {
             _ = fcntl(descriptor.number, F_SETFL, O_NONBLOCK)
         }
 
-        /// - Returns: false: there is nothing more now.
+        /// Reads available bytes, and returns false if there were none.
         mutating func read() -> Bool {
             guard let number = descriptor?.number else { return false }
             var chunk = [UInt8](repeating: 0, count: 1 << 16)
@@ -70,13 +73,14 @@ struct ChildProgram: Sendable {
         }
     }
 
-    /// The program may take hours: the threads on which others compute are few. Told to end when the Swift task is cancelled.
+    /// Runs the program to completion, and terminates it if the Swift task is cancelled. Uses a dedicated thread,
+    /// because a program can run for hours and the shared pools are small.
     func run() async throws -> Termination {
         let flag = CancellationFlag()
         return try await withTaskCancellationHandler {
             try await withCheckedThrowingContinuation { continuation in
                 Thread.detachNewThread {
-                    // A program need not read all that it is given.
+                    // Block SIGPIPE, because a program may exit without reading all of its input.
                     var signals = sigset_t()
                     sigaddset(&signals, SIGPIPE)
                     pthread_sigmask(SIG_BLOCK, &signals, nil)
@@ -88,7 +92,7 @@ struct ChildProgram: Sendable {
         }
     }
 
-    /// Returns when the program has ended, and all that it has started in its process group.
+    /// Runs the program on the calling thread, and returns once the program and its process group have ended.
     private func run(until flag: CancellationFlag) throws -> Termination {
         while Self.runSlots.wait(timeout: .now() + HandlerLimits.programCancellationPollSeconds) == .timedOut {
             try flag.throwIfCancelled()
@@ -99,7 +103,8 @@ struct ChildProgram: Sendable {
     }
 
     private func spawnWithRetry(_ flag: CancellationFlag) throws -> ProcessMonitor {
-        // Its writer may be done in a moment. So may another program that starts just now, with a copy of the writer's descriptor.
+        // Retry on ETXTBSY. The file's writer may be about to finish, or another starting program may briefly hold a
+        // copy of the writer's descriptor.
         let deadline = ContinuousClock.now + HandlerLimits.programBusyTimeout
         while true {
             if let monitor = try Self.spawnLock.withLock({ _ in try spawn(flag, mayWait: .now < deadline) }) {
@@ -110,9 +115,10 @@ struct ChildProgram: Sendable {
         }
     }
 
-    /// Of the pipes only our ends are left when this returns: the program sees the end of its input.
+    /// Spawns the program. On return, the child's pipe ends are closed in this process, so the program can see the end
+    /// of its input.
     ///
-    /// - Returns: nil: somebody still writes to the program's file.
+    /// - Returns: Nil if the program's file is still being written.
     private func spawn(_ flag: CancellationFlag, mayWait: Bool) throws -> ProcessMonitor? {
         let (input, output, standardError, lines) = (try Pipe(), try Pipe(), try Pipe(), try Pipe())
         var argumentPointers = ([path] + arguments).map { strdup($0) } + [nil]
@@ -137,7 +143,7 @@ struct ChildProgram: Sendable {
         var output: Channel
         var standardError: Channel
         var lines: Channel
-        /// When it was told to end.
+        /// When SIGTERM was sent. Nil if it has not been sent.
         var terminationRequestedAt: ContinuousClock.Instant?
 
         mutating func waitForExit(of program: ChildProgram) throws -> Termination {
@@ -150,7 +156,7 @@ struct ChildProgram: Sendable {
                 writeInput(&remainingInput)
                 try readPipes(program)
             }
-            // What it has started holds up nobody: it is ended, and what is there by now is read.
+            // Do not wait for the program's children. Kill them, and read the output that is already available.
             let end = killGroupAndReap()
             status = end
             while try readPipes(program) {}
@@ -173,7 +179,8 @@ struct ChildProgram: Sendable {
             if .now - terminationRequestedAt > HandlerLimits.programGracePeriod { kill(-child, SIGKILL) }
         }
 
-        /// Its end shows as the end of its pipes, or, if others hold those, a moment later.
+        /// Waits up to 20 ms for pipe activity. The program's exit closes the pipes, unless its children still hold
+        /// them; the timeout covers that case.
         private func pollPipes(hasInput: Bool) {
             func entry(_ channel: Channel, _ events: Int32) -> pollfd {
                 pollfd(fd: channel.descriptor?.number ?? -1, events: Int16(events), revents: 0)
@@ -189,11 +196,11 @@ struct ChildProgram: Sendable {
             guard let number = input.descriptor?.number else { return }
             let count = remainingInput.withUnsafeBytes { Foundation.write(number, $0.baseAddress, $0.count) }
             if count > 0 { remainingInput = remainingInput.dropFirst(count) }
-            // It need not read what it is given.
+            // A write error is not a failure, because the program does not have to read its input.
             if remainingInput.isEmpty || count < 0 && errno != EAGAIN && errno != EINTR { input.descriptor = nil }
         }
 
-        /// - Returns: false: there is nothing more now.
+        /// Reads from all output pipes and enforces their limits. Returns false if no data was available.
         @discardableResult
         private mutating func readPipes(_ program: ChildProgram) throws -> Bool {
             let didRead = [output.read(), standardError.read(), lines.read()].contains(true)

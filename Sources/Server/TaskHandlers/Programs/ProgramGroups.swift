@@ -2,22 +2,24 @@ import ApusCChild
 import Foundation
 import Synchronization
 
-/// Ends what programs have started when this process is killed. The kernel ends the programs themselves then, and not their children.
+/// Kills the descendants of child programs if this process is killed. The kernel kills only the programs themselves.
 ///
-/// A shell reads the groups that there are from a pipe. When the pipe ends, nobody is left who would end them, and it does. It starts
-/// with the first program. Who has left the group of his program (`setsid`) wants to stay.
+/// A watchdog shell, started with the first program, reads the active process groups from a pipe. When this process
+/// dies, the pipe closes and the shell kills those groups. A process that has left its group with `setsid` is
+/// deliberately not killed.
 final class ProgramGroups: Sendable {
     static let shared = ProgramGroups()
 
     private struct State {
-        var groups: Set<pid_t> = []  // Bound: programs that run.
+        var groups: Set<pid_t> = []  // Bound: running programs.
         var watchdog: pid_t = 0
         var pipe: Descriptor?
     }
 
     private let state = Mutex(State())
 
-    /// Signals that a terminal or a supervisor sends to everybody are not for it: it ends with the pipe.
+    /// The watchdog script. It ignores the signals that a terminal or supervisor sends to all processes, and exits when
+    /// the pipe closes.
     private static let script = """
         trap '' HUP INT QUIT TERM
         all=' '
@@ -30,24 +32,25 @@ final class ProgramGroups: Sendable {
         for group in $all; do kill -s KILL -- "-$group"; done
         """
 
-    /// A program has started, and leads a group.
+    /// Registers the process group of a program that has just started.
     func add(_ group: pid_t) {
         state.withLock { state in
             state.groups.insert(group)
             guard !Self.sendToWatchdog("+ \(group)\n", state.pipe) else { return }
-            // Nobody listens: it is the first one, or somebody has ended the shell.
+            // The write failed because this is the first program or the watchdog was killed, so start a new watchdog.
             if state.watchdog > 0 { _ = child_end(state.watchdog) }
             (state.watchdog, state.pipe) = Self.startWatchdog()
-            // Dropped: without a shell programs run all the same, and only their own children may stay.
+            // Dropped: without a watchdog, programs still run, and only their children can leak.
             _ = Self.sendToWatchdog(state.groups.map { "+ \($0)\n" }.joined(), state.pipe)
         }
     }
 
-    /// Called while the program still has its id: nobody else can have its group's then.
+    /// Unregisters a process group. Must be called before the program is reaped, so that the group's ID cannot have
+    /// been reused.
     func remove(_ group: pid_t) {
         state.withLock { state in
             state.groups.remove(group)
-            // Dropped: a shell that is gone ends nothing.
+            // Dropped: a dead watchdog kills nothing.
             _ = Self.sendToWatchdog("- \(group)\n", state.pipe)
         }
     }
@@ -63,9 +66,9 @@ final class ProgramGroups: Sendable {
         defer { if devNull >= 0 { close(devNull) } }
         guard devNull >= 0, child_pipe(&ends) == 0 else { return (0, nil) }
         defer { close(ends[0]) }
-        // Dropped: as where it is called.
+        // Dropped: programs can run without a watchdog.
         let pipe = try? Descriptor(ends[1], "create", "a pipe")
-        // A shell that somebody has stopped holds up no program.
+        // Make the pipe non-blocking, so that a stopped watchdog cannot block any program.
         _ = fcntl(ends[1], F_SETFL, O_NONBLOCK)
         let words: [String] = ["sh", "-c", script]
         var arguments = words.map { strdup($0) } + [nil]

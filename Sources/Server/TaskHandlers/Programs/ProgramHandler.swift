@@ -3,24 +3,28 @@ import ApusTaskExecution
 import ApusTaskLedger
 import Foundation
 
-/// `exec`: `{"program": "thumbnail", "arguments": ["--small"], "input": {"path": "a.png"}}` runs a program that the operator has put into a
-/// folder of this node, with `input` on its standard input. What it writes is the result: as JSON if it is some, else as a text.
+/// The `exec` task type, which runs a program from the directory that the operator has configured on this node.
 ///
-/// | the program | the task |
+///     {"program": "thumbnail", "arguments": ["--small"], "input": {"path": "a.png"}}
+///
+/// The program receives `input` on standard input. Its standard output is the result, as JSON if it is valid and
+/// otherwise as a string.
+///
+/// | The program | Effect on the task |
 /// | --- | --- |
-/// | ends with 0 | completes |
-/// | ends with 65 (`EX_DATAERR`) | fails for good |
-/// | ends with anything else, or by a signal | is tried again |
-/// | writes `{"progress": 0.5, "note": "half", "checkpoint": 7}` to descriptor 3 | is so far, and the next attempt gets the checkpoint |
+/// | Exits with 0 | Completes |
+/// | Exits with 65 (`EX_DATAERR`) | Fails permanently |
+/// | Exits with another code, or is killed by a signal | Is retried |
+/// | Writes `{"progress": 0.5, "note": "half", "checkpoint": 7}` to descriptor 3 | Reports progress, and saves the checkpoint for the next attempt |
 ///
-/// It works in the work folder. `TASK_ID`, `TASK_ATTEMPT`, `TASK_TOKEN`, `TASK_METADATA` and `TASK_CHECKPOINT` are in its environment, and
-/// of the node's own only what programs need anywhere.
+/// The program runs in the work directory. Its environment has `TASK_ID`, `TASK_ATTEMPT`, `TASK_TOKEN`,
+/// `TASK_METADATA`, `TASK_CHECKPOINT`, and a few basic variables from the node's environment.
 ///
-/// `"environment": {"PGPASSWORD": {"secret": "db"}}` adds secrets to it, and nothing else. With values of his own, who submits a task
-/// could have a shell or the loader run any code.
+/// `"environment": {"PGPASSWORD": {"secret": "db"}}` adds secrets to the environment. Literal values are not allowed,
+/// because they would let a submitter make a shell or the dynamic loader run arbitrary code.
 struct ProgramHandler: TaskHandler {
     let taskType = "exec"
-    /// Only what is in it runs.
+    /// The directory that contains the only programs that tasks may run.
     let directory: String
     var secrets: SecretDirectory?
 
@@ -73,7 +77,7 @@ struct ProgramHandler: TaskHandler {
             guard !inheritedVariables.contains(name), !name.hasPrefix("TASK_"), !name.hasPrefix("LD_") else {
                 throw fields.fieldError(location, "is reserved by the node or the operating system")
             }
-            // A prefix would be a value of his own.
+            // Reject `prefix`, which would let the submitter inject a literal value.
             guard case .object(let parts) = member.value, parts.map(\.name) == ["secret"] else {
                 throw fields.fieldError(location, "must be {\"secret\": NAME}; pass other values in input or arguments")
             }
@@ -90,10 +94,10 @@ struct ProgramHandler: TaskHandler {
         }
         let path = "\(directory)/\(name)"
         guard access(path, X_OK) == 0 else {
-            // Dropped: only a hint is missing then.
+            // Dropped: the error only lacks a suggestion.
             let known = (try? FileManager.default.contentsOfDirectory(atPath: directory).sorted()) ?? []
             let hint = nearestName(to: name, among: known).map { "; did you mean \"\($0)\"?" } ?? ""
-            // Another node may have it, or this one soon.
+            // The error is retryable, because another node may have the program, or it may be installed soon.
             throw HandlerError(
                 type: "unknown_program", message: "program \"\(name)\" not found in \(directory)\(hint)",
                 isRetryable: true)

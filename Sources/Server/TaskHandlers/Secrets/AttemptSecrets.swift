@@ -1,12 +1,13 @@
 import ApusPrimitives
 import ApusTaskExecution
 
-/// The secrets that one attempt names, each as `{"secret": "github", "prefix": "Bearer "}`, and the mask that hides them afterwards.
+/// Resolves an attempt's secret references, such as `{"secret": "github", "prefix": "Bearer "}`, and builds the mask
+/// that redacts the secrets from its output.
 ///
-/// | the node | the attempt |
+/// | Problem | Effect on the attempt |
 /// | --- | --- |
-/// | has no such secret, or cannot read it or its rules | fails, and may be tried again: another node may do better |
-/// | has it, and no rule lets it go there | fails for good |
+/// | The node lacks the secret, or cannot read it or its rules | Fails and can be retried, possibly on another node |
+/// | No rule allows the secret for the destination | Fails permanently |
 struct AttemptSecrets {
     private let directory: SecretDirectory?
     private let node: NodeName
@@ -17,9 +18,9 @@ struct AttemptSecrets {
         node = attempt.node
     }
 
-    /// What `reference` stands for.
+    /// Returns the prefixed secret that `reference` names, and adds the secret to the mask.
     ///
-    /// - Parameter place: where it stands, for messages.
+    /// - Parameter location: The path of the reference in the payload, for error messages.
     mutating func resolve(
         _ reference: JSONValue, at location: String, for destination: SecretRules.Destination
     ) throws(HandlerError) -> String {

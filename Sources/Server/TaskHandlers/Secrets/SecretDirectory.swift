@@ -1,10 +1,10 @@
 import ApusTaskExecution
 import Foundation
 
-/// A folder with a file for each secret, as orchestrators mount them, and the file `allow` (`SecretRules`).
+/// A directory with one file per secret, as orchestrators mount them, and the file `allow` (see `SecretRules`).
 ///
-/// Nothing of it is kept: each attempt reads what it needs. So a secret is changed by replacing its file. Symbolic links are
-/// followed, since that is how orchestrators replace them.
+/// Nothing is cached, so a secret is rotated by replacing its file. Symbolic links are followed, because orchestrators
+/// use them to replace files.
 public struct SecretDirectory: Sendable, Equatable {
     public let path: String
 
@@ -12,7 +12,7 @@ public struct SecretDirectory: Sendable, Equatable {
         public let description: String
     }
 
-    /// Refuses a folder whose file `allow` cannot be read now, or has a mistake.
+    /// Throws if the directory's `allow` file is currently unreadable or invalid.
     public init(_ path: String) throws(Invalid) {
         self.path = path
         _ = try readRules()
@@ -30,7 +30,7 @@ public struct SecretDirectory: Sendable, Equatable {
         }
     }
 
-    /// The secret without the line ends that editors put behind it; nil: there is no such file.
+    /// Returns a secret without the trailing line breaks that editors add, or nil if its file does not exist.
     func readSecret(_ name: String) throws(Invalid) -> String? {
         guard var scalars = try readText(of: name)?.unicodeScalars else { return nil }
         while scalars.last == "\n" || scalars.last == "\r" { scalars.removeLast() }
@@ -42,7 +42,7 @@ public struct SecretDirectory: Sendable, Equatable {
         let file = "\(path)/\(name)"
         let bytes: [UInt8]
         do throws(HandlerError) {
-            // A named pipe would hold up the thread for ever.
+            // Without O_NONBLOCK, opening a named pipe would block the thread indefinitely.
             let number = open(file, O_RDONLY | O_CLOEXEC | O_NONBLOCK)
             if number < 0, errno == ENOENT { return nil }
             let descriptor = try Descriptor(number, "open", file)

@@ -1,31 +1,33 @@
 import ApusTaskExecution
 
-/// Puts `***` where others repeat a secret: in answers of servers, and in what programs write.
+/// Replaces secrets with `***` in server responses and program output.
 ///
-/// It works on bytes, before they are cut, parsed or encoded. Each character is found as itself, as JSON escapes it, and as a URL
-/// does. Who is told a secret can always tell it in another way, so this is against accidents only.
+/// The mask operates on raw bytes, before they are truncated, parsed or encoded. It matches each character literally,
+/// JSON-escaped and percent-encoded. A recipient can always leak a secret in another encoding, so masking only prevents
+/// accidental disclosure.
 ///
-/// The secrets show in no description of the value.
+/// Descriptions and reflection never reveal the secrets.
 struct SecretMask: Sendable, CustomReflectable {
-    /// For each character the ways to spell it.
+    /// The possible encodings of each character of a secret.
     private typealias Pattern = [[[UInt8]]]
 
     private var patterns: [Pattern] = []
-    /// Whether a secret may begin with a byte; empty without secrets.
+    /// Whether a secret can start with a given byte, indexed by byte value. Empty if there are no secrets.
     private var isStart: [Bool] = []
-    /// The most bytes that one of them takes.
+    /// The maximum encoded length of any secret.
     private(set) var longestBytes = 0
 
     var isEmpty: Bool { patterns.isEmpty }
     var customMirror: Mirror { Mirror(self, children: []) }
 
     mutating func add(_ secret: String) {
-        // Of `Bearer TOKEN` servers repeat the token.
+        // For a secret such as `Bearer TOKEN`, also mask the token alone, which is what servers echo.
         let words = secret.split(separator: " ")
         for text in [secret] + (words.count == 2 ? [String(words[1])] : [])
         where text.utf8.count >= HandlerLimits.minMaskedSecretBytes {
             let escaped = text.unicodeScalars.map(Self.spellings)
-            // Two backslashes as they stand would be taken for an escaped one.
+            // Add a literal-only pattern too, because two literal backslashes would otherwise match as one escaped
+            // backslash.
             patterns += [text.unicodeScalars.map { [Array(String($0).utf8)] }, escaped]
             if isStart.isEmpty { isStart = Array(repeating: false, count: 256) }
             for spelling in escaped[0] { isStart[Int(spelling[0])] = true }
@@ -33,7 +35,8 @@ struct SecretMask: Sendable, CustomReflectable {
         }
     }
 
-    /// The character itself comes last: `\` and `%` begin their own escapes.
+    /// Returns the possible encodings of a character. The literal form is last, because `\` and `%` are prefixes of
+    /// their own escapes.
     private static func spellings(of scalar: Unicode.Scalar) -> [[UInt8]] {
         func escaped(_ units: [Int], _ mark: String, digits: Int) -> [String] {
             [false, true].map { isUpper in
@@ -55,7 +58,9 @@ struct SecretMask: Sendable, CustomReflectable {
         " ": "+",
     ]
 
-    /// - Parameter isCut: there was more, so the bytes may end with the beginning of a secret.
+    /// Returns `bytes` with all secrets masked.
+    ///
+    /// - Parameter isTruncated: Whether the input was truncated. If so, a partial secret at the end is also masked.
     func applied(to bytes: [UInt8], isTruncated: Bool = false) -> [UInt8] {
         guard !isEmpty else { return bytes }
         var masked: [UInt8] = []
@@ -78,7 +83,7 @@ struct SecretMask: Sendable, CustomReflectable {
         isEmpty ? text : String(decoding: applied(to: Array(text.utf8)), as: UTF8.self)
     }
 
-    /// Runs `body`, and masks the message of its failure.
+    /// Runs `body`, and masks secrets in the message of any `HandlerError` that it throws.
     func maskingErrors<Value>(_ body: () async throws -> Value) async throws -> Value {
         do {
             return try await body()
@@ -88,7 +93,8 @@ struct SecretMask: Sendable, CustomReflectable {
         }
     }
 
-    /// The longest counts: one secret may begin with another.
+    /// Returns the end of the longest secret that starts at `start`, or nil if none does. One secret can be a prefix of
+    /// another.
     private func endOfSecret(in bytes: [UInt8], at start: Int, isTruncated: Bool) -> Int? {
         var longest: Int?
         search: for pattern in patterns {

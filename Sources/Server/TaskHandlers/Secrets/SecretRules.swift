@@ -1,18 +1,19 @@
 import ApusPrimitives
 
-/// The file `allow` of a folder of secrets: where each may go. Without it, who submits a task could have a secret sent to himself.
+/// The rules in a secret directory's `allow` file, which list where each secret may be sent. Without them, a submitter
+/// could have any secret sent to a server under their control.
 ///
 ///     github = http https://api.github.com
 ///     db = exec backup PGPASSWORD
 ///     relay = email
 ///
-/// A secret may have several lines. Blank lines, and those that begin with `#`, are skipped.
+/// A secret can have several rules. Blank lines and lines that start with `#` are skipped.
 struct SecretRules: Hashable, Sendable, CustomStringConvertible {
-    /// Where a secret goes.
+    /// A destination to which a secret is sent.
     enum Destination: Hashable, Sendable, CustomStringConvertible {
-        /// Only scheme, host and port count.
+        /// An HTTP origin. Only the scheme, host and port are compared.
         case http(WebAddress)
-        /// - Parameter variable: nil in a rule: any.
+        /// An environment variable of a program. In a rule, a nil `variable` allows any variable.
         case exec(program: String, variable: String?)
         case email
 
@@ -20,7 +21,7 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
             switch (self, other) {
             case (.http(let site), .http(let address)): site.isSameOrigin(as: address)
             case (.exec(let program, let variable), .exec(let requestedProgram, let name)):
-                // Texts that Swift takes for equal may be the names of two files.
+                // Compare bytes, because canonically equivalent strings can name different files.
                 program.utf8.elementsEqual(requestedProgram.utf8) && (variable == nil || variable == name)
             case (.email, .email): true
             default: false
@@ -50,7 +51,7 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
 
     private var rules: [Rule] = []
 
-    /// Its errors quote no line: somebody may have written a secret there.
+    /// Parses the rules. Errors never quote a line, because it may contain a secret by mistake.
     init(_ text: String) throws(SecretDirectory.Invalid) {
         for (index, line) in text.fileLines.enumerated() {
             func expected(_ what: String) -> SecretDirectory.Invalid {
@@ -66,7 +67,7 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
             switch (words.first ?? "", words.count) {
             case ("email", 1): destination = .email
             case ("http", 2):
-                // Dropped: its words could quote a password.
+                // Dropped: the parse error could quote a password.
                 guard let site = try? WebAddress(words[1]), site.target == "/" else {
                     throw expected("http://HOST or https://HOST, with an optional port and no path")
                 }
@@ -91,7 +92,7 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
 
     var description: String { rules.map { "\($0.name) = \($0.destination)\n" }.joined() }
 
-    /// Such a name leads to no file outside of the folder.
+    /// Returns whether `text` is a valid secret name. Such a name cannot refer to a file outside the directory.
     static func isValidName(_ text: String) -> Bool {
         (1...HandlerLimits.secretNameBytes).contains(text.utf8.count) && !text.hasPrefix(".") && text != fileName
             && text.utf8.allSatisfy { isWordCharacter($0) || $0 == UInt8(ascii: ".") || $0 == UInt8(ascii: "-") }

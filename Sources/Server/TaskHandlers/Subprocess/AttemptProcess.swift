@@ -2,11 +2,11 @@ import ApusPrimitives
 public import ApusTaskExecution
 import Foundation
 
-/// The other side of `OutsideHandler`: a process that runs one attempt and ends.
+/// The entry point of the subprocess that `SubprocessHandler` starts. It runs one attempt and exits.
 public enum AttemptProcess {
-    /// Reads an attempt from the standard input, runs it, and writes what came of it to the standard output.
+    /// Reads an attempt from standard input, runs it, and writes the outcome to standard output.
     ///
-    /// - Returns: with what the process has to end.
+    /// - Returns: The exit code for the process.
     public static func run(_ handlers: [any TaskHandler]) async -> Int32 {
         let output = await runAttempt(encoded: Array(FileHandle.standardInput.readDataToEndOfFile()), handlers)
         FileHandle.standardOutput.write(Data(output.bytes))

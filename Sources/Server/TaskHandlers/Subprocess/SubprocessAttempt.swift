@@ -3,7 +3,7 @@ import ApusTaskExecution
 import ApusTaskLedger
 import ApusWire
 
-/// An attempt on its way into a process of its own. Both are the same program, so this has no versions.
+/// An attempt serialized for a subprocess. Both sides run the same executable, so the format is not versioned.
 struct SubprocessAttempt: Sendable {
     var id: TaskID
     var spec: TaskSpec
@@ -14,10 +14,11 @@ struct SubprocessAttempt: Sendable {
     var parents: [ParentTask]
     var workflow: (id: TaskID, ref: String)?
     var checkpoint: [UInt8]
-    /// What the cluster has answered to its questions, in their order.
+    /// The cluster's responses to the subprocess's requests so far, in order.
     var clusterResponses: [[UInt8]] = []
 
-    /// Fetches the results that were too large to be handed on: the other process can ask nobody.
+    /// Copies an attempt, and fetches the dependency results that were too large to be inlined, because the subprocess
+    /// has no connection to the cluster.
     init(_ attempt: TaskAttempt) async throws {
         id = attempt.id
         spec = attempt.spec
@@ -95,14 +96,14 @@ struct SubprocessAttempt: Sendable {
     }
 }
 
-/// What comes back.
+/// The output of an attempt's subprocess.
 enum SubprocessOutput: Sendable {
     case result([UInt8])
     case failure(HandlerError)
-    /// It cannot go on without the answer.
+    /// The attempt cannot continue until the node performs this request.
     case clusterRequest(SubprocessClusterRequest)
 
-    /// With which the process ends.
+    /// The exit code of the subprocess, which identifies the kind of output.
     enum Kind: Int32 {
         case result = 0
         case failure = 70

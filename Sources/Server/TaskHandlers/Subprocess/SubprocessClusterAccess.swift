@@ -4,16 +4,17 @@ import ApusTaskLedger
 import ApusWire
 import Synchronization
 
-/// The cluster, as an attempt in a process of its own has it.
+/// The `ClusterAccess` of an attempt in a subprocess, which replays recorded responses.
 ///
-/// The first question without an answer ends the attempt. Its node asks, and begins it again with one more answer. So a handler has to
-/// ask the same in the same order each time, and before it does what must not be done twice.
+/// The first request without a recorded response ends the subprocess. The node performs the request, and restarts the
+/// subprocess with one more response. A handler must therefore make the same requests in the same order every time, and
+/// before any side effect that must not be repeated.
 final class SubprocessClusterAccess: ClusterAccess {
     private let state: Mutex<(responses: ArraySlice<[UInt8]>, open: SubprocessClusterRequest?)>
 
     init(responses: [[UInt8]]) { state = Mutex((responses[...], nil)) }
 
-    /// What has ended the attempt; nil: no question has.
+    /// The request that had no recorded response and ended the attempt. Nil if there is none.
     var pendingRequest: SubprocessClusterRequest? { state.withLock { $0.open } }
 
     func add(_ tasks: [ChildTask]) throws(HandlerError) -> [TaskID] {
@@ -23,7 +24,7 @@ final class SubprocessClusterAccess: ClusterAccess {
     }
 
     func result(of task: TaskID) -> [UInt8]? {
-        // Dropped: the handler fails for want of it, and the question is open.
+        // Dropped: the handler fails without the result, and the request stays pending.
         try? replayResponse(.result(task)) { reader throws(WireError) in try reader.readByteString(upTo: .max, "result")
         }
     }

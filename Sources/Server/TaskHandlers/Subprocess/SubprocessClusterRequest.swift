@@ -3,16 +3,16 @@ import ApusTaskExecution
 import ApusTaskLedger
 import ApusWire
 
-/// What an attempt in a process of its own wants of the cluster. Its node asks in its place.
+/// A request from an attempt's subprocess to the cluster, which the node performs on its behalf.
 enum SubprocessClusterRequest: Hashable, Sendable {
     case add([ChildTask])
     case file(TaskID)
     case store(StoredFile, milliseconds: UInt64)
     case parents(of: TaskID, after: TaskID?)
-    /// Of a parent in a page, which had no room for it.
+    /// Fetches the result of a dependency that was too large for its page.
     case result(TaskID)
 
-    /// Asks the cluster. `OutsideCluster` reads what this returns.
+    /// Performs the request, and returns the encoded response that `SubprocessClusterAccess` decodes.
     func perform(for attempt: TaskAttempt) async throws -> [UInt8] {
         var writer = ByteWriter()
         switch self {

@@ -2,15 +2,15 @@ import ApusPrimitives
 import ApusTaskExecution
 import Foundation
 
-/// What runs single attempts in processes of their own: this very program, with the settings of its node.
+/// The command that runs a single attempt in a subprocess: this executable, with the node's settings.
 public struct SubprocessCommand: Sendable {
     let arguments: [String]
 
-    /// - Parameter arguments: with which the program runs one attempt, and calls `AttemptProcess.run`.
+    /// - Parameter arguments: The command-line arguments that make the executable call `AttemptProcess.run`.
     public init(arguments: [String]) { self.arguments = arguments }
 }
 
-/// A handler that can run in another process as well.
+/// Wraps a handler so that it can also run in a subprocess.
 struct IsolableHandler: TaskHandler {
     let inner: any TaskHandler
     let program: SubprocessCommand
@@ -21,7 +21,7 @@ struct IsolableHandler: TaskHandler {
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] { try await inner.run(attempt) }
 }
 
-/// Runs an attempt in a process of its own. If that ends before the attempt does, the attempt has failed, and nothing else.
+/// Runs an attempt in a subprocess, so that a crash fails only that attempt.
 struct SubprocessHandler: TaskHandler {
     let taskType: String
     let program: SubprocessCommand
@@ -33,13 +33,13 @@ struct SubprocessHandler: TaskHandler {
                 path: "/proc/self/exe", arguments: program.arguments, environment: ProcessInfo.processInfo.environment,
                 directory: FileManager.default.currentDirectoryPath, input: message.bytes,
                 outputBytes: 2 * Limits.resultBytes,
-                onLine: { _ in })  // Dropped: no error comes here.
+                onLine: { _ in })  // Dropped: the argument is a line of output, not an error.
             let termination = try await process.run()
             try Task.checkCancellation()
             switch try SubprocessOutput(termination) {
             case .result(let result): return result
             case .failure(let error): throw error
-            // Its process cannot ask the cluster: it begins again with the answer.
+            // The subprocess cannot reach the cluster, so perform its request and restart it with the response.
             case .clusterRequest(let request): message.clusterResponses.append(try await request.perform(for: attempt))
             }
         }
@@ -54,12 +54,12 @@ extension SubprocessOutput {
             type: "attempt_not_run", message: message.truncatedPrefix(maxBytes: Limits.errorBytes), isRetryable: true)
     }
 
-    /// How the process ended says what its output is.
+    /// Decodes the output of a subprocess according to its exit status. Throws if it crashed or exited unexpectedly.
     init(_ termination: ChildProgram.Termination) throws {
         let signal = termination.status & 0x7F
         let code = termination.status >> 8 & 0xFF
         let lines = String(decoding: termination.standardError, as: UTF8.self).split(separator: "\n")
-        // A trap says why in its first line, where it says anything.
+        // Prefer the "Fatal error" line, in which a Swift trap reports its reason.
         let reason = (lines.first { $0.contains("Fatal error") } ?? lines.last).map { ": \($0)" } ?? ""
         guard signal == 0 else {
             let message = "the task crashed its isolated subprocess with signal \(signal)"
@@ -68,11 +68,11 @@ extension SubprocessOutput {
                 message: (message + reason).truncatedPrefix(maxBytes: Limits.errorBytes),
                 isRetryable: true)
         }
-        // Its settings may have changed since the node read them.
+        // The subprocess may fail to start, for example if the settings have changed since the node read them.
         guard let kind = Kind(rawValue: code) else {
             throw Self.attemptNotRunError("the task's subprocess exited with code \(code)" + reason)
         }
-        // Dropped: the attempt fails with that.
+        // Dropped: the attempt fails with its own error.
         guard let output = try? SubprocessOutput(kind, termination.output) else { throw Self.invalidMessageError }
         self = output
     }

@@ -1,23 +1,23 @@
 import ApusTaskExecution
 
-/// Reads the records of CSV (RFC 4180), a record at a time.
+/// Reads CSV (RFC 4180), one record at a time.
 ///
-/// Beyond the RFC: a record ends with CRLF, LF or CR; the delimiter may be any ASCII character; a quote inside a field that
-/// does not begin with one stands for itself; lines without any character are skipped. Refused, with the line's number:
-/// anything but a delimiter after a closing quote, a quote that is not closed.
+/// The reader extends the RFC: a record can end with CRLF, LF or CR, the delimiter can be any ASCII character, a quote
+/// inside an unquoted field is literal, and empty lines are skipped. It rejects, with the line number, an unclosed
+/// quote and any character other than a delimiter after a closing quote.
 ///
-/// A copy goes on where the original is.
+/// A copy of a reader continues independently from the same position.
 struct CSVReader {
     let delimiter: UInt8
     private let location: String
     private var input: TextInput
     private var chunk: [UInt8] = []
     private var position = 0
-    /// Of the next byte, from 1.
+    /// The line number of the next byte, starting at 1.
     private(set) var line = 1
-    /// In which the present record begins.
+    /// The line on which the current record starts.
     private(set) var recordStartLine = 1
-    /// The fields of the present record, one after the other, and where each ends.
+    /// The concatenated fields of the current record. `ends` holds the end offset of each field.
     private var content: [UInt8] = []
     private var ends: [Int] = []
 
@@ -27,23 +27,24 @@ struct CSVReader {
         self.location = location
     }
 
-    // MARK: The present record
+    // MARK: Current record
 
     var fieldCount: Int { ends.count }
 
     subscript(field: Int) -> ArraySlice<UInt8> { content[(field == 0 ? 0 : ends[field - 1])..<ends[field]] }
 
-    /// Whether nothing stands in any of its fields.
+    /// Whether all fields of the current record are blank.
     var isBlank: Bool { content.allSatisfy(Self.isBlank) }
 
-    /// Whether nothing stands in its fields from this one on.
+    /// Returns whether all fields from index `field` on are blank.
     func isBlank(from field: Int) -> Bool {
         field >= ends.count || content[(field == 0 ? 0 : ends[field - 1])...].allSatisfy(Self.isBlank)
     }
 
     static func isBlank(_ byte: UInt8) -> Bool { byte == 0x20 || byte == 0x09 }
 
-    /// That it is text; a field that is taken out is checked again.
+    /// Throws unless the current record is valid UTF-8 without NUL characters. Each field is validated again when it is
+    /// extracted.
     func validateEncoding() throws(HandlerError) {
         var isPlain = true
         for byte in content where byte == 0 || byte > 0x7E { isPlain = false }
@@ -79,7 +80,7 @@ struct CSVReader {
 
     private static func isLineEnd(_ byte: UInt8?) -> Bool { byte == UInt8(ascii: "\n") || byte == UInt8(ascii: "\r") }
 
-    /// If there is one next.
+    /// Skips a line ending, if one follows.
     private mutating func skipLineEnd() throws(HandlerError) {
         guard let byte = try peek(), Self.isLineEnd(byte) else { return }
         position += 1
@@ -92,7 +93,7 @@ struct CSVReader {
         try skipLineEnd()
     }
 
-    /// Goes to the next record; false: there is none.
+    /// Advances to the next record. Returns false at the end of the input.
     mutating func next() throws(HandlerError) -> Bool {
         content.removeAll(keepingCapacity: true)
         ends.removeAll(keepingCapacity: true)
@@ -112,7 +113,7 @@ struct CSVReader {
         return true
     }
 
-    /// Takes what comes before the next byte that ends a run, or before the end of the chunk.
+    /// Appends bytes to the current field, up to the first byte for which `ends` returns true or the end of the chunk.
     private mutating func appendRun(until ends: (UInt8) -> Bool) throws(HandlerError) {
         let first = position
         position = chunk.withUnsafeBufferPointer { chunk in
@@ -151,7 +152,7 @@ struct CSVReader {
             position += 1
             content.append(byte)
         }
-        // Line ends within fields count as well: LF, and CR that no LF follows.
+        // Count the line endings inside the field too: CRLF, LF and CR.
         var isAfterReturn = false
         for byte in content[first...] {
             if byte == UInt8(ascii: "\r") || byte == UInt8(ascii: "\n") && !isAfterReturn { line += 1 }
@@ -165,8 +166,8 @@ struct CSVReader {
 }
 
 extension CSVReader {
-    /// At the first record: the delimiter is what is asked for, what the file says itself in a first line `sep=;`, or what
-    /// `Dialect` finds.
+    /// Returns a reader positioned at the first record. The delimiter is `delimiter` if given, else the one declared in
+    /// a first line such as `sep=;`, else the one that `DelimiterDetector` finds.
     static func open(
         _ input: TextInput, delimiter: UInt8?, skipping lines: Int, at location: String
     ) throws(HandlerError) -> CSVReader {

@@ -1,24 +1,24 @@
 import ApusTaskExecution
 
-/// The rows of a CSV text, which is gone through as a stream: once to learn what its columns are, then for the cells.
+/// A table that streams its rows from CSV text, in one pass to infer the column types and another to read the cells.
 ///
-/// What nobody declares becomes: integers if every cell of the column that is not blank is one, else numbers if every one is
-/// a number as JSON writes it (`nan` and `007` are texts), else texts, which stay as they are written and compare as `Scale` says. A
-/// blank cell is null, and blanks around a value do not count.
+/// A column without a declared type contains integers if all its non-blank cells are integers, and numbers if all are
+/// JSON numbers (`nan` and `007` are not). Otherwise it contains text, which stays as written and is compared by its
+/// `Collation`. A blank cell is null, and whitespace around a value is ignored.
 ///
-/// Spreadsheets write more than a table has. Rows in which nothing stands are left out, and so are columns without a name
-/// and a value; blanks around names do not count. Refused, with the line's number: a record with more or fewer fields than
-/// there are columns, bytes that are no text, a column named twice.
+/// To handle spreadsheet exports, blank rows and empty unnamed columns are skipped, and column names are trimmed. A
+/// record with the wrong number of fields, invalid text and duplicate column names are rejected, with the line number
+/// where there is one.
 struct CSVTable: RowSource {
     struct Format: Sendable {
-        /// Nil: it is found.
+        /// The field delimiter. Nil detects it automatically.
         var delimiter: UInt8?
         var encoding: TextInput.Encoding?
-        /// Before the header.
+        /// The number of lines to skip before the header.
         var skippedLines = 0
-        /// Whether the first record names the columns.
+        /// Whether the first record contains the column names.
         var hasHeader = true
-        /// Names instead of those of the header, which then may have any number of fields.
+        /// Column names that replace those in the header, which may then have any number of fields.
         var names: [String] = []
         /// Whether records may have fewer fields than there are columns.
         var allowsShortRows = false
@@ -29,15 +29,15 @@ struct CSVTable: RowSource {
     let totalRows: TotalRows
     private let format: Format
     private let typing: ColumnTyping
-    /// Which field of a record each column is.
+    /// The index of each column's field within a record.
     private let fields: [Int]
-    /// Before the first row.
+    /// A reader positioned before the first data row.
     private let start: CSVReader
     private let location: String
 
     /// - Parameters:
-    ///   - footerRows: how many non-blank records at the end are not data.
-    ///   - wanted: names of the columns that matter; nil: all. Of the others nothing is known but their names.
+    ///   - footerRows: The number of non-blank records at the end that are not data.
+    ///   - wanted: The names of the columns whose types are inferred. Nil selects all columns.
     init(
         _ content: TextInput.Content, _ format: Format, typing: ColumnTyping = ColumnTyping(), footerRows: Int = 0,
         wanted: Set<String>?, at location: String, _ flag: CancellationFlag

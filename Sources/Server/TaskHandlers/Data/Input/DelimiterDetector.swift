@@ -1,15 +1,15 @@
 import ApusTaskExecution
 
-/// Finds what divides the fields of a file.
+/// Detects the field delimiter of a CSV file.
 enum DelimiterDetector {
-    /// Tabs and bars stand in few texts.
+    /// The candidate delimiters. Tabs and vertical bars rarely occur in ordinary text.
     private static let delimiters = Array(",;\t|".utf8)
 
-    /// What makes a table of the first records: as many fields in each as in the first one, and more than one; more, if
-    /// nothing stands in them.
+    /// Returns the delimiter that splits every sampled record into as many fields as the first record, and into more
+    /// than one. Extra blank fields are allowed.
     ///
-    /// Nobody can tell `a, b;c` from `a;b, c` if all lines are such. Then it has to be said. Where nothing makes a table, it is what
-    /// divides most records into as many fields, so that a message can tell of the others.
+    /// Throws if several delimiters fit, as when all lines look like `a, b;c`. If none fits, returns the delimiter that
+    /// gives the most records the same field count, so that an error can point to the other records.
     static func detectDelimiter(of head: [UInt8], isWhole: Bool, at location: String) throws(HandlerError) -> UInt8 {
         var fitting: [UInt8] = []
         var best = (delimiter: UInt8(ascii: ","), share: 0)
@@ -24,9 +24,9 @@ enum DelimiterDetector {
             let share = modalCount * 100 / counts.count
             if share > best.share { best = (delimiter, share) }
         }
-        // In each line a tab: nobody writes texts so.
+        // Prefer tabs, because ordinary text does not have a tab on every line.
         if fitting.contains(UInt8(ascii: "\t")) { return UInt8(ascii: "\t") }
-        // `x;"a, b"` is not divided within the quotes.
+        // Prefer a delimiter that does not split inside quotes, as in `x;"a, b"`.
         let whole = fitting.filter { delimiter in
             sampleRecords(head, delimiter, isWhole: isWhole).allSatisfy { !$0.hasLooseQuote }
         }
@@ -42,7 +42,7 @@ enum DelimiterDetector {
 
     private struct Record {
         var fields: Int
-        /// Up to the last one in which something stands.
+        /// The number of fields up to and including the last non-blank one.
         var filled: Int
         var hasLooseQuote: Bool
 
@@ -55,7 +55,8 @@ enum DelimiterDetector {
         }
     }
 
-    /// None if the delimiter cannot be one.
+    /// Parses the first records of `head` with `delimiter`. Returns an empty array if the complete input cannot be
+    /// parsed with it.
     private static func sampleRecords(_ head: [UInt8], _ delimiter: UInt8, isWhole: Bool) -> [Record] {
         var counts: [Record] = []
         do {
@@ -64,10 +65,10 @@ enum DelimiterDetector {
                 if reader.isBlank { continue }
                 counts.append(Record(reader))
             }
-            // The last one may go on, unless it is the only one.
+            // Ignore the last record, which may be incomplete, unless it is the only one.
             if !isWhole, counts.count > 1 { counts.removeLast() }
         } catch {
-            // Dropped: a quote that goes on after the head says nothing; else another delimiter fits better.
+            // Dropped: a quote may close after the sample, or another delimiter fits better.
             if isWhole { return [] }
         }
         return counts

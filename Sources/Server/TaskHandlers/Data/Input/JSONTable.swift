@@ -7,7 +7,8 @@ import ApusTaskExecution
 enum JSONTable {
     private static let location = "the JSON input"
 
-    /// The rows of a JSON text: one array, one object per line, or the arrays at `recordPath` in each document.
+    /// Returns the rows of a JSON input: one array, one object per line, or the arrays at `recordPath` in each
+    /// document.
     static func rows(in documents: [JSONValue], recordPath: String?) throws(HandlerError) -> [JSONValue] {
         let hint = documents.first.flatMap(pathOfRecords).map { "set \"record_path\": \"\($0)\" in payload.input" }
         guard let recordPath else {
@@ -33,7 +34,7 @@ enum JSONTable {
         return rows
     }
 
-    /// Follows member names that are joined by dots. A name may itself contain dots.
+    /// Returns the value at a dot-separated path of member names. A name may itself contain dots.
     private static func value(at path: Substring, in document: JSONValue) -> JSONValue? {
         guard case .object(let members) = document else { return nil }
         for member in members {
@@ -47,7 +48,7 @@ enum JSONTable {
         return nil
     }
 
-    /// The path of the first array of objects inside an object.
+    /// Returns the path of the first array of objects inside an object, or nil if there is none.
     private static func pathOfRecords(in document: JSONValue) -> String? {
         guard case .object(let members) = document else { return nil }
         for member in members {
@@ -57,7 +58,10 @@ enum JSONTable {
         return nil
     }
 
-    /// - Parameter wanted: names of the columns that the query uses; nil: all. The others are not converted.
+    /// Builds a table from JSON objects.
+    ///
+    /// - Parameter wanted: The names of the columns that the query uses, or nil for all. Other columns are not
+    ///   converted.
     static func table(
         of rows: ArraySlice<JSONValue>, _ typing: ColumnTyping, wanted: Set<String>?, _ flag: CancellationFlag
     ) throws -> Table {
@@ -79,7 +83,8 @@ enum JSONTable {
         return Table(columns: columns, cells: cells, rowCount: rows.count, totalRows: totalRows)
     }
 
-    /// Whether a cell is interpreted by its spelling. A JSON number is unambiguous, unless its column has another declared type.
+    /// Returns whether a cell is interpreted by its spelling. A JSON number is unambiguous, unless its column has
+    /// another declared type.
     private static func isParsed(_ cell: Cell, as type: ColumnType?) -> Bool {
         switch cell {
         case .null: false
@@ -101,7 +106,7 @@ enum JSONTable {
         return tally
     }
 
-    /// Applies `missing` and the column's declared type.
+    /// Replaces the values listed in `missing` with null, and converts the others to the column's declared type.
     private static func convert(
         _ cells: inout [Cell], of column: Column, _ typing: ColumnTyping, _ flag: CancellationFlag
     ) throws {
@@ -129,7 +134,8 @@ enum JSONTable {
                 collation, inferred.ambiguity, inferred.outlier ?? column.outlier
             )
         } else if column.kind == .mixed, !cells.contains(where: { if case .boolean = $0 { true } else { false } }) {
-            // Beside JSON numbers, strings are comparable only if they are blank or spell numbers without a unit.
+            // In a column with JSON numbers, strings are comparable only if they are blank or spell numbers without a
+            // unit.
             column.ambiguity = inferred.ambiguity
             if inferred.kind == .empty {
                 column.collation = Collation(format: .decimalPoint, unit: .none)
@@ -140,7 +146,7 @@ enum JSONTable {
         return column
     }
 
-    /// Columns stand in the order in which rows first name them; what a row does not name is null.
+    /// Converts rows to columns, ordered by their first occurrence. A field that a row lacks is null.
     private static func transposed(
         _ rows: ArraySlice<JSONValue>, _ flag: CancellationFlag
     ) throws -> (names: [String], cells: [[Cell]]) {

@@ -1,11 +1,11 @@
 import ApusTaskExecution
 
-/// A text in UTF-8, a chunk at a time, whatever it was saved in.
+/// Reads text in chunks, and converts it to UTF-8.
 ///
-/// A byte-order mark tells the encoding, before anything that is said of it. Without one, text in which every other byte is
-/// zero is UTF-16; all else is what `encoding` says, or UTF-8.
+/// A byte order mark determines the encoding, and overrides `encoding`. Without one, text in which every other byte is
+/// zero is read as UTF-16. Any other text is read as `encoding`, which defaults to UTF-8.
 ///
-/// A copy goes on where the original is, and neither moves the other.
+/// A copy continues independently from the same position.
 struct TextInput: Sendable {
     enum Encoding: String, CaseIterable, Sendable {
         case utf8 = "utf-8"
@@ -37,7 +37,7 @@ struct TextInput: Sendable {
             let zeros = (0..<pairs * 2).reduce(into: [0, 0]) { count, index in
                 if head[index] == 0 { count[index % 2] += 1 }
             }
-            // Most letters of most texts in UTF-16 have one zero, always on the same side.
+            // In typical UTF-16 text, most characters have one zero byte, always on the same side.
             let isUTF16 = (zeros[0] == 0) != (zeros[1] == 0) && max(zeros[0], zeros[1]) * 3 > pairs
             self.encoding = isUTF16 ? .utf16 : encoding ?? .utf8
             isBigEndian = isUTF16 && zeros[0] > 0
@@ -51,7 +51,7 @@ struct TextInput: Sendable {
         }
     }
 
-    /// The next chunk; nil at the end. What is in UTF-8 is not checked.
+    /// Returns the next chunk as UTF-8, or nil at the end. UTF-8 input is not validated.
     mutating func next() throws(HandlerError) -> [UInt8]? {
         var chunk = try read(HandlerLimits.inputChunkBytes)
         guard !chunk.isEmpty else { return nil }
@@ -59,7 +59,8 @@ struct TextInput: Sendable {
         switch encoding {
         case .utf8: return chunk
         case .windows1252:
-            // What Windows has where Unicode has control characters; five of them mean nothing.
+            // The Windows-1252 characters for 0x80 to 0x9F, where Unicode has control characters. Five of them are
+            // unassigned.
             let special =
                 "\u{20AC}\u{81}\u{201A}\u{192}\u{201E}\u{2026}\u{2020}\u{2021}\u{2C6}\u{2030}\u{160}\u{2039}\u{152}\u{8D}\u{17D}\u{8F}\u{90}\u{2018}\u{2019}\u{201C}\u{201D}\u{2022}\u{2013}\u{2014}\u{2DC}\u{2122}\u{161}\u{203A}\u{153}\u{9D}\u{17E}\u{178}"
             let scalars = Array(special.unicodeScalars)
@@ -73,7 +74,7 @@ struct TextInput: Sendable {
                 let (low, high) = isBigEndian ? (chunk[index + 1], chunk[index]) : (chunk[index], chunk[index + 1])
                 return UInt16(high) << 8 | UInt16(low)
             }
-            // The other half of a character comes with the next chunk.
+            // Leave a high surrogate for the next chunk, which contains the rest of the character.
             if chunk.count == HandlerLimits.inputChunkBytes, let last = units.last, (0xD800...0xDBFF).contains(last) {
                 units.removeLast()
                 offset -= 2
@@ -86,7 +87,7 @@ struct TextInput: Sendable {
         }
     }
 
-    /// The whole of it.
+    /// Reads all remaining text. Throws if it exceeds `limit` bytes.
     mutating func readAll(upTo limit: Int) throws(HandlerError) -> [UInt8] {
         var bytes: [UInt8] = []
         while let chunk = try next() {

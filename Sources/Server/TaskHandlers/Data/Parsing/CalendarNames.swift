@@ -1,7 +1,7 @@
-/// The names of months and of days in the languages of most files, short or long: English, German, Dutch and the Scandinavian
-/// languages; French, Spanish, Italian, Portuguese and Romanian; Polish, Czech, Turkish, Russian and Hebrew.
+/// Recognizes full and abbreviated month and weekday names in common languages: English, German, Dutch, the
+/// Scandinavian languages, French, Spanish, Italian, Portuguese, Romanian, Polish, Czech, Turkish, Russian and Hebrew.
 enum CalendarNames {
-    /// What the names of each month begin with.
+    /// The space-separated name prefixes of each month, from January to December.
     private static let monthPrefixes = [
         "jan ene gen ian sty led oca янв ינו", "feb fév fev lut úno şub фев פבר",
         "mar mär mae maa mrz mrt bře мар מרץ מרס",
@@ -16,7 +16,7 @@ enum CalendarNames {
             names.split(separator: " ").map { (String($0), number + 1) }
         })
 
-    /// - Parameter word: in small letters.
+    /// Returns the number (1 to 12) of the month that the lowercase `word` names, or nil if it names none.
     static func month(_ word: String) -> Int? {
         guard word.count >= 3 else { return nil }
         for length in stride(from: min(word.count, 8), through: 3, by: -1) {
@@ -32,6 +32,6 @@ enum CalendarNames {
         pią sob nie po út st čt pá ne pzt sal çar per cum cmt paz пн вт ср чт пт сб вс пон вто сре чет пят суб вос
         """.split(separator: " ").map(String.init))
 
-    /// - Parameter word: in small letters.
+    /// Returns whether the lowercase `word` names a weekday.
     static func isWeekday(_ word: String) -> Bool { weekdays.contains(String(word.prefix(word.count == 2 ? 2 : 3))) }
 }

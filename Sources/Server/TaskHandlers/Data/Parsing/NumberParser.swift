@@ -1,9 +1,10 @@
-/// Numbers as people and spreadsheets write them: `1,200.50`, `1.200,50 €`, `1 200`, `1'200`, `12,34,567`, `(5.00)`, `5.00-`,
-/// `12 %`, `1,5E+03`.
+/// Parses numbers as people and spreadsheets write them: `1,200.50`, `1.200,50 €`, `1 200`, `1'200`, `12,34,567`,
+/// `(5.00)`, `5.00-`, `12 %`, `1,5E+03`.
 ///
-/// The same sign stands between all groups of digits, and a group has three; in India all but the last have two.
+/// All digit groups must use the same separator and have three digits. In the Indian system, all groups but the last
+/// have two.
 enum NumberParser {
-    /// Digits with signs between them, and what stands before and after.
+    /// A number split into its prefix, its digits with separators, and its suffix.
     private struct Form {
         var before: ArraySlice<UInt8>
         var body: ArraySlice<UInt8>
@@ -13,10 +14,10 @@ enum NumberParser {
             guard var first = bytes.firstIndex(where: TokenizedText.isDigit),
                 let last = bytes.lastIndex(where: TokenizedText.isDigit)
             else { return nil }
-            // `.5`
+            // Include a leading decimal separator, as in `.5`.
             if first > 0, bytes[first - 1] == decimal { first -= 1 }
             (before, body, after) = (bytes[..<first], bytes[first...last], bytes[(last + 1)...])
-            // `5.`, and `5,-` for no cents.
+            // Skip a trailing decimal separator, as in `5.`, or in `5,-` for an amount without cents.
             if after.first == decimal {
                 after = after.dropFirst()
                 if body.allSatisfy(TokenizedText.isDigit) || after.first == UInt8(ascii: "-") {
@@ -34,7 +35,7 @@ enum NumberParser {
         return ParsedValue(value: value, unit: unit)
     }
 
-    /// As JSON writes it, without a sign.
+    /// Converts digits with separators to an unsigned JSON number. Returns nil if they are malformed.
     private static func normalizedDigits(_ body: ArraySlice<UInt8>, _ decimal: UInt8) -> [UInt8]? {
         let halves = body.split(omittingEmptySubsequences: false) { $0 | 0x20 == UInt8(ascii: "e") }
         guard halves.count <= 2 else { return nil }
@@ -54,7 +55,8 @@ enum NumberParser {
         return digits
     }
 
-    /// The digits before the decimal sign; none for `.5`.
+    /// Returns the digits of the integer part without group separators, or nil if the grouping is invalid. The result
+    /// is empty for `.5`.
     private static func integerDigits(_ text: ArraySlice<UInt8>, _ decimal: UInt8) -> [UInt8]? {
         guard let separator = text.first(where: { !TokenizedText.isDigit($0) }) else { return Array(text) }
         let other = decimal == UInt8(ascii: ",") ? UInt8(ascii: ".") : UInt8(ascii: ",")
@@ -62,7 +64,7 @@ enum NumberParser {
         let groups = text.split(separator: separator, omittingEmptySubsequences: false)
         let isIndian = separator == UInt8(ascii: ",") && groups.count > 2 && groups[1].count == 2
         let size = isIndian ? 2 : 3
-        // In India also `1326,70,930`.
+        // The Indian system also allows a long first group, as in `1326,70,930`.
         guard (1...(isIndian ? 9 : 3)).contains(groups[0].count), groups[0].first != UInt8(ascii: "0"),
             groups.last?.count == 3,
             groups.dropFirst().dropLast().allSatisfy({ $0.count == size }),
@@ -71,7 +73,7 @@ enum NumberParser {
         return groups.flatMap(\.self)
     }
 
-    /// `1.234`: as a number of JSON, and with a point between groups of digits.
+    /// Returns whether the point in a JSON number could also be a thousands separator, as in `1.234`.
     static func hasAmbiguousPoint(_ numeral: ArraySlice<UInt8>) -> Bool {
         let digits = numeral.first == UInt8(ascii: "-") ? numeral.dropFirst() : numeral
         return (5...7).contains(digits.count) && digits.first != UInt8(ascii: "0")
@@ -87,7 +89,7 @@ enum NumberParser {
     ) -> (isNegative: Bool, unit: ParsedValue.Unit)? {
         if before.isEmpty, after.isEmpty { return (false, .none) }
         let isSpaceSeparated = after.first == 0x20
-        // Words with capitals are a name, and no unit: `12 Market Street`.
+        // Several capitalized words are a name, not a unit, as in `12 Market Street`.
         if after.split(separator: 0x20).count(where: { $0.count > 4 && (0x41...0x5A).contains($0[$0.startIndex]) }) > 1
         {
             return nil
@@ -115,12 +117,13 @@ enum NumberParser {
         else {
             return nil
         }
-        // Ranks have one unit, though it is spelled in four ways.
+        // The four ordinal suffixes count as one unit.
         let isOrdinal = !isSpaceSeparated && ["st", "nd", "rd"].contains(suffix)
         return (isNegative, .other(prefix + (isOrdinal ? "th" : suffix)))
     }
 
-    /// `km`, `µg/m³`. A unit comes after its number: before one stands the name of something, as in `A9`; and `9A` may be one, too.
+    /// Returns whether the text after a number is a unit, such as `km` or `µg/m³`. Letters before a number (`A9`) or an
+    /// attached capital letter (`9A`) indicate an identifier instead.
     private static func isUnit(_ text: [UInt8], isSpaceSeparated: Bool) -> Bool {
         guard let first = text.first else { return true }
         func isLetter(_ byte: UInt8) -> Bool { byte >= 0x80 || (0x61...0x7A).contains(byte | 0x20) }
@@ -130,7 +133,7 @@ enum NumberParser {
             && text.allSatisfy { isLetter($0) || "/.%".utf8.contains($0) }
     }
 
-    /// Whether texts with this unit are surely numbers, also beside ones with another unit.
+    /// Returns whether values with this unit are certainly numbers, even in a column that also has other units.
     static func isKnownUnit(_ unit: ParsedValue.Unit) -> Bool {
         switch unit {
         case .none, .currency: true
@@ -140,20 +143,20 @@ enum NumberParser {
         }
     }
 
-    /// Shares, credits and debits, and short forms of large numbers.
+    /// Percentages, credit and debit markers, and abbreviations for large numbers.
     private static let knownUnits = Set(
         "% ‰ cr dr k m b t mn bn tn mio mio. mrd mrd. tsd. million billion".split(separator: " ").map(String.init))
 
     private static func isCurrency(_ text: String) -> Bool {
         let scalars = text.unicodeScalars
-        // `€`, `US$`
+        // A currency symbol with an optional country prefix, such as `€` or `US$`.
         if scalars.last?.properties.generalCategory == .currencySymbol {
             return scalars.count <= 3 && scalars.dropLast().allSatisfy { ("A"..."Z").contains($0) }
         }
         return currencyNames.contains(text.lowercased())
     }
 
-    /// Codes of ISO 4217 for what is traded most, and what people write instead of a sign.
+    /// The ISO 4217 codes of the most traded currencies, and common currency abbreviations.
     private static let currencyNames = Set(
         """
         aed ars aud bgn brl cad chf clp cny cop czk dkk egp eur gbp hkd hrk huf idr ils inr isk jpy kes krw mad mxn myr ngn nok \

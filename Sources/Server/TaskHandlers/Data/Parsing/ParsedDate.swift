@@ -1,33 +1,36 @@
-/// A date, with a time or without: `31.01.2026`, `1/31/26`, `2-Apr-14`, `March 14, 2014`, `2026-01-31T13:05:00+02:00`; or a part
-/// of a year: `2024-1`, `Jan 2024`, `Q1 2024`, `W05 2024`; or a day of every year: `14 March`.
+/// A date parsed from text, in one of these forms:
 ///
-/// A year of two digits is one of the hundred from `firstYear` on; from 1969 on unless said, as POSIX has it. But then `Sep-63` is as
-/// often 1963, so that somebody has to say it.
+/// - A day with an optional time: `31.01.2026`, `1/31/26`, `2-Apr-14`, `March 14, 2014`, `2026-01-31T13:05:00+02:00`.
+/// - A period of a year: `2024-1`, `Jan 2024`, `Q1 2024`, `W05 2024`.
+/// - A day without a year: `14 March`.
+///
+/// A two-digit year falls in the 100 years from `firstYear`, which defaults to 1969, as in POSIX. With the default, a
+/// date such as `Sep-63` is flagged as ambiguous, because it often means 1963.
 struct ParsedDate: Sendable {
     private enum Precision: Equatable {
         case day
         case dayOfYear
         case month
-        /// Of a year, such as `q`.
+        /// A numbered period of a year, such as a quarter (`Q`) or a week (`W`).
         case part(String)
     }
 
-    /// Of dates with a year, with a time or without.
+    /// The unit of dates that have a year and a day, with or without a time.
     static let days = ParsedValue.Unit.other("days")
 
     private var year = 0
-    /// The month, or the number of another part.
+    /// The month, or the number of the period if `precision` is `part`.
     private var month = 1
     private var day = 1
     private var precision = Precision.day
     private var time: ParsedTime?
-    /// In seconds; nil: none is written.
+    /// The UTC offset in seconds. Nil if the text has no time zone.
     private var offset: Int?
 
     private let firstYear: Int?
     private var hasAmbiguousCentury = false
 
-    /// - Parameter order: of dates.
+    /// - Parameter order: The date format that determines the order of day, month and year.
     init?(_ text: TokenizedText, _ order: ValueFormat, firstYear: Int? = nil) {
         self.firstYear = firstYear
         var parts = text.parts[...]
@@ -37,14 +40,14 @@ struct ParsedDate: Sendable {
             parts = parts[..<clock]
             if parts.last?.word == "t" { parts.removeLast() }
         }
-        // Of words only names of months tell something: `Friday, March 14th, 2014`, `14 de marzo de 2014`.
+        // Ignore filler words and weekdays, as in `Friday, March 14th, 2014` and `14 de marzo de 2014`.
         let fillers: Set = ["st", "nd", "rd", "th", "er", "de", "of", "the"]
         parts.removeAll { fillers.contains($0.word) }
         if let first = parts.first, parts.count > 3, CalendarNames.isWeekday(first.word) { parts.removeFirst() }
         guard parseDate(Array(parts), order), isValid else { return nil }
     }
 
-    /// Where a time begins that follows a date.
+    /// Returns the index of the token that starts a time after the date, or nil if there is no time.
     private static func timeStartIndex(in parts: ArraySlice<TokenizedText.Part>) -> Int? {
         parts.indices.dropFirst(2).first { index in
             guard !parts[index].digits.isEmpty, index + 1 < parts.endIndex else { return false }
@@ -52,7 +55,7 @@ struct ParsedDate: Sendable {
         }
     }
 
-    // MARK: Reading
+    // MARK: Parsing
 
     private mutating func parseTime(_ parts: ArraySlice<TokenizedText.Part>) -> Bool {
         var parts = parts
@@ -81,7 +84,7 @@ struct ParsedDate: Sendable {
                 return parseNamedMonthDate(parts, monthAt: name, months[name] ?? 0)
             }
             if parts.contains(where: { !$0.word.isEmpty }) { return parsePeriod(parts) }
-            // `1/2/2024`, `2024. 1. 2.`
+            // Numeric dates, such as `1/2/2024` and `2024. 1. 2.`
             let signs = "-/. ".utf8
             guard parts[1].separator == parts[2].separator, signs.contains(parts[1].separator) else { return false }
             let isYearFirst = parts[0].digits.count == 4 || order == .yearFirst
@@ -93,12 +96,12 @@ struct ParsedDate: Sendable {
             if let name = months.firstIndex(where: { $0 != nil }) {
                 let other = parts[1 - name]
                 month = months[name] ?? 0
-                // `Jan 2024`, `Jan-24`; but `Jan 24` may be a day.
+                // `Jan 2024` and `Jan-24` are months, but `Jan 24` may be a day.
                 if other.digits.count == 4 || name == 0 && other.separator != 0x20 { return setYear(other, .month) }
                 (precision, day, year) = (.dayOfYear, other.shortNumber ?? 0, 2000)
                 return name == 1
             }
-            // `2024-1`, `1/2024`
+            // Numeric months, such as `2024-1` and `1/2024`.
             guard let yearIndex = parts.firstIndex(where: { $0.digits.count == 4 }),
                 let number = parts[1 - yearIndex].shortNumber,
                 "-/.".utf8.contains(parts[1].separator)
@@ -109,7 +112,8 @@ struct ParsedDate: Sendable {
         }
     }
 
-    /// `2-Apr-14`, `April 2, 2014`, `2014 Apr 2`
+    /// Parses a date with a month name, such as `2-Apr-14`, `April 2, 2014` or `2014 Apr 2`. Returns whether it
+    /// succeeded.
     private mutating func parseNamedMonthDate(_ parts: [TokenizedText.Part], monthAt name: Int, _ month: Int) -> Bool {
         let isYearFirst = parts[0].digits.count == 4
         guard name < 2, !isYearFirst || name == 1 else { return false }
@@ -136,7 +140,7 @@ struct ParsedDate: Sendable {
         return true
     }
 
-    /// `2024Q1`, `Q1 2024`, `1. Quartal 2024`
+    /// Parses a period of a year, such as `2024Q1`, `Q1 2024` or `1. Quartal 2024`. Returns whether it succeeded.
     private mutating func parsePeriod(_ parts: [TokenizedText.Part]) -> Bool {
         guard let word = parts.firstIndex(where: { !$0.word.isEmpty }), let kind = Self.periodKinds[parts[word].word],
             let yearIndex = parts.firstIndex(where: { $0.digits.count == 4 }),
@@ -154,10 +158,10 @@ struct ParsedDate: Sendable {
             ])
     }()
 
-    // MARK: What it says
+    // MARK: Value
 
-    /// Whether the letters of texts with these digits and signs are in the order of what they say, whatever that is: `2024-02-01`,
-    /// `2024-02-01 13:05`, `2024/25`, `2024Q1`.
+    /// Returns whether strings with the same shape as `text` sort correctly as plain text, as do `2024-02-01`,
+    /// `2024-02-01 13:05`, `2024/25` and `2024Q1`.
     static func sortsLexically(_ text: [UInt8]) -> Bool {
         guard text.count > 4, text.prefix(4).allSatisfy(TokenizedText.isDigit), !TokenizedText.isDigit(text[4]) else {
             return false
@@ -166,7 +170,7 @@ struct ParsedDate: Sendable {
         return time.allSatisfy { TokenizedText.isDigit($0) || ":. TZ".utf8.contains($0) }
     }
 
-    /// Whether it is a day such as `2024-02-01` that surely exists.
+    /// Returns whether `text` is an ISO date such as `2024-02-01` whose day, at most 28, exists in every month.
     static func isISODay(_ text: ArraySlice<UInt8>) -> Bool {
         guard text.count == 10 else { return false }
         let text = Array(text)
@@ -183,7 +187,7 @@ struct ParsedDate: Sendable {
         return (1...12).contains(month) && (1...days[month - 1]).contains(day)
     }
 
-    /// As ISO 8601 has it: `2024-02-01`, `2024-02-01T13:05:00`.
+    /// The date in ISO 8601 format, such as `2024-02-01` or `2024-02-01T13:05:00`.
     var text: String {
         func padded(_ number: Int, _ width: Int = 2) -> String {
             let digits = String(number)
@@ -208,7 +212,7 @@ struct ParsedDate: Sendable {
         case .month: (value, unit) = (.integer(Int64(year * 12 + month)), .other("months"))
         case .part(let name): (value, unit) = (.integer(Int64(year * 100 + month)), .other(name))
         case .day, .dayOfYear:
-            // Days since 1 March of the year 0, so that a leap day is the last of its year.
+            // Count days from 1 March of year 0, so that a leap day is the last day of its year.
             let (years, months) = month > 2 ? (year, month - 3) : (year - 1, month + 9)
             let days = years * 365 + years / 4 - years / 100 + years / 400 + (months * 153 + 2) / 5 + day
             let seconds = days * 86_400 + (time?.seconds ?? 0) - (offset ?? 0)
@@ -220,6 +224,6 @@ struct ParsedDate: Sendable {
 }
 
 extension TokenizedText.Part {
-    /// A number of one or two digits.
+    /// The token's value, if it is a number of one or two digits.
     fileprivate var shortNumber: Int? { digits.count <= 2 ? number : nil }
 }

@@ -1,15 +1,16 @@
-/// A time of a day or a duration: `9:05`, `13:05:00.5`, `9:05 PM`, `14h30`, `27:30:00`.
+/// A time of day or a duration parsed from text, such as `9:05`, `13:05:00.5`, `9:05 PM`, `14h30` or `27:30:00`.
 struct ParsedTime: Sendable {
-    /// Of `1:30`: hours and minutes beside `9:05:00`, but beside `1:02:30` it may be minutes and seconds.
+    /// The unit of times such as `1:30`, which can mean hours and minutes (next to `9:05:00`) or minutes and seconds
+    /// (next to `1:02:30`).
     static let twoPartUnit = ParsedValue.Unit.other("minutes")
 
-    /// Two or three; those of `9 PM` are 21 and 0.
+    /// The hours, minutes and optional seconds. `9 PM` is stored as 21 and 0.
     private var numbers: [Int] = []
-    /// Of a second, as it is written.
+    /// The digits of the fractional seconds, as written.
     private(set) var fraction = ""
     private var hasMeridiem = false
 
-    /// - Parameter parts: of a text: nothing else may stand in it.
+    /// Returns nil unless `parts` consist of exactly one time.
     init?(_ parts: ArraySlice<TokenizedText.Part>) {
         var remaining = parts
         guard let hour = remaining.popFirst(), let first = hour.number, [0, 0x20].contains(hour.separator) else {
@@ -36,11 +37,11 @@ struct ParsedTime: Sendable {
             if numbers.count == 1 { numbers.append(0) }
         }
         guard numbers.count > 1 else { return nil }
-        // Only seconds have a fraction: `58:30.5` are minutes and seconds.
+        // Only seconds have a fraction, so `58:30.5` means minutes and seconds.
         if !fraction.isEmpty, numbers.count == 2 { numbers.insert(0, at: 0) }
     }
 
-    /// Whether a part is the fraction of a second: `30.5`, `30,5`, `30:989`.
+    /// Returns whether a token is the fraction of a second, as in `30.5`, `30,5` or `30:989`.
     private static func isFraction(_ part: TokenizedText.Part, _ count: Int) -> Bool {
         switch part.separator {
         case UInt8(ascii: "."), UInt8(ascii: ","): count > 1
@@ -51,7 +52,7 @@ struct ParsedTime: Sendable {
 
     private func padded(_ number: Int) -> String { number < 10 ? "0\(number)" : "\(number)" }
 
-    /// `13:05:00`, or nil if no day is so long.
+    /// The time formatted as `13:05:00`. Nil if it is 24 hours or more.
     var timeOfDay: String? {
         guard numbers[0] < 24 else { return nil }
         return (numbers + [0]).prefix(3).map(padded).joined(separator: ":") + (fraction.isEmpty ? "" : "." + fraction)
@@ -59,7 +60,7 @@ struct ParsedTime: Sendable {
 
     var seconds: Int { zip(numbers, [3600, 60, 1]).reduce(0) { $0 + $1.0 * $1.1 } }
 
-    /// Seconds with a fraction, as an exact number.
+    /// Combines whole seconds and fraction digits into an exact number.
     static func value(seconds: Int, fraction: String) -> Cell? {
         fraction.allSatisfy { $0 == "0" }
             ? .integer(Int64(seconds)) : Cell(number: Array("\(seconds).\(fraction)".utf8)[...])

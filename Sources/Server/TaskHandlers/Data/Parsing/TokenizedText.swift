@@ -1,24 +1,26 @@
-/// A short text that may be a number, a date or a time, with one spelling for signs that look alike.
+/// A short string that may be a number, a date or a time, split into tokens. Look-alike Unicode separators are
+/// normalized to ASCII.
 struct TokenizedText: Sendable {
-    /// A number or a word, and what stands before it.
+    /// A token: a run of digits or letters, and the separator before it.
     struct Part: Sendable {
         var digits: [UInt8] = []
-        /// In small letters.
+        /// The token's letters in lowercase. Empty if the token is a number.
         var word = ""
-        /// 0: nothing, as in `2024Q1`. Blanks beside another sign do not count. 255: several signs.
+        /// The separator before the token: 0 if there is none, as in `2024Q1`, and 255 if there are several. Spaces
+        /// next to another separator are ignored.
         var separator: UInt8
 
-        /// Nil: a word, or more digits than dates have.
+        /// The token's numeric value. Nil for a word or for more than nine digits.
         var number: Int? { digits.isEmpty || digits.count > 9 ? nil : digits.reduce(0) { $0 * 10 + Int($1 - 0x30) } }
     }
 
-    /// Without blanks at either end.
+    /// The normalized text, without surrounding whitespace.
     let bytes: [UInt8]
     let parts: [Part]
 
     private static let maxBytes = 64
 
-    /// Nil: there is no digit in it, or too much else.
+    /// Returns nil if `text` contains no digit or is too long.
     init?(_ text: some Collection<UInt8>) {
         guard text.count <= Self.maxBytes, text.contains(where: Self.isDigit) else { return nil }
         var bytes = text.allSatisfy { $0 < 0x80 } ? Array(text) : Self.normalize(text)
@@ -55,7 +57,7 @@ struct TokenizedText: Sendable {
                 if separator == 0 || separator == 0x20 { separator = sign } else if sign != 0x20 { separator = 255 }
                 position += 1
             }
-            // A full stop may end a date.
+            // A date may end with a period, but with no other separator.
             guard position < bytes.count else { return [0, UInt8(ascii: ".")].contains(separator) ? parts : [] }
             let kind = isDigit(bytes[position]) ? isDigit : isLetter
             let run = bytes[position...].prefix(while: kind)
@@ -68,12 +70,12 @@ struct TokenizedText: Sendable {
         let isNumber = run.first.map(isDigit) == true
         let word = isNumber ? "" : String(decoding: run, as: UTF8.self).lowercased()
         if let last = parts.last {
-            // `14h30`
+            // Treat `14h30` as `14:30`.
             if isNumber, separator == 0, last.word == "h", parts.count > 1, parts[parts.count - 2].digits.count <= 2 {
                 parts.removeLast()
                 return parts.append(Part(digits: Array(run), separator: UInt8(ascii: ":")))
             }
-            // `9 a.m.`
+            // Treat `9 a.m.` as `9 am`.
             if word == "m", separator == UInt8(ascii: "."), ["a", "p"].contains(last.word) {
                 return parts[parts.count - 1].word += "m"
             }

@@ -1,15 +1,16 @@
-/// A way to read the texts of a column as people and spreadsheets write numbers, dates and times.
+/// A format in which people and spreadsheets write numbers, dates or times.
 ///
-/// Each text has at most one meaning in each reading. A column is read as what all of its texts can be.
+/// A string has at most one value in each format. A column uses a format that can parse all of its strings.
 enum ValueFormat: String, CaseIterable, Sendable {
-    /// Numbers whose decimal sign is a point.
+    /// Numbers with a decimal point.
     case decimalPoint = "."
     case decimalComma = ","
-    /// Dates: which number comes first, where that is not told by a year of four digits or a month's name.
+    /// Dates that start with the year. The three date orders matter only if no four-digit year or month name determines
+    /// the order.
     case yearFirst = "ymd"
     case dayFirst = "dmy"
     case monthFirst = "mdy"
-    /// Times of a day, and durations of any length.
+    /// Times of day, and durations of any length.
     case time
 
     enum Family: Int, CaseIterable, Sendable {
@@ -26,7 +27,9 @@ enum ValueFormat: String, CaseIterable, Sendable {
         }
     }
 
-    /// - Parameter firstYear: see `WrittenDate`.
+    /// Parses `text`, or returns nil if it is not in this format.
+    ///
+    /// - Parameter firstYear: The start of the window for two-digit years (see `ParsedDate`).
     func parse(_ text: TokenizedText, firstYear: Int? = nil) -> ParsedValue? {
         switch self {
         case .decimalPoint: NumberParser.parse(text, decimal: UInt8(ascii: "."))
@@ -36,29 +39,30 @@ enum ValueFormat: String, CaseIterable, Sendable {
         }
     }
 
-    /// By which a text is compared, and added up if it is a number.
+    /// Returns the number by which `text` is compared or summed, or nil if it is not in this format.
     func comparableValue(of text: String, firstYear: Int? = nil) -> Cell? {
         TokenizedText(text.utf8).flatMap { parse($0, firstYear: firstYear)?.value }
     }
 }
 
-/// What a text stands for.
+/// The numeric value and unit of a parsed string.
 struct ParsedValue: Sendable {
-    /// A number, by which it is ordered among those of its unit.
+    /// The number that orders this value among values with the same unit.
     var value: Cell
     var unit = Unit.none
-    /// Whether a year of two digits may as well be one of another century.
+    /// Whether the value has a two-digit year that could equally belong to another century.
     var hasAmbiguousCentury = false
 
-    /// What has to be the same in a whole column, or its values do not compare.
+    /// The unit of a value. The values of a column are comparable only if their units are compatible.
     enum Unit: Hashable, Sendable {
         case none
-        /// Accounts write it in the first row and beside totals only.
+        /// A currency. It is compatible with `none`, because accounts often show it only in the first row and in
+        /// totals.
         case currency(String)
-        /// `%`, `km`; or the precision of a date.
+        /// Any other unit, such as `%` or `km`, or the precision of a date.
         case other(String)
 
-        /// Nil: they do not go together.
+        /// Returns the common unit, or nil if the two units are incompatible.
         func merged(with other: Unit) -> Unit? {
             switch (self, other) {
             case (.none, .currency): other

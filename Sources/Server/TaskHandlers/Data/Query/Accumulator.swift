@@ -1,19 +1,21 @@
-/// A figure of cells that come one after the other, in the memory of a few numbers; the median keeps them all.
+/// The running state of an aggregate function. Uses constant memory, except for the median, which keeps all values.
 enum Accumulator: Sendable {
     case count(Int)
-    /// Nil: 128 bits do not hold it.
+    /// The exact sum of integers, which is nil after a 128-bit overflow, and a floating-point sum as the fallback.
     case integers(Int128?, CompensatedSum)
     case sum(CompensatedSum)
     case mean(Int, CompensatedSum)
-    /// A cell, and what it is compared by.
+    /// The smallest cell so far as written, and the value by which it is compared.
     case least(Cell, value: Cell)
     case greatest(Cell, value: Cell)
     case median([Double])
     case variance(Moments)
 
+    /// Adds one value.
+    ///
     /// - Parameters:
-    ///   - cell: a number, or what stands for one; not null.
-    ///   - written: the cell as it is told.
+    ///   - cell: The non-null value to aggregate or compare.
+    ///   - written: The cell as written in the input, which `min` and `max` return.
     mutating func add(_ cell: Cell, written: Cell? = nil) {
         switch self {
         case .count(let count): self = .count(count + 1)
@@ -30,7 +32,7 @@ enum Accumulator: Sendable {
         case .greatest(_, let greatest):
             if greatest.isNull || Cell.precedes(greatest, cell) { self = .greatest(written ?? cell, value: cell) }
         case .median(var values):
-            // Else the array would be copied to be changed.
+            // Release the enum's reference to the array, so that appending does not copy it.
             self = .count(0)
             values.append(cell.double ?? 0)
             self = .median(values)
@@ -52,7 +54,7 @@ enum Accumulator: Sendable {
         return isOverflow ? nil : result
     }
 
-    /// - Parameter ddof: see `Aggregate`.
+    /// Returns the aggregate's value. `ddof` is the delta degrees of freedom of the variance (see `Aggregate`).
     func resultCell(ddof: Int) -> Cell {
         switch self {
         case .count(let count): .integer(Int64(count))
@@ -66,7 +68,7 @@ enum Accumulator: Sendable {
     }
 }
 
-/// A sum of doubles whose rounding errors are added up beside it (Neumaier, 1974).
+/// A floating-point sum that accumulates its rounding errors separately (Neumaier, 1974).
 struct CompensatedSum: Sendable {
     private(set) var sum = 0.0
     private(set) var compensation = 0.0
@@ -77,14 +79,15 @@ struct CompensatedSum: Sendable {
         sum = next
     }
 
-    /// After an overflow the lost part is not a number, and the sum says what happened.
+    /// The compensated sum. After an overflow the compensation is NaN, so the infinite sum is returned alone.
     var value: Double { sum.isFinite ? sum + compensation : sum }
 }
 
-/// What the variance follows from. Squares keep the digits that a double would round away, so that they may cancel.
+/// Accumulates the sums from which the variance is computed. The rounding errors of the squares are kept, so that the
+/// final subtraction stays accurate.
 struct Moments: Sendable {
     private var count = 0
-    /// The first value is taken from each: most of what would cancel is gone before.
+    /// The first value, which is subtracted from every value to reduce cancellation.
     private var origin = 0.0
     private var first = CompensatedSum()
     private var second = CompensatedSum()
@@ -104,11 +107,11 @@ struct Moments: Sendable {
         if rounded.isFinite { second.add(rounded) }
     }
 
-    /// Nil unless there are more than `ddof` values.
+    /// Returns the variance, or nil unless there are more than `ddof` values.
     func variance(ddof: Int) -> Double? {
         guard count > ddof else { return nil }
         let count = Double(count)
-        // count * second - first * first, each as a sum of two doubles.
+        // Compute count * second - first * first, with each product represented as the sum of two doubles.
         let (a, b) = (count * second.sum, first.sum * first.sum)
         var difference = CompensatedSum()
         for part in [

@@ -1,11 +1,13 @@
 import ApusTaskExecution
 
-/// One figure of a group of rows. Nulls do not count.
+/// An aggregate function over a group of rows. Nulls are ignored.
 ///
-/// `count` without a column counts rows, with one its values. `min` and `max` take columns of any one kind, and tell the cell
-/// as it is written; the others take numbers, and times as seconds. Without values `sum` is 0 and the others are null. `var`
-/// and `std` divide by n - `ddof` (0 unless said, as numpy does; 1 for a sample) and are null if that is not positive. Sums of
-/// integers are exact; other sums are compensated, so that the order of rows hardly shows.
+/// `count` counts rows or, if it has a column, that column's values. `min` and `max` accept any column of a single
+/// kind, and return the cell as written. The other operations accept numbers, and treat times as seconds. Without
+/// values, `sum` is 0 and the others are null.
+///
+/// `var` and `std` divide by n - `ddof`, and are null if that is not positive. `ddof` defaults to 0, as in NumPy; use 1
+/// for a sample. Integer sums are exact. Other sums are compensated, so that the order of rows has almost no effect.
 struct Aggregate: Sendable {
     enum Operation: String, CaseIterable, Sendable {
         case count
@@ -20,9 +22,9 @@ struct Aggregate: Sendable {
 
     let location: String
     let operation: Operation
-    /// Nil only for `count`.
+    /// The input column. Nil only for `count`.
     let column: String?
-    /// Of the result's column.
+    /// The name of the output column.
     let name: String
     let ddof: Int
 
@@ -39,7 +41,7 @@ struct Aggregate: Sendable {
         }
     }
 
-    /// That a column of this kind has the figure.
+    /// Throws unless this aggregate can be computed for the values of `column`.
     func validateColumn(_ column: Column) throws(HandlerError) {
         if operation == .count { return }
         try column.requireUnambiguousOrder(location)
@@ -65,7 +67,7 @@ struct Aggregate: Sendable {
         )
     }
 
-    /// Of no cells.
+    /// Returns an empty accumulator for this aggregate.
     func makeAccumulator(for column: Column?) -> Accumulator {
         switch operation {
         case .count: .count(0)

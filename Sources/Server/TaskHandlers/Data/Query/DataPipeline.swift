@@ -1,10 +1,10 @@
 import ApusPrimitives
 import ApusTaskExecution
 
-/// Takes the rows of a query through its steps in a fixed order: filter, group and aggregate, sort, limit, select. `sort`
-/// and `select` name columns of what the steps before them made. Rows that compare equal keep their order.
+/// Executes a query in a fixed order: filter, group and aggregate, sort, limit, select. `sort` and `select` refer to
+/// the columns that the preceding steps produce. The sort is stable.
 ///
-/// Rows come one at a time. Kept are groups, or the rows that no filter takes out, up to `HandlerLimits.dataRows`.
+/// Rows are streamed. Only the groups, or up to `HandlerLimits.dataRows` matching rows, are held in memory.
 struct DataPipeline {
     let query: DataQuery
     let workDirectory: WorkDirectory
@@ -12,7 +12,8 @@ struct DataPipeline {
     /// The content of `DataQuery.storedFile`.
     var stored: [UInt8] = []
 
-    /// `{"columns": [...], "rows": [{...}], "input_rows": n}`, and `"warnings"` if there are any.
+    /// Runs the query and returns `{"columns": [...], "rows": [{...}], "input_rows": n}`, plus `"warnings"` if there
+    /// are any.
     func run() throws -> [UInt8] {
         try flag.throwIfCancelled()
         let source = try openSource()
@@ -49,7 +50,7 @@ struct DataPipeline {
         }
     }
 
-    /// The columns that are taken from each row, and where they stand in it.
+    /// Tracks which source columns are read, and the position of each within a row.
     private struct Layout {
         let columns: [Column]
         private(set) var wanted: [Int] = []
@@ -75,7 +76,7 @@ struct DataPipeline {
         return filters
     }
 
-    /// Calls `body` for each row that passes the filters, with its number from 1, until `body` returns false.
+    /// Calls `body` with each row that passes the filters and its 1-based number, until `body` returns false.
     private func forEachMatch(
         in source: any RowSource, _ layout: Layout, _ filters: [(filter: Filter, place: Int)],
         _ warnings: inout DataWarnings, _ body: ([Cell], Int, inout DataWarnings) throws -> Bool
@@ -121,7 +122,8 @@ struct DataPipeline {
             lastRow = number
             return true
         }
-        // 1, 2, 3 is too common to be suspicious by itself.
+        // Require more terms if the last row has a label, because a sequence such as 1, 2, 3 is too common to indicate
+        // a total.
         let terms = source.totalRows.endsWithoutLabel ? 2 : 3
         if lastRow == source.rowCount, let column = groups.columnEndingWithTotal(ofAtLeast: terms) {
             warnings.warnAboutTotal(
@@ -141,7 +143,7 @@ struct DataPipeline {
         }
         let filters = try bindFilters(&layout)
         var table = Table(columns: kept.map(\.column), cells: kept.map { _ in [] }, rowCount: 0)
-        // Only the first ones of an order are wanted: the others go now and then.
+        // With a limit, only the first rows in sort order are needed, so the others are discarded periodically.
         let bound = query.limit.map { query.sort.isEmpty ? $0 : 2 * $0 + HandlerLimits.dataRows / 10 } ?? .max
         if bound == 0 { return table }
         try forEachMatch(in: source, layout, filters, &warnings) { row, _, _ in
@@ -178,11 +180,11 @@ struct DataPipeline {
             keys.append(
                 (hasCollation ? table.cells[index].map(column.comparableValue) : table.cells[index], key.isDescending))
         }
-        // Swift's sort is stable in practice but does not promise it: the row's number decides last.
+        // Swift's sort is not guaranteed to be stable, so the row index breaks ties.
         return rows.sorted { a, b in
             for key in keys {
                 let (first, second) = (key.cells[a], key.cells[b])
-                // Nulls are last in either direction.
+                // Nulls sort last in both directions.
                 if first.isNull != second.isNull { return second.isNull }
                 if Cell.precedes(first, second) { return !key.isDescending }
                 if Cell.precedes(second, first) { return key.isDescending }
@@ -200,7 +202,7 @@ struct DataPipeline {
                 columns.append((table.columns[index], table.cells[index]))
             }
         }
-        // A lower bound, so that a result that cannot fit is not built first.
+        // Compute a lower bound on the size first, to avoid building a result that cannot fit.
         let minimumBytes = rows.count * columns.reduce(2) { $0 + $1.0.name.utf8.count + 5 }
         var bytes: [UInt8] = []
         if minimumBytes <= Limits.resultBytes {

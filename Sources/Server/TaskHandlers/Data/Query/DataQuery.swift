@@ -1,20 +1,20 @@
 import ApusPrimitives
 import ApusTaskExecution
 
-/// The payload of `data`, decoded. See `DataHandler` for what it means.
+/// The decoded payload of a `data` task. `DataHandler` documents its fields.
 struct DataQuery: Sendable {
     enum Source: Sendable {
         case csv(CSVTable.Format, Content)
         case json(Content, TextInput.Encoding?, recordPath: String?)
-        /// JSON rows inside the payload.
+        /// JSON rows given inline in the payload.
         case rows([JSONValue])
     }
 
     enum Content: Sendable {
         case text([UInt8])
-        /// A path under the work folder.
+        /// A path in the work directory.
         case file(String)
-        /// A file of the cluster.
+        /// A file stored in the cluster.
         case stored(TaskID)
     }
 
@@ -25,7 +25,7 @@ struct DataQuery: Sendable {
 
     var source: Source
     var typing: ColumnTyping
-    /// How many rows at the end of the input are not data.
+    /// The number of rows at the end of the input that are not data.
     var footerRows: Int
     var filters: [Filter]
     var groupBy: [String]
@@ -34,7 +34,7 @@ struct DataQuery: Sendable {
     var limit: Int?
     var select: [String]
 
-    /// The file of the cluster that it reads, if it reads one.
+    /// The ID of the cluster file that the query reads. Nil if the input comes from elsewhere.
     var storedFile: TaskID? {
         switch source {
         case .csv(_, .stored(let id)), .json(.stored(let id), _, _): id
@@ -42,7 +42,7 @@ struct DataQuery: Sendable {
         }
     }
 
-    /// Names of the input's columns that matter; nil: all do.
+    /// The names of the input columns that the query uses. Nil if it uses all columns.
     var usedColumns: Set<String>? {
         guard !aggregates.isEmpty || !select.isEmpty else { return nil }
         let rest = aggregates.isEmpty ? sort.map(\.column) + select : groupBy + aggregates.compactMap(\.column)

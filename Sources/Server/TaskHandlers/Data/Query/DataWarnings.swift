@@ -1,6 +1,7 @@
-/// The warnings of a query: signs that the input means something else than the query assumes, though the result is well defined.
+/// Collects warnings about input that probably means something other than the query assumes, although the result is
+/// well defined.
 struct DataWarnings {
-    /// Bound: one for each column that a clause names, and one about totals.
+    /// Bound: one warning per column that a clause names, and one about totals.
     private(set) var messages: [String] = []
     private let declaredTypes: [String: ColumnType]
     private var mergedColumns: Set<String> = []  // Bound: `HandlerLimits.dataColumns`.
@@ -8,7 +9,7 @@ struct DataWarnings {
 
     init(_ typing: ColumnTyping) { declaredTypes = typing.types }
 
-    /// Reports two equal cells if they are spelled differently. `1.10` and `1.1` may be versions or codes.
+    /// Adds a warning if two equal numbers are spelled differently, because `1.10` and `1.1` may be versions or codes.
     mutating func warnIfSpelledDifferently(_ first: Cell, _ second: Cell, in column: Column) {
         if case .text = first { return }
         guard first.json != second.json, declaredTypes[column.name] == nil, mergedColumns.insert(column.name).inserted
@@ -20,7 +21,7 @@ struct DataWarnings {
         )
     }
 
-    /// Reports the first row that looks like a total and has passed the filters.
+    /// Adds a warning for the first row that looks like a total and has passed the filters.
     mutating func warnAboutTotal(row: Int, of rowCount: Int, because evidence: String) {
         guard !hasReportedTotal else { return }
         hasReportedTotal = true

@@ -1,11 +1,15 @@
 import ApusTaskExecution
 
-/// Keeps the rows whose cell of one column fulfils a condition.
+/// A condition on one column that selects rows.
 ///
-/// `==` and `!=` compare any two values, null included (1 equals 1.0), and texts as they are written; `<`, `<=`, `>` and `>=` compare
-/// numbers with numbers, and texts by what they mean (`Scale`), else by their Unicode scalars; `contains` looks for a part of a text; `in` takes an array of
-/// values. Null fulfils nothing but `== null`, `!=` and an `in` that lists it. A value of another kind than the
-/// column's is an error, except in a column of mixed kinds, where such cells are just different.
+/// - `==` and `!=` compare any two values, including null. 1 equals 1.0, and strings are compared as written.
+/// - `<`, `<=`, `>` and `>=` compare numbers with numbers, and strings by the column's `Collation` or else by their
+///   Unicode scalars.
+/// - `contains` searches for a substring.
+/// - `in` takes an array of values.
+///
+/// Null matches only `== null`, `!=`, and an `in` that lists it. An operand of a different kind than the column is an
+/// error, except in a mixed column, where such cells are simply unequal.
 struct Filter: Sendable {
     enum Operation: String, CaseIterable, Sendable {
         case equal = "=="
@@ -21,13 +25,13 @@ struct Filter: Sendable {
     let location: String
     let column: String
     let operation: Operation
-    /// One value; for `in` any number of them.
+    /// The operands: any number for `in`, otherwise exactly one.
     private(set) var values: [Cell]
-    /// By which the cells are compared.
+    /// The collation by which cells are compared. Nil compares them as they are.
     private var collation: Collation?
 
     init(_ value: JSONValue, at location: String) throws(HandlerError) {
-        // `null` is a value here, which `Fields` takes for absent.
+        // `null` is a valid operand here, although `Fields` treats it as absent.
         let fields = try Fields(value, at: location, known: ["column", "op", "value"])
         self.location = location
         column = try fields.required("column", try fields.string("column"))
@@ -70,7 +74,8 @@ struct Filter: Sendable {
 
     var isOrdered: Bool { [.less, .lessOrEqual, .greater, .greaterOrEqual].contains(operation) }
 
-    /// For a column whose values can be compared with those of the filter.
+    /// Returns this filter with its operand converted for `column`. Throws if the operand cannot be compared with the
+    /// column's values.
     func bound(to column: Column) throws(HandlerError) -> Filter {
         if isOrdered {
             try column.requireUnambiguousOrder(location)

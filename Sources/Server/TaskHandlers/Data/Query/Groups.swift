@@ -1,20 +1,20 @@
 import ApusTaskExecution
 
-/// Groups rows by some of their cells, and keeps the figures of each group. Groups stand in the order in which their first rows
-/// came.
+/// Groups rows by their key columns, and accumulates the aggregates of each group. Groups are ordered by their first
+/// row.
 struct Groups {
     private let query: DataQuery
     private let keys: [(column: Column, place: Int)]
-    /// Where the cells of each aggregate stand in a row; nil: it counts rows.
+    /// The input column of each aggregate and its position in a row. Nil for an aggregate that counts rows.
     private let sources: [(column: Column, place: Int)?]
     private var indexByKey: [[Cell]: Int] = [:]  // Bound: `HandlerLimits.dataGroups`.
     private var key: [Cell] = []
     private var firstKeys: [[Cell]] = []
-    /// Of the first group, then of the second ...
+    /// The accumulators of all groups, stored group by group.
     private var accumulators: [Accumulator] = []
-    /// Values that are kept for medians.
+    /// The total number of values held in memory for medians.
     private var medianValueCount = 0
-    /// One for each aggregate, over all groups.
+    /// One running sum per aggregate, over all groups, used to detect a total row.
     private var sums: [RunningSum]
 
     init(_ query: DataQuery, keys: [(column: Column, place: Int)], sources: [(column: Column, place: Int)?]) {
@@ -22,7 +22,7 @@ struct Groups {
         self.keys = keys
         self.sources = sources
         sums = sources.map { _ in RunningSum() }
-        // Without group_by everything is one group, also when there are no rows.
+        // Without `group_by`, there is exactly one group, even if there are no rows.
         if keys.isEmpty { addGroup() }
     }
 
@@ -34,7 +34,8 @@ struct Groups {
         }
     }
 
-    /// An aggregated column whose last value is the sum of at least `terms` earlier values.
+    /// Returns an aggregated column whose last value is the sum of at least `terms` earlier values, or nil if there is
+    /// none.
     func columnEndingWithTotal(ofAtLeast terms: Int) -> Column? {
         zip(sums, sources).first { $0.0.endsWithTotal && $0.0.termCount >= terms }?.1?.column
     }
@@ -78,7 +79,7 @@ struct Groups {
         HandlerError(type: "too_large", message: message, isRetryable: false)
     }
 
-    /// A row for each group: its key, then its figures.
+    /// Returns a table with one row per group: the key columns, followed by the aggregates.
     func table() throws(HandlerError) -> Table {
         var columns = keys.map(\.column)
         var cells = keys.indices.map { key in firstKeys.map { $0[key] } }

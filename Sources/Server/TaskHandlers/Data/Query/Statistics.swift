@@ -1,12 +1,12 @@
-/// Figures that need all values at a time.
+/// Statistics that need all values in memory.
 enum Statistics {
-    /// Of an even number of values, the mean of the two in the middle.
+    /// Returns the median, or nil if there are no values. For an even count, this is the mean of the two middle values.
     static func median(_ values: [Double]) -> Double? {
         guard !values.isEmpty else { return nil }
         let sorted = values.sorted()
         let middle = sorted.count / 2
         guard sorted.count.isMultiple(of: 2) else { return sorted[middle] }
-        // Halved before they are added: the sum of two doubles may be beyond a double.
+        // Halve before adding, because the sum of two doubles can overflow.
         return sorted[middle - 1] / 2 + sorted[middle] / 2
     }
 }

@@ -1,17 +1,18 @@
-/// One value of a table.
+/// One value in a table.
 ///
-/// Two cells are equal if they mean the same: 1 equals 1.0, and composed letters equal decomposed ones.
+/// Equality is by value: 1 equals 1.0, and canonically equivalent Unicode strings are equal.
 enum Cell: Sendable {
     case null
     case boolean(Bool)
     case integer(Int64)
-    /// Always finite.
+    /// A finite floating-point number.
     case number(Double)
-    /// A number as it was written, which a double would not give back: `1.10`, or more digits than it has.
+    /// A number kept as written because it would not round-trip through `Double`, such as `1.10` or a number with too
+    /// many digits.
     case numeral(String)
     case text(String)
 
-    /// Nil for arrays and objects.
+    /// Returns nil for arrays and objects.
     init?(_ value: JSONValue) {
         switch value {
         case .null: self = .null
@@ -24,7 +25,7 @@ enum Cell: Sendable {
         }
     }
 
-    /// A number as JSON writes it; nil if the bytes are none.
+    /// Parses a number in JSON syntax. Returns nil if the bytes are not one.
     init?(number bytes: ArraySlice<UInt8>) {
         guard let form = Numeral.form(of: bytes),
             let value = JSONValue.number(written: String(decoding: bytes, as: UTF8.self), form)
@@ -65,13 +66,14 @@ enum Cell: Sendable {
         }
     }
 
-    /// For messages, cut to what a reader needs.
+    /// The value as JSON, shortened to 40 characters for messages.
     var displayText: String {
         let text = String(decoding: json.bytes, as: UTF8.self)
         return text.count > 40 ? text.prefix(40) + "..." : text
     }
 
-    /// What kinds of cells compare with each other: null with nothing, integers with numbers.
+    /// The sort rank of the cell's kind. Only non-null cells of the same rank are comparable, and all numeric kinds
+    /// share a rank.
     private var rank: Int {
         switch self {
         case .null: 3
@@ -83,7 +85,7 @@ enum Cell: Sendable {
 
     func isComparable(to other: Cell) -> Bool { !isNull && rank == other.rank }
 
-    /// A total order: false, true, then numbers, then texts by their Unicode scalars (of composed letters), then null.
+    /// Orders cells totally: false, true, numbers, strings by their normalized Unicode scalars, and finally null.
     static func precedes(_ a: Cell, _ b: Cell) -> Bool {
         switch (a, b) {
         case (.integer(let a), .integer(let b)): a < b
@@ -94,11 +96,11 @@ enum Cell: Sendable {
         }
     }
 
-    /// The sign of the difference between two numbers.
+    /// Compares two numeric cells exactly, and returns -1, 0 or 1.
     private static func compare(_ a: Cell, _ b: Cell) -> Int {
         guard let first = a.double, let second = b.double else { return 0 }
         if first != second { return first < second ? -1 : 1 }
-        // Doubles that are equal may stand for numbers that are not.
+        // Different numbers can round to the same double, so compare their digits.
         return Numeral.compare(
             String(decoding: a.json.bytes, as: UTF8.self), String(decoding: b.json.bytes, as: UTF8.self))
     }
@@ -121,7 +123,7 @@ extension Cell: Hashable {
         case .null: break
         case .boolean(let value): hasher.combine(value)
         case .text(let value): hasher.combine(value)
-        // Equal numbers are equal doubles, whatever their form.
+        // Equal numbers convert to the same double, whatever their representation.
         case .integer, .number, .numeral: hasher.combine(double)
         }
     }

@@ -1,14 +1,16 @@
 import ApusTaskExecution
 
-/// What the texts of a column are compared by, if not by their letters. They stay as they are written.
+/// Compares the strings of a column by the numbers, dates or times that they represent. The cells themselves stay as
+/// written.
 struct Collation: Sendable {
     let format: ValueFormat
     let unit: ParsedValue.Unit
-    /// Their letters are in the same order, so that none has to be read: `2024-02-01`.
+    /// Whether lexical order already equals value order, as for `2024-02-01`, so that no cell has to be parsed.
     var sortsLexically = false
     var firstYear: Int?
 
-    /// Whether a sum says something. Nobody knows whether `1:30` and `2:15` are hours or minutes, unless it is said.
+    /// Whether the values can be summed. Without a declared type, `1:30` could mean hours or minutes, so such times
+    /// cannot.
     var isSummable: Bool {
         switch format.family {
         case .numbers: true
@@ -17,24 +19,26 @@ struct Collation: Sendable {
         }
     }
 
-    /// A number in place of a text. A blank text, which only JSON input has, is null.
+    /// Converts a string cell to the value by which it is compared. A blank string, which occurs only in JSON input,
+    /// becomes null.
     func comparableValue(of cell: Cell) -> Cell {
         guard case .text(let text) = cell else { return cell }
         if text.utf8.allSatisfy(CSVReader.isBlank) { return .null }
         if sortsLexically {
             return text.utf8.first.map(CSVReader.isBlank) == true ? .text(ColumnTyping.trimmed(text)) : cell
         }
-        // A numeral may be longer than any `WrittenText`.
+        // A numeral may exceed the length limit of `TokenizedText`.
         return format.comparableValue(of: text, firstYear: firstYear) ?? Cell(number: Array(text.utf8)[...]) ?? cell
     }
 
-    /// What a filter compares the cells with; nil: it says nothing on this scale.
+    /// Converts a filter's operand for comparison with the cells. Returns nil if the operand is not valid in this
+    /// collation.
     func filterOperand(_ cell: Cell) -> Cell? {
         guard case .text(var text) = cell else { return format.family == .numbers ? cell : nil }
-        // The hour of a time.
+        // Interpret two digits as a full hour.
         if format == .time, text.utf8.count == 2, text.utf8.allSatisfy(TokenizedText.isDigit) { text += ":00" }
         let parsed = TokenizedText(text.utf8).flatMap { format.parse($0, firstYear: firstYear) }
-        // `2024-02` is the beginning of a text, and no day.
+        // Lexical comparison also allows a prefix such as `2024-02`, but not a date in another format.
         if sortsLexically { return parsed == nil && isDate(text) ? nil : cell }
         guard let parsed, format.family != .dates || unit.merged(with: parsed.unit) != nil else { return nil }
         return parsed.value
@@ -46,20 +50,21 @@ struct Collation: Sendable {
 }
 
 extension Column {
-    /// Why nobody can say how its values compare.
+    /// The reason why the order of a column's values cannot be determined.
     enum Ambiguity: Sendable {
-        /// Most are of one family, and these are not.
+        /// Most values belong to one format family, but the example cells do not.
         case mixed(ValueFormat.Family, [Example])
-        /// This one says something else in each reading.
+        /// The example cell has a different value in each of the formats.
         case ambiguous([ValueFormat], Example)
-        /// The year of this one has two digits, which may stand for another century.
+        /// The example cell has a two-digit year whose century is unclear.
         case century(Example)
     }
 
-    /// A number in place of a text that stands for one.
+    /// Returns the value by which `cell` is compared: its parsed value if the column has a collation, otherwise the
+    /// cell itself.
     func comparableValue(of cell: Cell) -> Cell { collation?.comparableValue(of: cell) ?? cell }
 
-    /// That it is known what its values are.
+    /// Throws if the order of the column's values is ambiguous.
     func requireUnambiguousOrder(_ location: String) throws(HandlerError) {
         guard let ambiguity else { return }
         throw .invalidPayload("\(location): column \"\(name)\" \(explanation(of: ambiguity))")
@@ -72,7 +77,7 @@ extension Column {
                 family == .numbers
                 ? "too large or not formatted like the other numbers" : "not formatted like the other \(family)"
             let times = family == .times ? "\"types\": {\"\(name)\": \"time\"} if 1:30 means hours and minutes, " : ""
-            // What is too long to be shown as a whole has to be copied.
+            // Suggest only cells that are displayed in full. The user has to copy longer ones from the input.
             let short = outliers.map(\.cell.displayText).filter { $0.hasSuffix("\"") }
             let cells = short.isEmpty ? "the full cell text" : short.joined(separator: ", ")
             return

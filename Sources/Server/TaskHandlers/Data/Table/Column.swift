@@ -1,23 +1,23 @@
 import ApusPrimitives
 import ApusTaskExecution
 
-/// A column of a table, without its cells.
+/// The metadata of a table's column, without its cells.
 struct Column: Sendable {
     enum Kind: String, Sendable {
         case integer
         case number
         case text
         case boolean
-        /// Values of several kinds (only from JSON).
+        /// The column has values of several kinds. Occurs only with JSON input.
         case mixed
-        /// Nothing but nulls.
+        /// The column contains only nulls.
         case empty
     }
 
-    /// A cell to name in a message.
+    /// A cell that is quoted in a message.
     struct Example: Sendable {
         var cell: Cell
-        /// From 1.
+        /// The row number, starting at 1.
         var row: Int
 
         var displayText: String { "\(cell.displayText) in row \(row)" }
@@ -25,9 +25,9 @@ struct Column: Sendable {
 
     var name: String
     var kind: Kind
-    /// The first cell that is no number, if it has such.
+    /// The first cell that is not a number, for error messages. Nil if there is none.
     var outlier: Example?
-    /// How its texts compare; nil: by their letters.
+    /// How the column's strings are compared. Nil compares them lexically.
     var collation: Collation?
     var ambiguity: Ambiguity?
 
@@ -40,7 +40,9 @@ struct Column: Sendable {
         throw .invalidPayload("\(location) refers to unknown column \"\(name)\"; \(hint)")
     }
 
-    /// - Parameter cure: what to do about a name that is there twice.
+    /// Throws if there are too many columns or a name occurs twice.
+    ///
+    /// - Parameter duplicateHint: Advice appended to the error about a duplicate name.
     static func checkNames(_ names: [String], _ location: String, duplicateHint: String = "") throws(HandlerError) {
         guard names.count <= HandlerLimits.dataColumns else {
             throw .invalidPayload(
@@ -54,7 +56,7 @@ struct Column: Sendable {
 }
 
 extension Column {
-    /// Of values that know what they are: from JSON, or made by a query.
+    /// Derives a column's kind from cells that are already typed, because they come from JSON or from a query.
     init(name: String, of cells: [Cell]) {
         var kind = Kind.empty
         var outlier: Example?
@@ -65,7 +67,7 @@ extension Column {
                 case .boolean: .boolean
                 case .integer: .integer
                 case .number: .number
-                // However long it is, it is an integer without a fraction and an exponent.
+                // A numeral of any length is an integer if it has no fraction and no exponent.
                 case .numeral(let text):
                     text.utf8.allSatisfy { $0 < 0x3A && $0 != UInt8(ascii: ".") } ? .integer : .number
                 case .text: .text
@@ -82,19 +84,21 @@ extension Column {
     }
 }
 
-/// Rows that can be gone through as often as needed.
+/// A table whose rows can be iterated repeatedly.
 protocol RowSource {
     var columns: [Column] { get }
     var rowCount: Int { get }
     var totalRows: TotalRows { get }
 
+    /// Calls `body` for each row.
+    ///
     /// - Parameters:
-    ///   - wanted: numbers of columns. A row has the cells of those, in that order.
-    ///   - body: returns whether it wants more.
+    ///   - wanted: The indices of the columns to read. Each row contains their cells, in this order.
+    ///   - body: Returns false to stop the iteration.
     func forEachRow(_ wanted: [Int], _ flag: CancellationFlag, _ body: ([Cell]) throws -> Bool) throws
 }
 
-/// Rows in memory, stored by column.
+/// A table in memory, stored by column.
 struct Table: RowSource {
     var columns: [Column]
     var cells: [[Cell]]
@@ -115,7 +119,7 @@ struct Table: RowSource {
         rowCount += 1
     }
 
-    /// The rows of these numbers, in that order.
+    /// Returns a table of the rows at the given indices, in that order.
     func selectingRows(_ rows: [Int]) -> Table {
         Table(columns: columns, cells: cells.map { cells in rows.map { cells[$0] } }, rowCount: rows.count)
     }

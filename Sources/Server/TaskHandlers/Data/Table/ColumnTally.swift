@@ -1,13 +1,13 @@
-/// What is learned of a column before its cells are taken: what all of its texts can be read as.
+/// Infers a column's type in a first pass over its cells, by tracking which formats can parse all of them.
 struct ColumnTally {
-    /// What is said of a whole file; nil: each column shows it.
+    /// The formats declared for a whole file. A nil format is inferred for each column.
     struct Conventions: Sendable {
         var decimal: ValueFormat?
         var dates: ValueFormat?
-        /// Of those that are written with two digits.
+        /// The first year of the 100-year window in which two-digit years are interpreted.
         var firstYear: Int?
 
-        /// Where the cells do not show it.
+        /// Returns the format to use if the cells do not determine one.
         func defaultFormat(for type: ColumnType) -> ValueFormat {
             switch type {
             case .number, .text: decimal ?? .decimalPoint
@@ -21,14 +21,14 @@ struct ColumnTally {
         let format: ValueFormat
         var unit: ParsedValue.Unit?
 
-        /// Nil: it reads no column that has this, too.
+        /// Returns this candidate with `unit` merged in, or nil if the units are incompatible.
         func merged(with unit: ParsedValue.Unit) -> Candidate? {
             guard let own = self.unit else { return Candidate(format: format, unit: unit) }
             return own.merged(with: unit).map { Candidate(format: format, unit: $0) }
         }
     }
 
-    /// A text that says one thing in one reading, and another thing in another.
+    /// A cell that has different values in two formats.
     private struct FormatConflict {
         let formats: [ValueFormat]
         let cell: Column.Example
@@ -41,24 +41,24 @@ struct ColumnTally {
     private var integers = 0
     private var numbers = 0
     private var texts = 0
-    /// Texts that are numbers, dates or times by themselves.
+    /// The number of strings that look like a number, a date or a time, indexed by format family.
     private var familyCounts = ValueFormat.Family.allCases.map { _ in 0 }
-    /// Texts that say that there is no value.
+    /// The number of strings that look like a marker for a missing value, such as `n/a`.
     private var missingMarkerCount = 0
     private var hasDays = false
-    /// The first cell with `0` for each digit; empty if another one differs in more than its digits.
+    /// The first cell with each digit replaced by `0`. Empty if another cell has a different shape.
     private var shape: [UInt8] = []
     private var candidates: [Candidate]
     private let firstYear: Int?
     private var ambiguousCenturyCell: Column.Example?
-    private var conflicts: [FormatConflict] = []  // Bound: one for each pair of readings.
+    private var conflicts: [FormatConflict] = []  // Bound: one entry per pair of formats.
 
     private(set) var first: Column.Example?
-    /// The first cell of each family.
+    /// The first cell of each format family.
     private var examples: [Column.Example?] = Array(repeating: nil, count: ValueFormat.Family.allCases.count)
-    /// The first different texts that nothing can be read from.
+    /// The first few distinct strings that no format can parse.
     private var outliers: [Column.Example] = []
-    /// After which no reading was left.
+    /// The cell that eliminated the last candidate format.
     private var eliminatingCell: Column.Example?
 
     var isEmpty: Bool { integers + numbers + texts == 0 }
@@ -72,7 +72,7 @@ struct ColumnTally {
 
     // MARK: Cells
 
-    /// - Parameter field: without blanks at its ends, and not empty.
+    /// Adds one cell to the tally. `field` must be trimmed and not empty.
     mutating func add(_ field: ArraySlice<UInt8>, row: Int) {
         func example() -> Column.Example {
             Column.Example(cell: .text(String(decoding: field, as: UTF8.self)), row: row)
@@ -87,7 +87,7 @@ struct ColumnTally {
         case .integer:
             integers += 1
             recordExample(.numbers, example)
-        // Beyond a double: nobody can compute with it.
+        // The number overflows a double, so treat it as text.
         case .number where Cell(number: field) == nil:
             texts += 1
             candidates = []
@@ -95,7 +95,8 @@ struct ColumnTally {
         case .number:
             numbers += 1
             recordExample(.numbers, example)
-            // The point may stand between groups of digits. Where it is known to be uncertain, another such number says nothing.
+            // The point may be a thousands separator. Once that ambiguity is recorded, further ambiguous numbers add no
+            // information.
             if candidates.count > 1, conflicts.isEmpty || !NumberParser.hasAmbiguousPoint(field) {
                 narrowCandidates(by: TokenizedText(field), example)
             }
@@ -105,7 +106,7 @@ struct ColumnTally {
         }
     }
 
-    /// - Parameter family: nil: nothing can be read from it.
+    /// Records a cell as an example of its format family, or as an outlier if `family` is nil.
     private mutating func recordExample(_ family: ValueFormat.Family?, _ example: () -> Column.Example) {
         if let family {
             if examples[family.rawValue] == nil { examples[family.rawValue] = example() }
@@ -116,15 +117,15 @@ struct ColumnTally {
     }
 
     private mutating func addText(_ field: ArraySlice<UInt8>, _ example: () -> Column.Example) {
-        // Most dates are such: only the others are read.
+        // Fast path: most dates are ISO dates, which need no full parse.
         if type == nil, ParsedDate.isISODay(field) {
             familyCounts[ValueFormat.Family.dates.rawValue] += 1
             recordExample(.dates, example)
             return narrowCandidatesToDays(example)
         }
-        // Most texts of a long column have told what it is.
+        // Skip parsing once a long column has proven to be mostly plain text.
         if candidates.isEmpty, texts > 1000, (familyCounts.reduce(0, +) + missingMarkerCount) * 4 < texts { return }
-        // A code.
+        // Digits with a leading zero are a code, not a number.
         if type == nil, field.first == UInt8(ascii: "0"), field.count > 1, field.allSatisfy(TokenizedText.isDigit) {
             candidates = []
             return recordExample(nil, example)
@@ -140,7 +141,7 @@ struct ColumnTally {
         }
     }
 
-    /// As `2024-02-01` does.
+    /// Keeps only the candidate formats that are compatible with an ISO date such as `2024-02-01`.
     private mutating func narrowCandidatesToDays(_ example: () -> Column.Example) {
         if hasDays || candidates.isEmpty { return }
         hasDays = true
@@ -148,7 +149,7 @@ struct ColumnTally {
         if candidates.isEmpty { eliminatingCell = example() }
     }
 
-    /// Leaves the readings in which the text has a meaning that goes with those of the others.
+    /// Keeps only the candidate formats that parse `text` with a unit that is compatible with the earlier cells.
     private mutating func narrowCandidates(by text: TokenizedText?, _ example: () -> Column.Example) {
         if candidates.isEmpty { return }
         var remainingCandidates: [(Candidate, Cell)] = []
@@ -156,7 +157,7 @@ struct ColumnTally {
             for candidate in candidates {
                 guard let parsed = candidate.format.parse(text, firstYear: firstYear) else { continue }
                 if parsed.hasAmbiguousCentury, ambiguousCenturyCell == nil { ambiguousCenturyCell = example() }
-                // Who says that a column has times says that `1:30` are hours and minutes.
+                // In a column declared as `time`, `1:30` means hours and minutes.
                 let unit = type == .time ? .none : parsed.unit
                 if let joined = candidate.merged(with: unit) { remainingCandidates.append((joined, parsed.value)) }
             }
@@ -177,14 +178,14 @@ struct ColumnTally {
         for format in [.time, .dayFirst, .monthFirst, .yearFirst, .decimalPoint, .decimalComma] as [ValueFormat] {
             guard let parsed = format.parse(text) else { continue }
             if format.family != .numbers { return format.family }
-            // 192.168.100.200 is an address.
+            // A value such as 192.168.100.200 is an IP address, not a number.
             let isAddress = text.parts.count == 4 && text.parts.allSatisfy { $0.number.map { $0 < 256 } == true }
             return NumberParser.isKnownUnit(parsed.unit) && !isAddress ? .numbers : nil
         }
         return resemblesDate(text) ? .dates : nil
     }
 
-    /// Whether it would be a date if the rest of it could be read: `28.06.2013 CET`, `5-Φεβ-24`.
+    /// Returns whether `text` looks like a date that has an unsupported part, such as `28.06.2013 CET` or `5-Φεβ-24`.
     private static func resemblesDate(_ text: TokenizedText) -> Bool {
         let parts = text.parts
         if parts.count == 3, parts[1].digits.isEmpty, let day = parts[0].number, parts[2].number != nil {
@@ -196,7 +197,7 @@ struct ColumnTally {
             != nil
     }
 
-    /// `-`, `..`, `n/a`: how tables say that there is no value.
+    /// Returns whether `field` is a common marker for a missing value, such as `-`, `..` or `n/a`.
     private static func isMissingValueMarker(_ field: ArraySlice<UInt8>) -> Bool {
         let letters = field.filter { (0x61...0x7A).contains($0 | 0x20) || $0 >= 0x80 }
         if letters.isEmpty { return !field.contains(where: TokenizedText.isDigit) }
@@ -204,15 +205,15 @@ struct ColumnTally {
         return letters.count <= 4 && words.contains(String(decoding: letters, as: UTF8.self).lowercased())
     }
 
-    // MARK: What it is
+    // MARK: Inference
 
-    /// Whether a comma is the only sign that can be the decimal one.
+    /// Whether the column's numbers can be parsed only with a decimal comma.
     var hasDecimalComma: Bool { texts > 0 && remainingCandidates.map(\.format) == [.decimalComma] }
 
-    /// Whether the points of all its numbers may stand between groups of digits.
+    /// Whether the points in all of the column's numbers could be thousands separators.
     var hasUncertainPoint: Bool { texts == 0 && firstConflict(among: remainingCandidates) != nil }
 
-    /// What reads all cells, those of JSON included.
+    /// The candidate formats that can parse all cells, including plain JSON numbers.
     private var remainingCandidates: [Candidate] {
         var remainingCandidates = candidates
         if integers + numbers > 0 {
@@ -220,16 +221,18 @@ struct ColumnTally {
                 $0.merged(with: .none)
             }
         }
-        // `9 PM` is a time, and no number of PM.
+        // Prefer dates and times: `9 PM` is a time, not a number with the unit PM.
         if remainingCandidates.contains(where: { $0.format.family != .numbers }) {
             remainingCandidates.removeAll { $0.format.family == .numbers }
         }
         return remainingCandidates
     }
 
+    /// Returns the column with its inferred kind, collation and ambiguity.
+    ///
     /// - Parameters:
-    ///   - conventions: of the file.
-    ///   - besideCommas: whether another column has the decimal sign `,`.
+    ///   - conventions: The formats declared for the file.
+    ///   - hasDecimalCommaElsewhere: Whether another column uses a decimal comma.
     func inferColumn(_ conventions: Conventions, hasDecimalCommaElsewhere: Bool) -> Column {
         if isEmpty { return Column(name: name, kind: .empty) }
         var column = Column(name: name, kind: .text, outlier: outliers.first ?? eliminatingCell ?? first)
@@ -242,7 +245,7 @@ struct ColumnTally {
             }
             return column
         }
-        // By letters is right, whatever they are.
+        // Digit strings of equal length sort correctly as text, whatever they represent.
         if !shape.isEmpty, shape.allSatisfy({ $0 == UInt8(ascii: "0") }) { return column }
         if ParsedDate.sortsLexically(shape) {
             column.collation = Collation(format: .yearFirst, unit: .none, sortsLexically: true)
@@ -272,7 +275,7 @@ struct ColumnTally {
         return conflicts.first { $0.formats.allSatisfy(remainingCandidates.contains) }
     }
 
-    /// Most of the values are of one family, and not all.
+    /// The ambiguity of a column in which most, but not all, values belong to one format family. Nil for other columns.
     private var mixedValuesAmbiguity: Column.Ambiguity? {
         let numerals = integers + numbers
         func count(_ family: ValueFormat.Family) -> Int {

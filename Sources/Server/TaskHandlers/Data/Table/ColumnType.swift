@@ -1,11 +1,11 @@
-/// What a column is said to be.
+/// A column type that a query can declare in `types`.
 enum ColumnType: String, CaseIterable, Sendable {
     case text
     case number
     case date
     case time
 
-    /// What its texts may be read as; those that are likelier come first.
+    /// The formats in which values of this type can be written, most likely first.
     var candidateFormats: [ValueFormat] {
         switch self {
         case .text: []
@@ -16,7 +16,7 @@ enum ColumnType: String, CaseIterable, Sendable {
     }
 }
 
-/// The order in which dates are written.
+/// The order of day, month and year in dates.
 enum DateOrder: String, CaseIterable, Sendable {
     case dayFirst = "dmy"
     case monthFirst = "mdy"

@@ -7,10 +7,10 @@ import ApusTaskExecution
 struct ColumnTyping: Sendable {
     var types: [String: ColumnType] = [:]  // Bound: `HandlerLimits.dataColumns`.
     var conventions = ColumnTally.Conventions()
-    /// Texts that stand for no value.
+    /// The strings that represent a missing value.
     var missing: Set<String> = []  // Bound: `HandlerLimits.dataClauses`.
 
-    /// A field without its surrounding blanks. Nil if it is empty or listed in `missing`.
+    /// Returns a field without surrounding whitespace, or nil if it is empty or listed in `missing`.
     func nonMissingValue(_ field: ArraySlice<UInt8>) -> ArraySlice<UInt8>? {
         var field = field
         while let last = field.last, CSVReader.isBlank(last) { field.removeLast() }
@@ -19,13 +19,17 @@ struct ColumnTyping: Sendable {
         return field
     }
 
-    /// - Parameter wanted: names of the columns that the query uses; nil: all.
+    /// Returns an empty tally for a column.
+    ///
+    /// - Parameter wanted: The names of the columns that the query uses. Nil selects all columns.
     func makeTally(for name: String, wanted: Set<String>?) -> ColumnTally {
         ColumnTally(
             name: name, type: types[name], isWanted: name.isEmpty || wanted?.contains(name) ?? true, conventions)
     }
 
-    /// - Parameter allTallies: also tallies the columns that the query does not use, which may reveal a decimal comma.
+    /// Infers the columns from their tallies.
+    ///
+    /// - Parameter allTallies: Also tallies the columns that the query does not use, which may reveal a decimal comma.
     func columns(of tallies: [ColumnTally], allTallies: () throws -> [ColumnTally]) throws -> [Column] {
         let hasDecimalCommaElsewhere =
             try tallies.contains { $0.hasUncertainPoint } && conventions.decimal == nil
@@ -57,7 +61,8 @@ struct ColumnTyping: Sendable {
                 + "[\(Cell.text(text).displayText)]")
     }
 
-    /// Not line ends, which a quoted text may begin or end with.
+    /// The characters trimmed from values. Excludes line breaks, with which a quoted field may legitimately start or
+    /// end.
     static let blanks: Set<Character> = [" ", "\t", "\u{A0}"]
 
     static func trimmed(_ text: String, of blanks: Set<Character> = blanks) -> String {

@@ -1,11 +1,11 @@
 /// Finds rows that a spreadsheet or report has labeled as totals. Aggregating them counts the other rows twice.
 struct TotalRows {
-    /// The first such rows, with their labels.
-    private(set) var labeled: [Column.Example] = []  // Bound: `HandlerLimits.oddCells`.
+    /// The first few rows that are labeled as totals, with their labels.
+    private(set) var labeled: [Column.Example] = []  // Bound: `HandlerLimits.exampleCells`.
     /// Whether the first cell of the last row is blank, as it often is in a total without a label.
     private(set) var endsWithoutLabel = false
 
-    /// A label is looked for in this many leading fields.
+    /// The number of leading fields that are searched for a label.
     private static let labelFields = 3
     private static let labelBytes = 32
     private static let words: Set<String> = [
@@ -24,7 +24,8 @@ struct TotalRows {
         }
     }
 
-    /// `Total`, `TOTAL:`, `Grand total`, `Total 2026`; not `Total Energies`.
+    /// Returns whether `field` labels a total. Matches `Total`, `TOTAL:`, `Grand total` and `Total 2026`, but not
+    /// `Total Energies`.
     private static func isLabel(_ field: ArraySlice<UInt8>) -> Bool {
         guard field.count <= labelBytes, let key = prefixKey(of: field.drop(while: CSVReader.isBlank)),
             prefixKeys.contains(key)
@@ -34,7 +35,7 @@ struct TotalRows {
             && parts.allSatisfy { words.contains($0) || qualifiers.contains($0) }
     }
 
-    /// Ignores the case of the letters that these words begin with.
+    /// Returns a case-insensitive key for the first two bytes of `text`, or nil if the text cannot start a label.
     private static func prefixKey(of text: ArraySlice<UInt8>) -> Int? {
         guard text.count >= 2, let first = text.first, first >= UInt8(ascii: "A") else { return nil }
         return Int(first | 0x20) << 8 | Int(text[text.startIndex + 1] | 0x20)
@@ -44,11 +45,11 @@ struct TotalRows {
 /// Detects a total by its value: the last number of a column equals the sum of those before it.
 struct RunningSum {
     private var earlier = CompensatedSum()
-    /// How many of the numbers before the last one are not zero.
+    /// The number of non-zero values before the last one.
     private(set) var termCount = 0
     private var last = 0.0
 
-    /// - Parameter value: 0 for a row without a number.
+    /// Adds the next row's value. Pass 0 for a row without a number.
     mutating func add(_ value: Double) {
         if last != 0 {
             earlier.add(last)
