@@ -4,197 +4,219 @@ public import ApusTaskLedger
 public import ApusViews
 public import Logging
 
-/// What a node does for its clients, whatever protocol they speak. `Node` implements it; `HTTPAPI` calls it.
+/// The operations that a node offers to clients, independent of the client protocol. `NodeService` implements this
+/// protocol, and `HTTPAPI` calls it.
 ///
-/// Callable from any thread. No call waits longer than its own deadline: what the cluster cannot answer in time is an
-/// error that says so.
+/// All requirements can be called from any thread. Every call has a deadline, and reports an error if the cluster
+/// cannot respond in time.
 public protocol ClusterService: Sendable {
-    /// The name of the node that answers.
+    /// The name of the node that serves the requests.
     var nodeName: NodeName { get }
 
-    /// Accepts tasks, each on its own: the outcomes stand in the order of the specs. Returns when every task is durable at
-    /// its owner and at every listed backup, or refused.
+    /// Submits tasks, each of which is accepted or rejected independently. Returns once every task is either rejected,
+    /// or durable on its owner and on all backup replicas in the view.
+    ///
+    /// - Returns: one outcome per spec, in the same order.
     func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome]
 
-    /// Looks a task up in the whole cluster. With `wait`, returns as soon as it has an outcome, or after that time.
+    /// Looks up a task anywhere in the cluster. With `wait`, returns as soon as the task has finished or that time has
+    /// elapsed.
     ///
-    /// - Parameter hasRoom: asked before a large result is brought here, with its bytes. If there is none, the task is unavailable.
+    /// - Parameter hasCapacity: called with the size in bytes before a large result is fetched to this node. If it
+    ///   returns false, the task is reported as unavailable.
     func task(_ id: TaskID, wait: Duration?, hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup
 
-    /// The state of a task at an earlier time.
+    /// Returns the state of a task at an earlier time.
     func task(_ id: TaskID, at time: Timestamp) async throws(TaskLookupError) -> HistoricalLookup
 
-    /// Newest first, from the whole cluster.
+    /// Returns one page of the matching tasks in the whole cluster, newest first.
     func tasks(matching query: TaskQuery) async -> TaskPage
 
-    /// Cancels a task that waits; asks the executor to stop one that runs.
+    /// Cancels a waiting task, or instructs the executor of a running task to stop it.
     func cancel(_ id: TaskID) async throws(TaskLookupError) -> CancelOutcome
 
-    /// Cancels all open tasks that fit, but for workflows; or only counts them. `limit` does not matter.
+    /// Cancels all unfinished tasks that match `query`, except workflows. A dry run only counts them. The query's
+    /// `limit` is ignored.
     func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelAllOutcome
 
-    /// Changes a task that waits, or runs one that has ended again, or forgets a dead letter.
+    /// Changes a waiting task, retries a finished task, or purges a dead letter.
     func applyChange(_ change: TaskChange, to id: TaskID) async throws(TaskLookupError) -> TaskChangeOutcome
-    /// Ends a task that waits for a client. Only the first answer counts.
+    /// Finishes a task that waits for external completion by a client. Only the first completion is recorded.
     func completeExternally(_ id: TaskID, with completion: ExternalCompletionRequest) async throws(TaskLookupError)
         -> ExternalCompletionOutcome
-    /// Has a view say that all members read what nodes of Apus 1.1 cannot. It returns at once if one does.
+    /// Raises the cluster's feature level, so that the view records that all members can read data that Apus 1.1
+    /// cannot. Returns immediately if the level is already raised.
     ///
-    /// - Returns: why that cannot be now; nil: it is so.
+    /// - Returns: the reason why the level cannot be raised now, or nil on success.
     func raiseFeatureLevel() async -> SubmissionRejection?
-    /// Runs dead letters of the whole cluster again, or forgets them.
+    /// Retries or purges the matching dead letters in the whole cluster.
     func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeOutcome
-    /// The dead letters that fit, by what they have in common.
+    /// Returns the matching dead letters, grouped by similarity.
     func deadLetterGroups(matching query: TaskQuery) async -> DeadLetterOverview
-    /// Errors by their cause, of a queue or a type if the query names one.
+    /// Returns errors grouped by cause, limited to the query's queue and task type if these are set.
     func errorGroups(matching query: TaskQuery) async -> ErrorOverview
-    /// Groups tasks that were just retried one by one, so that `outcome(of:)` can count them. Nil if there are none.
+    /// Groups tasks that were just retried individually, so that `outcome(of:)` can count them. Returns nil if `ids` is
+    /// empty.
     func trackRetry(of ids: [TaskID]) async -> RetryID?
     func outcome(of retry: RetryID) async -> RetryOutcome
     func alerts() async -> AlertReport
-    /// What has happened to a task, and why it does not run.
+    /// Returns a task's history, and an explanation of why the task is not running.
     func diagnosis(of id: TaskID) async throws(TaskLookupError) -> TaskDiagnosis
 
-    /// What clients can submit: the types that there are handlers for, ascending.
+    /// The task types that have handlers and that clients can therefore submit, in ascending order.
     var taskTypes: [String] { get }
-    /// Whether tasks are taken whose ends are told to others (`callback_url`).
+    /// Whether this node can sign webhooks, and therefore accepts tasks with a `callback_url`.
     var signsCallbacks: Bool { get }
 
-    /// What holds for the whole cluster, as far as this node knows; nil: it is a member of none.
+    /// The cluster-wide settings as last seen by this node. Nil if the node is not a member of a cluster.
     var settings: ClusterSettings? { get }
-    /// Those that hold now: with every change that any node has answered before. Nil: no majority of the voters has lately told
-    /// this node that there are no others.
+    /// Returns settings that include every change that any node has already confirmed to a client. Returns nil if no
+    /// quorum has recently confirmed that this node's settings are the latest.
     func currentSettings() async -> ClusterSettings?
-    /// Changes them for the whole cluster. Returns once every node goes by the new ones, or can start and accept nothing
-    /// before it does.
+    /// Changes the cluster-wide settings. Returns once every node either uses the new settings, or cannot accept or
+    /// start tasks until it does.
     func changeSettings(_ operation: SettingsOperation) async -> SettingsOutcome
 
-    /// Of the newest view that this node has, also from before it started; nil: it has none. It is asked for each request.
+    /// The API token rules of this node's latest view, which may date from before a restart. Nil if the node has no
+    /// view. This property is read for every request.
     var tokenRules: TokenRules? { get }
-    /// Whether this node has a permit, so that no change of the settings was answered that it does not know.
+    /// Whether this node holds a permit, which guarantees that it knows every confirmed change of the settings.
     var hasLatestSettings: Bool { get }
-    /// Nil: all members can read a view that tells of tokens.
+    /// Returns a member that prevents the use of API tokens, or nil if all members can read a view that contains
+    /// tokens.
     func upgradeBlockerForTokens() async -> UpgradeBlocker?
-    /// Remembers for an hour that this host has asked without a token.
+    /// Records for one hour that `host` sent a request without an API token.
     func recordUnauthenticatedRequest(from host: String)
     func unauthenticatedClients() async -> UnauthenticatedClientReport
 
-    /// Makes a schedule, or changes it.
+    /// Creates or updates a schedule.
     func setSchedule(_ draft: ScheduleDraft) async -> ScheduleOutcome
-    /// All of them, ascending by name, or the one of this name, with what their homes know.
+    /// Returns the schedule called `name`, or all schedules sorted by name if `name` is nil. Each report includes the
+    /// status from the schedule's home node.
     func schedules(named name: String?) async -> [ScheduleReport]
 
-    /// Sets what an app says in its code, and takes back what it does not say any more.
+    /// Applies the settings that an app declares in its code, and removes those that it no longer declares.
     ///
-    /// - Parameter isTrial: only tells what that would change.
+    /// - Parameter isDryRun: if true, only reports what would change.
     func declareApp(_ app: AppDraft, isDryRun: Bool) async -> AppOutcome
-    /// Takes back all that the app has said. One that is not there is no error.
+    /// Removes all settings that an app has declared. Deleting an unknown app is not an error.
     func deleteApp(_ name: String, isDryRun: Bool) async -> AppOutcome
 
-    /// Accepts a workflow: all its tasks, or nothing.
+    /// Submits a workflow atomically: either all of its tasks are accepted, or none.
     func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome
-    /// Adds tasks to a workflow that is open: all of them, or none.
+    /// Adds tasks to an unfinished workflow atomically: either all of them are added, or none.
     func extendWorkflow(_ id: TaskID, with more: WorkflowDraft) async throws(TaskLookupError)
         -> WorkflowExtensionOutcome
-    /// A workflow with the state of all its tasks.
+    /// Returns a workflow with the state of all its tasks.
     func workflow(_ id: TaskID) async throws(TaskLookupError) -> WorkflowSnapshot
-    /// Those of the refs that steps of the workflow's groups have.
+    /// Returns the task IDs of those `refs` that name a step in one of the workflow's groups.
     func groupedSteps(_ refs: [String], of workflow: TaskID) async throws(TaskLookupError) -> [String: TaskID]
-    /// Of a task with `TaskSpec.hasPagedParents`, as long as its workflow is open.
+    /// Returns one page of the parents of a task with `TaskSpec.hasPagedParents`. The pages are available until the
+    /// task's workflow finishes.
     func parents(of task: TaskID, after cursor: TaskID?) async throws(TaskLookupError) -> ParentPage
-    /// How far these workflows are. Those whose owners do not tell are left out.
+    /// Returns the progress of these workflows, omitting workflows whose owners do not respond.
     func workflowProgress(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowProgress]
 
-    /// One page of a backup.
+    /// Returns one page of a backup.
     ///
-    /// - Parameter cursor: `next` of the page before, from any node; nil: the first page.
+    /// - Parameter cursor: the `next` value of the previous page, which any node may have served. Nil for the first
+    ///   page.
     func exportBackup(after cursor: String?, onlySettings: Bool) async throws(BackupFailure) -> BackupPage
-    /// Takes in whole lines of a backup. Returns when they are committed.
+    /// Restores complete lines of a backup. Returns once the restored data is committed.
     func restoreBackup(_ lines: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport
 
-    /// Gives tasks to a worker: a program outside of the cluster that runs them.
+    /// Leases tasks to a worker, which is a process outside the cluster that runs them.
     func leaseTasks(_ request: LeaseRequest) async -> LeaseResponse
-    /// How such a worker's attempts ended: the verdicts stand in the order of the outcomes. Returns when they are committed.
+    /// Records the outcomes of a worker's attempts, and returns once they are committed.
+    ///
+    /// - Returns: one verdict per outcome, in the same order.
     func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict]
 
-    /// `settle`, for a worker that asks for more. It gets tasks if their leases can share the commit of the outcomes; if not, `lease` has them.
+    /// Records outcomes like `reportOutcomes(_:)`, and leases new tasks if their leases can share a commit with the
+    /// outcomes. If no tasks are returned, the worker can get them from `leaseTasks(_:)`.
     func reportOutcomes(
         _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
     ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask])
-    /// Says how long nobody may hear of their worker from now on.
+    /// Renews leases so that they expire after `leaseDuration` without contact from the worker.
     ///
-    /// - Returns: those that it does not have any more; nil: their owners cannot be asked.
+    /// - Returns: the leases that the worker no longer holds, or nil if an owner is unreachable.
     func extendLeases(_ leases: [WorkerLease], by leaseDuration: Duration) async -> [StoppedLease]?
-    /// How far such a worker's attempt is, and what it leaves for the next one. Returns once that is committed.
+    /// Records the progress and the checkpoint of a worker's attempt. Returns once the update is committed.
     ///
-    /// - Returns: nil: the task's owner cannot be asked.
+    /// - Returns: nil if the task's owner is unreachable.
     func reportProgress(_ update: AttemptUpdate, for lease: WorkerLease) async -> AttemptUpdate.Response?
 
-    /// Ascending by name.
+    /// Returns a report for each known task type, sorted by name.
     func taskTypeReports() async -> [TaskTypeReport]
-    /// Takes tasks of these types from now on: they are declared in code, and their workers are still to come.
+    /// Declares task types, so that the cluster accepts tasks of these types before any worker has served them.
     ///
-    /// - Returns: false: there is no room for all of them.
+    /// - Returns: false if the limit on task types does not allow all of them.
     func declareTaskTypes(_ types: [String]) async -> Bool
-    /// Takes no more tasks of a type that workers have served, until one does again.
+    /// Stops accepting tasks of a type that workers have served, until a worker serves the type again.
     ///
-    /// - Returns: false: none has.
+    /// - Returns: false if no worker has served the type.
     func deleteTaskType(_ name: String) async -> Bool
 
     func workerList() async -> WorkerList
     func queueSummaries() async -> [QueueSummary]
-    /// How many slots the work of the last minute wants.
+    /// Estimates how many slots the workload of the last minute needs.
     func scalingReport(at now: Timestamp) async -> ScalingReport
     func clusterReport() async -> ClusterReport
     func health() async -> NodeHealth
-    /// Small enough to be asked for some times a second.
+    /// Returns live statistics of the cluster. The response is small enough to be requested several times a second.
     func liveStats() async -> ClusterLiveStats
-    /// - Parameter seconds: at most `Limits.moments`.
+    /// Returns each node's per-second samples of the last `seconds`, which must not exceed `Limits.statsSamples`.
     func recentSamples(seconds: Int) async -> ClusterSamples
-    /// - Parameter query: of `Limits.pastSteps` steps at most.
+    /// Returns the metrics history for `query`, which may span at most `Limits.historyQuerySteps` steps.
     func metricsHistory(matching query: HistoryQuery) async -> HistoryReport
-    /// A page of the register.
+    /// Returns one page of the archive of finished tasks.
     func archivedTasks(matching query: ArchiveQuery) async -> ArchiveReport
-    /// Where members answer clients, also those that are gone: a page of any of them may ask this one.
+    /// Returns the HTTP addresses of all members, including departed ones. A web page served by any of them may send
+    /// requests to this node.
     func clientAddresses() async -> [Address]
-    /// What this node tells of itself alone.
+    /// Returns the metrics of this node only.
     func metrics() async -> [Metric]
 
-    /// Which members have which cluster keys; nil: this node knows of no cluster yet.
+    /// Reports which members have which cluster keys. Returns nil if this node has not joined a cluster yet.
     func clusterKeyReport() async -> ClusterKeyReport?
 
-    /// Whether the node makes progress: its loop turned within the last second.
+    /// Returns whether the node is making progress, that is, its event loop completed a turn within the last second.
     func isLive() async -> Bool
-    /// Nil if the node takes submissions, else why it does not.
+    /// Returns the reason why the node does not accept submissions, or nil if it does.
     func notReadyReason() async -> String?
-    /// Nil unless new tasks would have fewer copies than they must, or than they will have in a moment.
+    /// Describes why new tasks would have fewer replicas than required, or fewer than they will have shortly. Returns
+    /// nil if there is no shortage.
     func replicaShortage() async -> String?
-    /// Of a node that takes submissions: why no further node should be taken away after its start; nil: nothing is waited for.
+    /// Returns the reason why no other node should be stopped yet after this node's start, although this node already
+    /// accepts submissions. Returns nil if there is nothing to wait for.
     func rollingRestartBlocker() async -> String?
 
-    /// What is missing, and what it would cost to go on without it; nil: this node knows of no cluster yet.
+    /// Reports which voters and replicas are missing, and what a forced recovery would lose. Returns nil if this node
+    /// has not joined a cluster yet.
     func recoveryReport() async -> RecoveryReport?
-    /// Goes on without the voters and the copies that are missing: an operator says that they will not come back.
+    /// Continues without the missing voters and replicas, because an operator has confirmed that they will not return.
     ///
-    /// - Parameter givingUp: also if a majority is there, and only copies are missing.
+    /// - Parameter abandoningLedgers: if true, also proceeds when the cluster has a quorum and only replicas are
+    ///   missing.
     func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome
 
-    /// Takes no new work, finishes or hands over what it has. With `leave`, the process ends after that.
+    /// Stops accepting new work on this node, and finishes or hands over its existing work. With `leave`, the process
+    /// then exits.
     func drain(leave: Bool) async
-    /// The same of any member.
+    /// Drains any member of the cluster. See `drain(leave:)`.
     func drainNode(_ node: NodeName, leave: Bool) async -> NodeAdminOutcome
-    /// Changes what any member logs; after `time`, if it is given, the level that held before holds again.
+    /// Sets the log level of any member. If `time` is given, the previous level is restored after that time.
     func setLogLevel(_ level: Logger.Level, for time: Duration?, on node: NodeName) async -> NodeAdminOutcome
 }
 
-/// One accepted task, as the 202 tells it.
+/// An accepted task, as described in the HTTP 202 response.
 public struct AcceptedTask: Sendable, Hashable {
     public enum Durability: String, Sendable {
-        /// At as many nodes as the cluster's setting asks for.
+        /// The task is stored on as many nodes as the cluster's replica setting requires.
         case replicated
-        /// At fewer, since there are not enough living nodes.
+        /// The task is stored on fewer nodes than required, because too few nodes are alive.
         case degraded
-        /// At one node, as the setting says.
+        /// The task is stored on one node, because the cluster is configured with one replica.
         case local
     }
 
@@ -202,12 +224,13 @@ public struct AcceptedTask: Sendable, Hashable {
     public var status: TaskStatus
     public var owner: NodeName
     public var durability: Durability
-    /// Nodes that hold the task, the owner first.
+    /// The nodes that store the task, starting with the owner.
     public var holders: [NodeName]
     public var createdAt: Timestamp
-    /// It was accepted before, for the same request under the same idempotency key; `status` is that of then.
+    /// Whether an identical request with the same idempotency key was accepted earlier. If so, `status` is the status
+    /// at that time.
     public var isRepeated: Bool
-    /// The task was there before, and has taken the request in by its unique key.
+    /// Whether the submission was merged into an existing task that has the same unique key.
     public var isCoalesced = false
 
     public init(
@@ -226,13 +249,13 @@ public struct AcceptedTask: Sendable, Hashable {
 
 public enum SubmissionOutcome: Sendable, Hashable {
     case accepted(AcceptedTask)
-    /// Nothing was accepted.
+    /// The task was not accepted.
     case rejected(SubmissionRejection)
 }
 
-/// What a queue may hold in the whole cluster; nil: it has no such bound.
+/// The cluster-wide size limits of a queue. Nil means unlimited.
 public struct QueueBounds: Sendable, Hashable {
-    /// Open tasks.
+    /// The maximum number of unfinished tasks.
     public var length: UInt32?
     public var bytes: UInt64?
 
@@ -243,44 +266,48 @@ public struct QueueBounds: Sendable, Hashable {
 }
 
 public enum SubmissionRejection: Sendable, Hashable {
-    /// The cluster holds as many tasks as it may: 503 with `Retry-After` in seconds.
+    /// The cluster has reached its task capacity (HTTP 503, with `Retry-After` in seconds).
     case full(retryAfter: Int)
-    /// The home of its idempotency key has no room for more keys: 503 with `Retry-After` in seconds.
+    /// The home node of the task's idempotency key has no capacity for more keys (HTTP 503, with `Retry-After` in
+    /// seconds).
     case keysFull(NodeName, retryAfter: Int)
-    /// As many tasks of its queue, or bytes of them, are open as may be: 503 with `Retry-After` in seconds.
+    /// The task's queue has reached its limit on unfinished tasks or bytes (HTTP 503, with `Retry-After` in seconds).
     case queueFull(String, limit: QueueBounds, retryAfter: Int)
-    /// Every node that could take it has a full disk: 507. Ascending by name.
+    /// Every node that could accept the task has a full disk (HTTP 507). The disks are sorted by node name.
     case diskFull([FullDisk])
-    /// No node can take work now, and why: 503.
+    /// No node can accept tasks now, for the given reason (HTTP 503).
     case unavailable(String)
-    /// No node of the cluster has a handler for this type; the nearest known name if there is one: 422.
+    /// No node has a handler for the task's type (HTTP 422). `nearest` is the most similar known type, if any.
     case unknownTaskType(nearest: String?)
     /// The workflow in the payload of an `apus.workflow` task names a type that no node serves.
     case unknownNestedType(String, nearest: String?)
-    /// Tasks that it is to wait for are not there, or their results' time is up: their positions. 422.
+    /// The dependencies at these positions do not exist, or their results have expired (HTTP 422).
     case unknownParents([Int])
-    /// Sent to the node that has to decide, which did not answer in time. It may have been accepted: ask for the id. 504.
+    /// The node that was sent the task did not respond in time (HTTP 504). The task may have been accepted, so the
+    /// client should look up this ID.
     case unconfirmed(TaskID)
-    /// Its idempotency key stands for this task, which was accepted for another request: 422.
+    /// The idempotency key is already bound to this task, which was accepted for a different request (HTTP 422).
     case keyConflict(TaskID)
-    /// The time in which it was to start is over, and it was not accepted before: 422.
+    /// The task's start deadline has passed, and the task was not accepted earlier (HTTP 422).
     case late
-    /// It has a callback, and this node has no secret to sign it with: 422.
+    /// The task has a callback URL, but this node has no secret with which to sign webhooks (HTTP 422).
     case callbackUnsigned
-    /// Whether a request with its idempotency key was accepted cannot be told yet: 409, and the same may be sent again.
+    /// Whether a request with this idempotency key was accepted is not known yet (HTTP 409). The request is safe to
+    /// repeat.
     case keyPending
-    /// It needs what this member cannot read: 409.
+    /// The task uses a feature that this member's version cannot read (HTTP 409).
     case olderMember(NodeName)
 }
 
 extension SubmissionRejection {
-    /// What is told when two nodes refuse: what is over first. A full queue empties by itself; a full disk needs
-    /// somebody, so all of them are named; what keeps one node from taking tasks says nothing of the others.
+    /// Returns the rejection to report when two nodes have rejected a submission, preferring the condition that clears
+    /// first. A full queue drains by itself. A full disk needs an operator, so all full disks are listed. One node's
+    /// unavailability reveals nothing about the other nodes.
     package func combined(with other: SubmissionRejection) -> SubmissionRejection {
         switch (self, other) {
         case (.diskFull(let disks), .diskFull(let more)):
             .diskFull((disks + more).sorted { $0.node < $1.node })
-        // As soon as any of them has room.
+        // The client can retry as soon as either node has capacity.
         case (.full(let mine), .full(let other)): .full(retryAfter: min(mine, other))
         case (.full, .diskFull), (.unknownTaskType, _), (.unknownNestedType, _), (.unknownParents, _),
             (.unconfirmed, _), (.keyConflict, _),
@@ -292,10 +319,10 @@ extension SubmissionRejection {
     }
 }
 
-/// A node that has no room for its journal.
+/// A node that has no disk space for its journal.
 public struct FullDisk: Sendable, Hashable {
     public var node: NodeName
-    /// Its data folder: what has to be given room.
+    /// The node's data directory, in which an operator must free space.
     public var directory: String
 
     public init(node: NodeName, directory: String) {
@@ -304,50 +331,51 @@ public struct FullDisk: Sendable, Hashable {
     }
 }
 
-/// Everything that is known about a task.
+/// The complete state of a task at one point in time.
 public struct TaskSnapshot: Sendable, Hashable {
     public var id: TaskID
     public var spec: TaskSpec
     public var status: TaskStatus
     public var owner: NodeName?
-    /// Attempts that began, in this run of the task.
+    /// The number of attempts that have started in the current run.
     public var attempt: UInt32
-    /// A manual retry begins a new one; 1 is the first.
+    /// The run number, starting at 1. A manual retry starts a new run.
     public var run: UInt32
     public var interruptions: UInt32
-    /// The node whose slot runs, or ran, the last attempt.
+    /// The node that is running, or ran, the last attempt.
     public var worker: NodeName?
-    /// That node, if it is not the owner.
+    /// The node that stole the last attempt. Nil if the attempt ran on the task's owner.
     public var stolenBy: NodeName?
     public var createdAt: Timestamp
-    /// Of the last attempt.
+    /// When the last attempt started.
     public var startedAt: Timestamp?
-    /// Of the outcome.
+    /// When the task finished.
     public var finishedAt: Timestamp?
     /// When a scheduled task is due.
     public var dueAt: Timestamp?
-    /// Of a completed task; nil as well if it is detached, and was not fetched or cannot be had.
+    /// The result of a completed task. Also nil if the result is detached and either was not fetched or is unavailable.
     public var result: [UInt8]?
-    /// The token of the attempt that completed it, or failed it for good.
+    /// The fencing token of the attempt that completed the task or failed it permanently.
     public var finalToken: FencingToken?
-    /// Who keeps the result, if the ledger does not.
+    /// The location of a result that is too large to be stored in the ledger.
     public var detached: DetachedResult?
-    /// Of the last failed attempt.
+    /// The error of the last failed attempt.
     public var failure: TaskFailure?
     public var isCancelRequested: Bool
-    /// Outcomes that came after the first one.
+    /// The number of outcomes that were discarded because they arrived after the first outcome.
     public var duplicatesDiscarded: UInt32
-    /// Of the tasks that it depends on, in the order of its dependencies; nil: not known yet.
+    /// The outcomes of the task's dependencies, in the same order. An element is nil until its outcome is known.
     public var parents: [ParentOutcome?]
-    /// Of the attempt that runs, as far as its handler says it.
+    /// The progress of the running attempt, as last reported by its handler.
     public var progress: TaskProgress?
-    /// What the last attempt that said so has left for the next one: JSON; empty: nothing.
+    /// The most recent checkpoint that an attempt saved for the next attempt, as JSON. Empty if there is none.
     public var checkpoint: [UInt8]
-    /// Only in lists; nil: it does not wait, or its owner is of an earlier version.
+    /// The reason why the task is waiting, set only in task lists. Nil if the task is not waiting, or its owner runs an
+    /// older version.
     public var waiting: WaitReason?
-    /// What the attempts of this run have waited for.
+    /// The tasks and signals that the attempts of this run have waited for.
     public var awaited: [Awaited] = []
-    /// Of a workflow.
+    /// The step counts of a workflow's groups. Empty for other tasks.
     public var groups: [GroupCounts] = []
 
     public init(
@@ -384,24 +412,26 @@ public struct TaskSnapshot: Sendable, Hashable {
         self.checkpoint = checkpoint
     }
 
-    /// The task that tells somebody of the end of this run; nil: it has not ended, or nobody is to be told.
+    /// The ID of the task that delivers the webhook for this run. Nil if the task has not finished or has no callback
+    /// URL.
     public var webhookTaskID: TaskID? {
         guard status.isFinal, spec.callbackURL != nil, let finishedAt else { return nil }
         return TaskID(after: id, run: run, endedAt: finishedAt)
     }
 }
 
-/// A task, or why there is none. Not thrown as `Untold`, since those who wait for a task weigh every case and look again.
+/// A task, or the reason why it was not found. Failures are cases instead of a thrown `TaskLookupError`, because
+/// callers that wait for a task examine each case to decide whether to retry.
 public enum TaskLookup: Sendable, Hashable {
     case found(TaskSnapshot)
-    /// It ended, and no ledger holds it any more: the registry does. The JSON document of the task, as it was written; to be
-    /// passed on as it is (200).
+    /// The task has finished and now exists only in the registry. The payload is the task's stored JSON document, which
+    /// is returned to the client unchanged (HTTP 200).
     case archived([UInt8])
-    /// Nobody has it, and everybody who could was asked: 404.
+    /// Every node that could have the task was queried, and none has it (HTTP 404).
     case unknown
-    /// It ended, and its result's time is up: 410.
+    /// The task has finished, and its result has expired (HTTP 410).
     case expired
-    /// Somebody who may have it cannot be asked now, and why: 503.
+    /// A node that may have the task cannot be queried now, for the given reason (HTTP 503).
     case unavailable(String)
 }
 
@@ -409,36 +439,36 @@ public struct TaskQuery: Sendable, Hashable {
     public var statuses: Set<TaskStatus>
     public var queue: String?
     public var taskType: String?
-    /// Ended at least so long ago.
+    /// Only tasks that finished at least this long ago.
     public var age: Duration?
-    /// The type of the last failure, or a part of its message.
+    /// Only tasks whose last error has this type or contains this text in its message.
     public var error: String?
-    /// 1...`Limits.pageTasks`
+    /// The page size, from 1 to `Limits.pageTasks`.
     public var limit: Int
-    /// Only tasks older than this one.
+    /// Only tasks older than the task with this ID.
     public var before: TaskID?
-    /// Workflows, and no tasks; else the other way round.
+    /// Whether to list workflows instead of tasks.
     public var listsWorkflows = false
     /// Only the tasks of this schedule.
     public var schedule: String?
-    /// Only tasks with all of these in their metadata.
+    /// Only tasks that have all of these labels in their metadata.
     public var labels: [TaskSpec.Label] = []
-    /// Only tasks that were made then or later.
+    /// Only tasks that were created at or after this time.
     public var since: Timestamp?
-    /// How many tasks each owner looks at; nil: all.
+    /// The maximum number of tasks that each owner scans. Nil means no limit.
     public var scanLimit: Int?
-    /// Only tasks that have this somewhere: see `TextSearch`.
+    /// Only tasks that contain this text. See `TextSearch`.
     public var text: String?
-    /// Of workflows: only messages of topics, or none of these; nil: both.
+    /// When listing workflows: true for topic messages only, false to exclude topic messages, nil for both.
     public var listsMessages: Bool?
-    /// `text` is looked for in payloads, too.
+    /// Whether to search for `text` in payloads too.
     public var searchesPayloads = false
-    /// Only these; none: any.
+    /// Only tasks with these IDs. Empty means any task.
     public var ids: [TaskID] = []
     public var waiting: WaitReason?
     /// Only the tasks of this workflow.
     public var workflow: TaskID?
-    /// Only tasks whose last error is of this group.
+    /// Only tasks whose last error belongs to this error group.
     public var group: ErrorGroupID?
     /// Only tasks that finished at or after this time.
     public var endedSince: Timestamp?
@@ -461,11 +491,13 @@ public struct TaskQuery: Sendable, Hashable {
 
 public struct TaskPage: Sendable, Hashable {
     public var tasks: [TaskSnapshot]
-    /// For the next page; nil if this is the last.
+    /// The cursor of the next page. Nil on the last page.
     public var next: TaskID?
-    /// Up to here all tasks were looked at: the budget ended before the page was full. Nil: it did not.
+    /// The ID at which the search stopped because it reached the scan limit before the page was full. Nil if the search
+    /// did not stop early.
     public var searchedUntil: TaskID?
-    /// Nodes that did not answer, or whose tasks were changing owners: some may be missing from the page.
+    /// Nodes that did not respond, or whose tasks were changing owners. Some of their tasks may be missing from the
+    /// page.
     public var missing: [NodeName]
 
     public init(tasks: [TaskSnapshot], next: TaskID?, searchedUntil: TaskID? = nil, missing: [NodeName]) {
@@ -477,11 +509,11 @@ public struct TaskPage: Sendable, Hashable {
 }
 
 public enum CancelOutcome: Sendable, Hashable {
-    /// It will not run.
+    /// The task was cancelled and will not run.
     case cancelled(TaskSnapshot)
-    /// It runs; its executor was asked to stop.
+    /// The task is running, and its executor was instructed to stop it.
     case requested(TaskSnapshot)
-    /// It had ended before: 409.
+    /// The task had already finished (HTTP 409).
     case finished(TaskSnapshot)
 }
 

@@ -5,11 +5,12 @@ import ApusViews
 import ApusWire
 import Foundation
 
-/// Some lines of a backup, as `BackupWriter` wrote them. All are read before anything is done, so a damaged one changes nothing.
+/// Parsed lines of a backup in the format of `BackupWriter`. All lines are parsed before any is restored, so a batch
+/// with a corrupt line changes nothing.
 struct BackupLines: Sendable {
     struct Item: Sendable {
         var entry: BackupEntry
-        /// Where it was.
+        /// The cluster and the ledger from which the entry was exported.
         var cluster: ClusterID
         var ledger: LedgerID
         var result: ArraySlice<UInt8>?
@@ -23,18 +24,20 @@ struct BackupLines: Sendable {
     private struct Line {
         var kind: String?
         var data: String?
-        /// The members that repeat parts of `data` for people.
+        /// The fields that repeat parts of `data` for human readers.
         var labels: (name: String?, queue: String?, taskType: String?)
         var numbers: (version: Double?, checksum: Double?)
         var result: Range<Int>?
     }
 
+    /// Parses backup lines.
+    ///
     /// - Parameters:
-    ///   - epoch: 1970, on the clock of this node.
+    ///   - epoch: the Unix epoch on this node's monotonic clock.
     ///   - firstLine: the number of the first line, for error messages.
     init(_ bytes: [UInt8], epoch: Instant, firstLine: Int = 1) throws(BackupFailure) {
         var (start, number) = (0, firstLine - 1)
-        // Where the file begins, if these lines have that.
+        // The offset of the file's header line. Nil if these lines do not include the header.
         var head: Int?
         while start < bytes.count {
             let end = bytes[start...].firstIndex(of: 0x0A) ?? bytes.count
@@ -58,7 +61,7 @@ struct BackupLines: Sendable {
     }
 
     private static func parseLine(_ bytes: [UInt8], _ range: Range<Int>) throws(JSONError) -> Line {
-        // Handlers may build their results around what was accepted.
+        // Allow deeper nesting, because a handler may wrap an accepted payload in its result.
         var parser = JSONPullParser(bytes, in: range, maximumDepth: 4 * Limits.jsonDepth + 1)
         var (line, isFirst) = (Line(), true)
         guard try parser.peek() == .object else { throw parser.syntaxError("expected an object") }
@@ -80,8 +83,10 @@ struct BackupLines: Sendable {
         return line
     }
 
-    /// - Parameter before: all of the file before this line; nil: its beginning is not here.
-    /// - Returns: what is wrong with it.
+    /// Decodes one line and adds its setting or item.
+    ///
+    /// - Parameter before: the whole file up to this line, or nil if these lines do not include the start of the file.
+    /// - Returns: an error message, or nil if the line is valid.
     private mutating func addLine(
         _ line: Line, of bytes: [UInt8], after before: ArraySlice<UInt8>?, _ epoch: Instant
     ) -> String? {
@@ -133,7 +138,8 @@ struct BackupLines: Sendable {
             + "backup lines cannot be edited, so undo the edit and make the change in the cluster"
     }
 
-    /// - Parameter take: returns what is wrong with the decoded data.
+    /// Verifies a line's `data` field and passes it to `decode`. Both functions return an error message, or nil if the
+    /// data is valid.
     private static func decodeData(
         _ line: Line, _ epoch: Instant, _ decode: (inout ByteReader) throws(WireError) -> String?
     ) -> String? {
@@ -155,7 +161,8 @@ struct BackupLines: Sendable {
         }
     }
 
-    /// Lines ascend by id. The order of an ordering key differs from that where the clocks of two nodes do, and after a retry by hand.
+    /// Sorts the tasks that have an ordering key by their position within the key. Lines are sorted by ID, which can
+    /// differ from that order because of clock skew between nodes or after a manual retry.
     private mutating func sortOrderedTasks() {
         let positions = items.indices.filter { index in
             guard case .task(let record) = items[index].entry else { return false }
@@ -169,6 +176,7 @@ struct BackupLines: Sendable {
 }
 
 extension Limits {
-    /// One entry has to fit a message between nodes. The largest, a workflow with all its follow-ups, takes `workflowBytes`.
+    /// The maximum size of one entry, which must fit in a message between nodes. The largest entry is a workflow with
+    /// all its follow-ups, which takes `workflowBytes`.
     static let backupEntryBytes = frameBytes * 3 / 4
 }

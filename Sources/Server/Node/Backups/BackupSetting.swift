@@ -3,9 +3,10 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// One thing of the settings, as the change that brings it about.
+/// One setting in a backup, represented as the operation that creates it.
 ///
-/// Tokens, the seal and the number of copies are none: they belong to a cluster, and a file must not open a door, or close one.
+/// API tokens, the cluster key requirement and the replica count are excluded. They are specific to one cluster, and
+/// restoring a file must never grant or revoke access.
 struct BackupSetting: Sendable {
     static let kinds = ["app", "queue", "task_type", "subscription", "schedule"]
 
@@ -13,7 +14,7 @@ struct BackupSetting: Sendable {
     let name: String
     let operation: SettingsOperation
 
-    /// Nil: no backup has such a change.
+    /// Returns nil if `operation` is not a kind of setting that backups contain.
     init?(_ operation: SettingsOperation) {
         self.operation = operation
         switch operation {
@@ -26,13 +27,14 @@ struct BackupSetting: Sendable {
         }
     }
 
-    /// Apps come first, since what was set by hand goes before them.
+    /// Returns all settings to back up. Apps come first, because manual settings override app declarations.
     static func all(of settings: ClusterSettings) -> [BackupSetting] {
         var operations: [SettingsOperation] = settings.apps.map { app in
             let appSchedules = app.schedules.filter { $0.version > 0 }.compactMap { settings.schedule($0.name) }
             return .app(AppDeclaration(name: app.name, types: app.types, queues: app.queues, schedules: appSchedules))
         }
-        // An operator may have taken back all that an app has said of a queue.
+        // Include queues that only apps mention, because an operator may have reset all of their declared settings to
+        // the defaults.
         for name in Set(settings.queues.map(\.name) + settings.apps.flatMap(\.queues).map(\.name)).sorted() {
             let queue = settings.queue(name)
             let fields: [QueueField] = [
@@ -50,7 +52,8 @@ struct BackupSetting: Sendable {
         return operations.compactMap { BackupSetting($0) }
     }
 
-    /// The change as it is made now. A schedule begins anew, so that it makes up for no time on the shelf.
+    /// Returns the operation to apply in a restore. Schedules restart at `now`, so that they do not catch up on the
+    /// time since the backup.
     func operation(pausing: Bool, at now: Timestamp) -> SettingsOperation {
         func restarted(_ schedule: ScheduleSettings) -> ScheduleSettings {
             var schedule = schedule
@@ -68,7 +71,7 @@ struct BackupSetting: Sendable {
         }
     }
 
-    /// The queues that it names, or whose tasks it makes by itself.
+    /// The queues that this setting configures, or to which its schedules submit tasks.
     var queues: [String] {
         if case .queue = operation { return [name] }
         return scheduledTasks.map(\.queue)
@@ -89,7 +92,7 @@ struct BackupSetting: Sendable {
     }
 
     private var scheduledTasks: [TaskSpec] {
-        // Dropped: a task that cannot be read does not fire, and the report of its schedule says so.
+        // Dropped: a schedule whose task cannot be decoded does not fire, and the schedule's report shows the error.
         schedules.compactMap { try? TaskSpec(encoded: $0.task) }
     }
 }

@@ -5,14 +5,15 @@ import ApusViews
 import ApusWire
 import Foundation
 
-/// Writes one page of a backup: lines of JSON, each with its `kind`.
+/// Writes one page of a backup as JSON lines, each of which has a `kind` field.
 ///
-/// `data` is what a restore reads, and the other members are for people. It has the bytes that nodes send each other, so each new field of
-/// a task is in it:
+/// A restore reads the `data` field, and the other fields are for human readers. `data` uses the encoding of peer
+/// messages, so it automatically includes every new field of a task:
 ///
 ///     format (2 bytes) · a change of settings, or: cluster, ledger, entry · CRC-32C
 ///
-/// Messages tell times as ages. Here all are ages as of 1970, so they mean the same after any time on a shelf.
+/// Peer messages encode instants relative to the current time. A backup encodes them relative to the Unix epoch, so
+/// that they stay correct however old the backup is.
 struct BackupWriter {
     private enum Key: String, CodingKey {
         case kind, version, cluster, name, key, id, workflow, queue, status, data, result, after
@@ -22,15 +23,15 @@ struct BackupWriter {
         case missingResults = "missing_results"
     }
 
-    /// Of the lines. It moves when an earlier reader would misread them.
+    /// The version of the line format. Increment it when an older reader would misread the lines.
     static let version = 1
 
     var cursor: ExportPageCursor
-    /// 1970, on the clock of this node.
+    /// The Unix epoch on this node's monotonic clock.
     private let epoch: Instant
     private var json = JSONWriter(reserving: 1 << 16)
 
-    /// For the first page.
+    /// Creates a writer for the first page, and writes the header line.
     init(cluster: ClusterID, newest: TaskID, epoch: Instant, at now: Timestamp) {
         cursor = ExportPageCursor(cluster: cluster, newest: newest)
         self.epoch = epoch
@@ -41,11 +42,11 @@ struct BackupWriter {
         }
     }
 
-    /// For a later one.
+    /// Creates a writer for the page that follows `cursor`.
     init(_ cursor: ExportPageCursor, epoch: Instant) {
         self.cursor = cursor
         self.epoch = epoch
-        // That line could not count itself.
+        // The previous page's last line contains the cursor, so the cursor's checksum could not include that line.
         self.cursor.checksum.update(Self.continuationLine(cursor.text)[...])
     }
 
@@ -61,7 +62,7 @@ struct BackupWriter {
         json.writeRaw("\n".utf8)
     }
 
-    /// In base64.
+    /// Returns the base64-encoded `data` field for the bytes that `write` produces.
     private func encodeData(_ write: (inout ByteWriter) -> Void) -> Data {
         var writer = ByteWriter(now: epoch, reserving: 256)
         writer.writeUInt16(Format.current)
@@ -78,7 +79,9 @@ struct BackupWriter {
         }
     }
 
-    /// - Parameter result: the large result of its task, if that can be had.
+    /// Writes the line for a ledger entry.
+    ///
+    /// - Parameter result: the task's large result, or nil if it has none or the result is lost.
     mutating func add(_ entry: BackupEntry, of ledger: LedgerID, result: [UInt8]? = nil) {
         guard !entry.isOpenBackupTask else { return }
         let data = encodeData { [cluster = cursor.cluster] writer in
@@ -86,7 +89,7 @@ struct BackupWriter {
             writer.writeLedgerID(ledger)
             writer.backupEntry(entry)
         }
-        // One line has to fit a request.
+        // Omit the result if the line would not fit in a restore request.
         let result = result.flatMap { $0.count + data.count + 4096 <= Limits.bodyBytes ? $0 : nil }
         if result == nil, entry.record?.result?.detached != nil { cursor.counts.missingResults &+= 1 }
         writeLine(countEntry(entry)) { object in
@@ -103,12 +106,12 @@ struct BackupWriter {
             }
             if case .step = entry { object.put(.workflow, entry.position.id) }
             object.put(.data) { $0.writeQuoted(data) }
-            // JSON has line ends only between its values.
+            // In valid JSON, line breaks occur only between tokens, so they can be replaced by spaces.
             if let result { object.put(.result) { $0.writeRaw(result.map { $0 == 0x0A || $0 == 0x0D ? 0x20 : $0 }) } }
         }
     }
 
-    /// - Returns: the kind of its line.
+    /// Adds `entry` to the cursor's counts, and returns the `kind` of its line.
     private mutating func countEntry(_ entry: BackupEntry) -> String {
         switch entry {
         case .key:
@@ -145,7 +148,7 @@ struct BackupWriter {
 }
 
 extension JSONWriter {
-    /// Base64 needs no escape.
+    /// Writes base64 data as a JSON string, which needs no escaping.
     fileprivate mutating func writeQuoted(_ base64: Data) {
         writeRaw("\"".utf8)
         base64.withUnsafeBytes { writeRaw($0) }
@@ -154,6 +157,7 @@ extension JSONWriter {
 }
 
 extension BackupEntry {
-    /// Such a task is neither written nor restored. It would back up the restored cluster to the destination of the original one.
+    /// Whether the entry is an unfinished backup task. Such a task is neither exported nor restored, because it would
+    /// back up the restored cluster to the destination of the original cluster.
     var isOpenBackupTask: Bool { record.map { $0.spec.type == TaskSpec.backupType && !$0.status.isFinal } ?? false }
 }

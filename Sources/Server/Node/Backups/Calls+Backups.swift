@@ -2,16 +2,17 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// Something for one ledger, which counts only in one view.
+/// A request to one ledger that is valid only in the given view.
 struct LedgerRequest<Element: Sendable>: Sendable {
     var ledger: LedgerID
     var view: UInt64
     var elements: [Element]
 }
 
-// What a node asks the primaries of ledgers for a backup, and for a restore. Each answer follows the commit of what it tells.
+// RPCs to the primaries of ledgers for backup and restore. Each reply is sent only after the state that it reports is
+// committed.
 extension Call {
-    /// Nil: the ledger is not served there in that view.
+    /// Returns the next part of a ledger's backup. The reply is nil if the node does not serve the ledger in that view.
     static var export: Call<ExportRequest, ExportPart?> {
         .init(.export, from: .members, .exportRequest, .optional(.exportPart), deferredBy: \.queue) {
             queue, request, _, reply in
@@ -19,7 +20,8 @@ extension Call {
         }
     }
 
-    /// In the order of the ids; nil as above.
+    /// Returns whether a ledger knows each task ID, in the same order. The reply is nil if the node does not serve the
+    /// ledger in that view.
     static var recognize: Call<LedgerRequest<TaskID>, [TaskPresence]?> {
         .init(
             .recognize, from: .members, .ledgerRequest(of: .taskID),
@@ -121,7 +123,7 @@ extension Codec {
     }
 }
 
-// Files of backups have these bytes, so they never change.
+// These encodings are stored in backup files, so they must never change.
 extension ByteWriter {
     mutating func backupEntry(_ entry: BackupEntry) {
         switch entry {
@@ -193,7 +195,7 @@ extension ByteReader {
 }
 
 extension BackupEntry {
-    /// Its record is what its kind says.
+    /// Whether the entry's record matches the entry's kind.
     fileprivate var isConsistent: Bool {
         switch self {
         case .key: true

@@ -4,28 +4,30 @@ import ApusService
 import ApusTaskLedger
 import ApusWire
 
-/// All that is known of an export between two pages. The client keeps it, so any node can make the next page.
+/// The complete state of an export between two pages. The client holds the cursor, so any node can serve the next page.
 struct ExportPageCursor: Hashable, Sendable {
     struct Counts: Hashable, Sendable {
         var settings: UInt64 = 0
         var keys: UInt64 = 0
         var tasks: UInt64 = 0
         var workflows: UInt64 = 0
-        /// Large results that are not in the lines of their tasks.
+        /// The number of large results that could not be included in their tasks' lines.
         var missingResults: UInt64 = 0
     }
 
     var cluster: ClusterID
-    /// See `ExportRequest`.
+    /// The ID of the newest task that the export includes. See `ExportRequest`.
     var newest: TaskID
     var position = BackupPosition.start
-    /// The ledger that ended the last page. It is asked first, so that the others tell little in vain.
+    /// The ledger that limited the previous page. It is queried first, so that the other ledgers return few entries
+    /// that have to be discarded.
     var slowestLedger = LedgerID(0)
     var counts = Counts()
-    /// Of all lines before the one that has this cursor.
+    /// The checksum of all lines before the line that contains this cursor.
     var checksum = BackupChecksum()
 
-    /// Hexadecimal, with a checksum of its own: a cursor with a wrong digit would leave tasks out.
+    /// The cursor in hexadecimal. It includes its own checksum, because a cursor with a wrong digit would silently skip
+    /// tasks.
     var text: String {
         var writer = ByteWriter()
         writer.writeClusterID(cluster)
@@ -61,7 +63,7 @@ extension ExportPageCursor {
 }
 
 extension ByteWriter {
-    /// The bytes, and their checksum behind them.
+    /// The written bytes, followed by their CRC-32C.
     var checksummed: [UInt8] {
         var copy = self
         copy.writeUInt32(CRC32C.checksum(of: bytes))
@@ -70,7 +72,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// What was `sealed`.
+    /// Verifies and removes the checksum that `checksummed` appended.
     static func verifyingChecksum(_ bytes: [UInt8]) throws(WireError) -> ArraySlice<UInt8> {
         var tail = ByteReader(bytes.suffix(4), now: .zero)
         guard try tail.readUInt32() == CRC32C.checksum(of: Array(bytes.dropLast(4))) else { throw .invalid("checksum") }

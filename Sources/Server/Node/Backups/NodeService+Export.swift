@@ -5,14 +5,14 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Making the pages of a backup.
+/// Exports the pages of a backup.
 ///
-/// For each page all ledgers of one view are asked what follows the cursor. The page ends where the first of them stopped, so nothing
-/// before its end is missing. If one cannot be asked there is no page.
+/// For each page, all ledgers of one view return their entries after the cursor. The page ends at the earliest position
+/// at which a ledger stopped, so it has no gaps. The request fails if any ledger is unreachable.
 extension NodeService {
     private typealias ExportedEntry = (entry: BackupEntry, ledger: LedgerID)
 
-    /// 1970, on the clock of this node.
+    /// The Unix epoch on this node's monotonic clock.
     var epoch: Instant { node.now - .milliseconds(node.timestamp.milliseconds) }
 
     func exportBackup(after text: String?, onlySettings: Bool) async throws(BackupFailure) -> BackupPage {
@@ -70,11 +70,12 @@ extension NodeService {
         entries.sort { $0.entry.position.precedes($1.entry.position) }
         if let root = cursor.position.incompleteWorkflow, entries.first?.entry.position.id != root, reached?.id != root
         {
-            // Its ledger has forgotten it since the last page, so it is not known which ledger that was.
+            // The workflow was evicted since the previous page, so its ledger is unknown. Close it under an arbitrary
+            // ledger.
             entries.insert((.workflowTrailer(root, nil), view.ledgers.first?.id ?? cursor.slowestLedger), at: 0)
         }
         var budget = Bound.backupPage.budget
-        // Each large result may wait for a node that does not answer.
+        // Limit the time per page, because each large result may have to wait for an unresponsive node.
         let deadline = node.now + Limits.resultPartTimeout
         for (entry, ledger) in entries {
             let cost = entry.cost + Int(entry.record?.result?.detached?.byteCount ?? 0)
@@ -88,7 +89,7 @@ extension NodeService {
         return writer.finish(isLast: reached == nil)
     }
 
-    /// Nil: it has none, or that is lost.
+    /// Fetches the large result of the entry's task. Returns nil if the task has none, or the result is lost.
     private func largeResult(of entry: BackupEntry) async throws(BackupFailure) -> [UInt8]? {
         guard let (id, detached) = entry.record?.detachedResult else { return nil }
         switch await loadLargeResult(id, detached) {
@@ -100,7 +101,7 @@ extension NodeService {
 
     // MARK: Shared with restores
 
-    /// Begins anew while the cluster is changing, for a moment.
+    /// Runs `work` with the current view, and briefly retries with the latest view while the cluster is unavailable.
     func retryingInStableView<Value>(
         _ work: (View) async throws(BackupFailure) -> Value
     ) async throws(BackupFailure) -> Value {
@@ -118,7 +119,8 @@ extension NodeService {
         }
     }
 
-    /// An earlier version would not even refuse the questions, and could not read what a restore writes.
+    /// Throws unless all members support backups. An older version would not even reject the requests, and could not
+    /// read the entries that a restore writes.
     func requireBackupSupport(in view: View) async throws(BackupFailure) {
         switch await upgradeBlocker(for: Limits.waitsFeatureLevel, in: view) {
         case nil: break
@@ -127,7 +129,7 @@ extension NodeService {
         }
     }
 
-    /// Asks the primary of a ledger.
+    /// Calls the primary of a ledger, and throws if the reply is nil because the ledger is moving.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func requestFromPrimary<Request, Reply>(
         _ ledger: LedgerAssignment, _ call: Call<Request, Reply?>, _ request: Request
@@ -157,6 +159,7 @@ extension BackupFailure {
 }
 
 extension Bound {
-    /// A page has one entry at least, and that may have a result of nearly `Limits.bodyBytes`.
+    /// The size limit of a page. A page always has at least one entry, whose result may be almost as large as
+    /// `Limits.bodyBytes`.
     fileprivate static let backupPage = Bound(count: 10_000, bytes: 4 << 20)
 }

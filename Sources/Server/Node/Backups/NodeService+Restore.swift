@@ -3,22 +3,24 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Taking in lines of a backup.
+/// Restores the lines of a backup.
 ///
-/// All ledgers of one view are asked which of the tasks they know. The others go to the homes of their shards, as those of a lost ledger do,
-/// and only in that view. Two requests with the same task meet there, or the later one hears of the earlier: no task comes twice.
+/// All ledgers of one view report which of the tasks they already know. The other tasks are sent to the homes of their
+/// shards, like the tasks of a lost ledger, and are accepted only in that same view. Two requests with the same task
+/// therefore either reach the same home, or the later request finds the task of the earlier one, so no task is restored
+/// twice.
 extension NodeService {
     func restoreBackup(_ bytes: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport {
         let lines = try BackupLines(bytes, epoch: epoch)
         let settings = options.keepsSettings ? [] : lines.settings
         var report = RestoreReport()
-        // Settings of a newer kind need the same of the members.
+        // Check the members' versions for settings too, because newer kinds of settings need the same support.
         if !settings.isEmpty || !lines.items.isEmpty {
             try await retryingInStableView { (view) async throws(BackupFailure) in
                 try await requireBackupSupport(in: view)
             }
         }
-        // Nodes of Apus 1.1 cannot read the entry `restored`, whatever its task says.
+        // Nodes of Apus 1.1 cannot read the ledger entry `restored`, whichever features its task uses.
         if !lines.items.isEmpty || settings.contains(where: \.needsNewFeatureLevel) {
             switch await raiseFeatureLevel() {
             case nil: break
@@ -47,7 +49,7 @@ extension NodeService {
         report.changed = changed.compactMap { BackupSetting($0) }.map { "\($0.kind) \($0.name)" }
         report.stillPaused = options.pausesQueues ? [] : stillPaused
         report.backupSchedules = Set(settings.flatMap(\.schedules).filter(\.makesBackups).map(\.name)).sorted()
-        // Each entry may name its workflow, too, and all ids have to fit one question.
+        // Use half the limit, because each entry may also refer to its workflow, and all IDs must fit in one request.
         let bound = Bound.backupPart.limited(to: min(node.configuration.tasksPerStep, Limits.partCount / 2))
         for part in lines.items.parts(within: bound, cost: { $0.entry.cost }) {
             try await retryingInStableView { (view) async throws(BackupFailure) in
@@ -59,9 +61,10 @@ extension NodeService {
         return report
     }
 
-    /// Many at a time, so that one view makes them. Those that change nothing are left out.
+    /// Applies settings operations in concurrent batches, so that one view can include many of them. Skips operations
+    /// that change nothing.
     ///
-    /// - Returns: the changes that were made.
+    /// - Returns: the operations that were applied.
     private func applySettingsChanges(_ operations: [SettingsOperation]) async throws(BackupFailure)
         -> [SettingsOperation]
     {
@@ -69,7 +72,7 @@ extension NodeService {
         guard let present = await currentSettings() else {
             throw .unavailable(await notReadyReason() ?? "cluster membership is changing; try again")
         }
-        // Dropped: what is refused here is refused below, and told then.
+        // Dropped: an operation that fails here is also rejected below, where the error is reported.
         let needed = operations.filter { (try? present.applying($0, in: 0)) != present }
         for part in needed.parts(within: Bound(count: Limits.pendingChanges / 2, bytes: .max), cost: { _ in 0 }) {
             let outcomes = await withTaskGroup(of: SettingsOutcome.self) { group in
@@ -111,7 +114,7 @@ extension NodeService {
         }
     }
 
-    /// For each item the ledger that is to get it; nil: it is passed over.
+    /// Returns the ledger into which to restore each item, or nil for an item that is skipped.
     private func targetLedgers(
         for items: ArraySlice<BackupLines.Item>, in view: View, isForeign: Bool
     ) async throws(BackupFailure) -> [LedgerID?] {
@@ -133,7 +136,8 @@ extension NodeService {
             if let id = item.entry.restoredID, !known.insert(id).inserted { return nil }
             guard let shard = item.entry.shard else { return item.entry.position.id.flatMap { holders[$0] } }
             guard let id = item.entry.restoredID else { return view.home(of: shard)?.id }
-            // Two clusters both have a ledger 1, so its word counts only in the cluster that made the backup.
+            // Ledger IDs are unique only within a cluster, so a ledger's eviction history applies only in the cluster
+            // that made the backup.
             if item.cluster == view.cluster, !isForeign,
                 possiblyEvicted[item.ledger]?.contains(id) == true || view.hasDrained(item.ledger)
             {
@@ -144,7 +148,8 @@ extension NodeService {
         }
     }
 
-    /// The nodes that kept a large result are not those of this cluster.
+    /// Stores an item's large result in this cluster, and returns the entry with the new holders. The original holders
+    /// belong to the exporting cluster.
     private func storingLargeResult(
         _ item: BackupLines.Item, in ledger: LedgerAssignment
     ) async throws(BackupFailure) -> BackupEntry {
@@ -157,7 +162,7 @@ extension NodeService {
             }
             detached = stored
         } else {
-            // A node that does not have it: clients are told `result_lost`.
+            // The backup lacks the result. Naming a holder that does not have it makes clients see `result_lost`.
             detached.holders = [ledger.primary]
         }
         record.result = .detached(detached)
@@ -170,7 +175,8 @@ extension NodeService {
 }
 
 extension View {
-    /// Whether a ledger was deleted since all its tasks had ended. One that was lost may be missing from a full list of losses.
+    /// Returns whether a ledger was deleted because all its tasks had finished. Returns false if the list of lost
+    /// ledgers is full, because a lost ledger may then be missing from the list.
     fileprivate func hasDrained(_ id: LedgerID) -> Bool {
         ledger(id) == nil && id < nextLedger && losses.count < Limits.lostLedgers
             && !losses.contains { $0.ledger == id }
@@ -178,10 +184,10 @@ extension View {
 }
 
 extension BackupEntry {
-    /// Of the task or the workflow that it brings.
+    /// The ID of the task or workflow that this entry restores. Nil for keys and for the end of a workflow.
     fileprivate var restoredID: TaskID? { if case .workflowTrailer = self { nil } else { record?.id } }
 
-    /// The queues in which something may start because of it.
+    /// The queues in which restoring this entry may start tasks.
     fileprivate var queues: [String] {
         guard let record else { return [] }
         var queues = [record.spec.workflow?.compensation?.queue].compactMap(\.self)

@@ -8,13 +8,13 @@ import ApusWire
 struct BackupHealth: Sendable {
     var schedule: String
     var outcomes: BackupOutcomes?
-    /// Since the last successful backup, or since the schedule was created if there is none.
+    /// The time since the last successful backup, or since the schedule was created if there is none.
     var age: Duration
 }
 
 /// Monitors the backup schedules whose home is this node.
 extension OwnedQueue {
-    /// Paused schedules are left out, because they are not expected to make backups.
+    /// The health of each backup schedule. Paused schedules are omitted, because they are not expected to make backups.
     var backupHealth: [BackupHealth] {
         guard let view else { return [] }
         let owned = owner.ownedLedgers
@@ -78,7 +78,7 @@ extension [BackupHealth] {
 }
 
 extension ScheduleSettings {
-    // Dropped: the report of a schedule says so if its task cannot be decoded.
+    // Dropped: the schedule's report shows the error if its task cannot be decoded.
     var makesBackups: Bool { (try? TaskSpec(encoded: task))?.type == TaskSpec.backupType }
 }
 

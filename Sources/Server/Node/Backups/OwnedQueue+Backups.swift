@@ -2,9 +2,10 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// What the primary of a ledger does for a backup, and for a restore.
+/// Handles export and restore requests on the primary of a ledger.
 extension OwnedQueue {
-    /// A node that may have been replaced may lack what was accepted since.
+    /// Returns whether this node holds a permit and has the view with this number. A node that may have been replaced
+    /// could lack newer tasks.
     private func canServeBackupRequests(inView number: UInt64) -> Bool { isAuthoritative && view?.number == number }
 
     func handleExport(_ request: ExportRequest, _ reply: @escaping @Sendable (ExportPart?) -> Void) {

@@ -4,55 +4,56 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-// What nodes know of themselves and of each other.
+// RPCs for node status, membership and consensus.
 extension Call {
     static var status: Call<Void, NodeStatus> {
         .init(.status, from: .knownPeers, .none, .nodeStatus, by: \.queue) { queue, _, _ in queue.status() }
     }
 
-    /// What a client wants this node to do, and has told another one.
+    /// Performs an administrative request that a client sent to another node.
     static var adminRequest: Call<NodeAdminRequest, Bool> {
         .init(.order, from: .members, .nodeAdminRequest, .bool, by: \.queue) { queue, request, _ in
             queue.handleNodeCommand(request)
         }
     }
 
-    /// Of one schedule, or of all whose home the node is.
+    /// Returns the status of the named schedule, or of all schedules whose home is the receiving node.
     static var schedules: Call<String?, [ScheduleStatus]> {
         .init(.schedules, from: .members, .scheduleName, .scheduleStatuses, by: \.queue) { queue, name, _ in
             queue.scheduleStatuses(name)
         }
     }
 
-    /// Two nodes tell each other all that they have heard of members.
+    /// Exchanges the complete gossip state of two nodes.
     static var pushPull: Call<[MemberRecord], [MemberRecord]> {
         .init(.pushPull, from: .anyNode, .members, .members, by: \.membership) { membership, records, caller in
             membership.handlePushPull(records, from: caller)
         }
     }
 
-    /// To start tasks for a moment: voters answer. Who has been removed hears so that there is a later view.
+    /// Requests a short-lived permit to start tasks from a voter. The reply also informs a removed node that a newer
+    /// view exists.
     static var permit: Call<PermitRequest, PermitReply> {
         .init(.permit, from: .anyNode, .permitRequest, .permitReply, in: \.fence) { fence, request, caller in
             fence.handlePermitRequest(request, from: caller)
         }
     }
 
-    /// Answered once the node has installed the view of this number, or a later one.
+    /// Replies once the receiving node has installed the view with this number, or a later view.
     static var awaitView: Call<UInt64, Void> {
         .init(.installed, from: .members, .number, .none, deferredIn: \.views) { views, number, _, reply in
             views.whenInstalled(number) { reply(()) }
         }
     }
 
-    /// Of the agreement on views.
+    /// Delivers a message of the view agreement protocol.
     static var view: Call<ViewMessage, Void> {
         .init(.view, from: .anyNode, .viewMessage, .none, in: \.views) { views, message, _ in
             views.handleViewMessage(message)
         }
     }
 
-    /// What voters are to know for the next view.
+    /// Delivers information that the voters need to plan the next view.
     static var evidence: Call<ViewChangeRequest, Void> {
         .init(.evidence, from: .members, .evidence, .none, in: \.views) { views, evidence, _ in
             views.handleEvidence(evidence)

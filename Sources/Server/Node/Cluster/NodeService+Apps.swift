@@ -5,7 +5,7 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// What apps declare: a part of the cluster's settings, so that it survives whoever took it.
+/// App declarations. They are stored in the cluster's settings, so that they outlive the node that accepted them.
 extension NodeService {
     func declareApp(_ draft: AppDraft, isDryRun: Bool) async -> AppOutcome {
         let declaredTypes = draft.types.map(\.name)
@@ -30,7 +30,8 @@ extension NodeService {
         let declaration = AppDeclaration(
             name: draft.name, types: draft.types, queues: draft.queues, schedules: schedules)
         let outcome = await applyAppChange(.app(declaration), to: draft.name, isDryRun: isDryRun)
-        // Its tasks can be submitted before any worker is there. Who has no room for more types says so at the submission.
+        // Declaring the types lets clients submit tasks before a worker has started. If the type limit is reached,
+        // those submissions report the error.
         if case .applied = outcome, !isDryRun { _ = await declareTaskTypes(declaredTypes) }
         return outcome
     }

@@ -3,9 +3,10 @@ import ApusService
 import ApusWire
 import Logging
 
-/// Telling any member what to do: a client cannot always choose whom it asks.
+/// Forwards administrative requests to any member, because a client cannot always choose which node it connects to.
 extension NodeService {
-    /// One that is dead, and that no view lists, has left already: all are told that it will not come back.
+    /// Drains a member. If the node should leave but is already dead and not in the view, notifies all nodes that it
+    /// will not return.
     func drainNode(_ name: NodeName, leave: Bool) async -> NodeAdminOutcome {
         let dead = await components.membership.members.first { $0.id.name == name && $0.state == .dead }
         guard leave, let dead, node.view?.member(name) == nil else {

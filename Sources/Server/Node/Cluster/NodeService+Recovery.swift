@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusService
 import ApusViews
 
-/// What an operator may do when no majority is left.
+/// Forced recovery, which an operator uses after the cluster has lost its quorum.
 extension NodeService {
     func recoveryReport() async -> ApusService.RecoveryReport? {
         guard let report = await node.loop.run({ node.views.recoveryReport() }) else { return nil }
@@ -21,7 +21,7 @@ extension NodeService {
     }
 
     func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome {
-        // What is given up is known before: afterwards the view does not list it any more.
+        // Build the report first, because the new view no longer lists the abandoned voters and ledgers.
         guard let report = await recoveryReport() else {
             return .unavailable("\(node.name) has not joined a cluster yet")
         }

@@ -3,12 +3,12 @@ import ApusService
 import ApusViews
 import ApusWire
 
-/// Settings that hold for the whole cluster.
+/// Reads and changes the cluster-wide settings.
 ///
-/// A change is answered when nobody goes by the settings before it any more: every node that was a member has installed a view
-/// with it, or its permit to start and accept anything (rule R3) has run out since. A voter that has installed the view
-/// gives no permit to those that have not, so that is so when a majority of the voters has had it for as long as a permit
-/// lasts. Who asks any node for the settings that hold now (`currentSettings`) is told those, or nothing.
+/// A change is confirmed once no node uses the previous settings: every member has either installed a view with the
+/// change, or its permit to accept and start tasks has expired (rule R3). A voter that has installed the view denies
+/// permits to nodes that have not. All old permits have therefore expired once a quorum has had the view for the
+/// lifetime of a permit. From then on, `currentSettings()` returns either the new settings or nil on every node.
 extension NodeService {
     var settings: ClusterSettings? { node.settings }
 
@@ -26,7 +26,8 @@ extension NodeService {
             )
     }
 
-    /// Asks all members whether they can read settings of a new kind. Once a view has some, nobody else can be a member.
+    /// Returns the first member that does not confirm support for `featureLevel`, or nil if all members do. Once a view
+    /// contains settings of that level, older nodes cannot join.
     func upgradeBlocker(for featureLevel: UInt64, in view: View) async -> UpgradeBlocker? {
         let responses = await collectStatuses(within: Limits.featureLevelCheckTimeout).responses
         for name in view.members.map(\.id.name).sorted() {
@@ -36,7 +37,8 @@ extension NodeService {
         return nil
     }
 
-    /// Until the first use nothing is written that Apus 1.1 cannot read, so the way back is open.
+    /// Raises the feature level when a new feature is first used. Until then, nodes write only data that Apus 1.1 can
+    /// read, so a downgrade remains possible.
     func raiseFeatureLevel() async -> SubmissionRejection? {
         var isRaised: Bool { (node.settings?.featureLevel ?? 0) >= Limits.waitsFeatureLevel }
         guard !isRaised else { return nil }
@@ -49,19 +51,21 @@ extension NodeService {
         case .unresponsive(let name):
             return isRaised ? nil : .unavailable("cannot check the version of \(name), because it is not responding")
         }
-        // A member can read the entries before it has the view: only nodes that join later have to be kept out.
+        // There is no need to wait until all members have the view. They can already read the new entries, and the view
+        // only has to exclude older nodes that join later.
         let outcome = await node.awaitOnLoop { [node] done in
             node.views.changeSettings(.featureLevel(Limits.waitsFeatureLevel), done)
         }
         if case .applied = outcome { return nil }
-        // Many requests may be the first at once, and a node waits for few changes.
+        // Many requests may try to raise the level at once, and a node queues only a few changes. Another request may
+        // still succeed.
         if !isRaised { await sleep(Limits.changeInterval) }
         return isRaised ? nil : .unavailable("not all nodes have confirmed that they support this feature; try again")
     }
 
-    /// Makes sure that every owner may write the entries of a workflow's retry.
+    /// Ensures that every owner may write the ledger entries of a workflow retry.
     ///
-    /// - Returns: why that is not possible now.
+    /// - Returns: the reason why this is not possible now, or nil on success.
     func enableWorkflowRetries() async -> String? {
         guard (settings?.featureLevel ?? 0) < Limits.waitsFeatureLevel else { return nil }
         switch await raiseFeatureLevel() {
@@ -72,7 +76,7 @@ extension NodeService {
         return "not all nodes have confirmed that they can retry workflows; try again"
     }
 
-    /// Waits until nobody goes by an earlier view.
+    /// Waits until no node can act on a view older than `view`. Returns false on timeout.
     private func waitUntilInEffect(_ view: View) async -> Bool {
         let startedAt = node.now
         var informed: Set<NodeName> = [node.name]

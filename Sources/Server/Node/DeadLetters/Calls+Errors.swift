@@ -3,21 +3,21 @@ import ApusTaskLedger
 import ApusWire
 
 extension Call {
-    /// Dead letters, tasks that retry, and the failed attempts of the last hour, by their cause.
+    /// Returns dead letters, retrying tasks and the last hour's failed attempts, grouped by cause.
     static var errors: Call<ListRequest, ErrorsReply> {
         .init(.errors, from: .members, .listRequest, .errorsReply, deferredBy: \.queue) { queue, request, _, reply in
             queue.groupErrors(request, reply)
         }
     }
 
-    /// The ordering keys whose first task has blocked the others for a long time.
+    /// Returns the ordering keys whose first task has blocked the others for a long time.
     static var stalledKeys: Call<Void, StalledKeys> {
         .init(.stalledKeys, from: .members, .none, .stalledKeys, deferredBy: \.queue) { queue, _, _, reply in
             queue.findStalledKeys(reply)
         }
     }
 
-    /// What became of the dead letters of a retry.
+    /// Returns the status counts of the tasks in a bulk retry.
     static var retryCounts: Call<UInt64, TaskCounts> {
         .init(.retried, from: .members, .number, .taskCounts, by: \.queue) { queue, number, _ in
             queue.retryCounts(for: number)
@@ -57,7 +57,7 @@ extension OwnedQueue {
         }
     }
 
-    /// Starts counting how tasks end that were retried one by one. Some may have finished already.
+    /// Starts counting the outcomes of tasks that were retried individually. Some of them may have finished already.
     func startTrackingRetry(_ number: UInt64, of tasks: [TaskRecord]) {
         node.meters.onLoop.retries.trackTasks(tasks.map(\.id), inRetry: number)
         for task in tasks.compactMap({ owner.task($0.id) }) where task.status.isFinal {

@@ -1,9 +1,9 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// The failed attempts of this owner's tasks by their cause, also those that were tried again with success.
+/// Counts the failed attempts of this owner's tasks by cause, including attempts that were later retried successfully.
 struct ErrorMeter: Sendable {
-    /// By queue, too: a token may be for some queues only.
+    /// Errors are also grouped by queue, because an API token may be restricted to certain queues.
     private struct Key: Hashable {
         let group: ErrorGroupID
         let queue: String
@@ -11,7 +11,9 @@ struct ErrorMeter: Sendable {
 
     private var groups: [Key: ErrorGroup] = [:]  // Bound: `Limits.errorGroups`.
 
-    /// - Parameter task: as it is after all of these entries.
+    /// Records the failed attempts in `records`.
+    ///
+    /// - Parameter task: returns a task's record after all of these entries have been applied.
     mutating func recordFailures(in records: [JournalRecord], task: (TaskID) -> TaskRecord?) {
         for case .entries(_, _, let entries, _) in records {
             for entry in entries {
@@ -33,7 +35,7 @@ struct ErrorMeter: Sendable {
         let key = Key(group: failure.id, queue: queue)
         guard groups[key]?.add(failure) == nil else { return }
         if groups.count >= Limits.errorGroups {
-            // A quarter at once: with texts that all differ, each failure would look through all groups.
+            // Evict a quarter at once. Otherwise, if all error messages differed, every failure would scan all groups.
             let oldest = groups.map { ($0.value.last, $0.key.group, $0.key.queue) }.sorted(by: <)
             for (_, group, queue) in oldest.prefix(Limits.errorGroups / 4) {
                 groups[Key(group: group, queue: queue)] = nil
@@ -42,7 +44,7 @@ struct ErrorMeter: Sendable {
         groups[key] = failure
     }
 
-    /// Those with an attempt in the last hour.
+    /// Returns the groups that had a failed attempt in the last hour, optionally filtered by queue and task type.
     func recentGroups(at now: Timestamp, queue: String?, taskType: String?) -> [ErrorGroup] {
         let windowStart = ErrorGroup.minute(of: now) - Int64(Limits.errorMinutes)
         return groups.filter { key, group in

@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import ApusWire
 
-/// Errors by their cause, what came of running them again, and what needs somebody.
+/// Reports error groups, the outcomes of bulk retries, and alerts.
 extension NodeService {
     func errorGroups(matching query: TaskQuery) async -> ErrorOverview {
         let (responses, missing) = await queryAllLedgers(
@@ -55,7 +55,7 @@ extension NodeService {
         return AlertReport(alerts: evaluator.alerts, missing: statuses.missing)
     }
 
-    /// Asks only the nodes that have blocked tasks and understand the request.
+    /// Fetches the stalled ordering keys, querying only the nodes that have blocked tasks and understand the request.
     private func fetchStalledKeys(_ statuses: NodeStatuses) async -> StalledKeys {
         let owners = statuses.responses.filter { _, status in
             status.featureLevel >= Limits.alertsFeatureLevel && (status.waiting ?? []).contains { $0.reason == .others }
@@ -71,6 +71,6 @@ extension NodeService {
 }
 
 extension Limits {
-    /// Failing types whose errors are looked up for one list of troubles.
+    /// The maximum number of failing task types whose errors are fetched for one alert report.
     fileprivate static let explainedTypes = 5
 }

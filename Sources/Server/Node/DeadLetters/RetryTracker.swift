@@ -1,15 +1,16 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// What became of the dead letters that this owner has begun again in its last retries. Ledgers forget an outcome soon, so ends are counted.
+/// Tracks the outcomes of the dead letters that this owner restarted in its latest bulk retries. Ledgers evict finished
+/// tasks quickly, so outcomes are counted as they occur.
 struct RetryTracker: Sendable {
     private struct Retry {
         let number: UInt64
-        var unfinished: Set<TaskID> = []  // Bound: dead letters.
+        var unfinished: Set<TaskID> = []  // Bound: the number of dead letters.
         var finished = TaskCounts()
     }
 
-    /// The newest last, `Limits.watchedRetries` at most.
+    /// The tracked retries, oldest first, at most `Limits.trackedRetries`.
     private var retries: [Retry] = []
 
     mutating func trackTasks(_ ids: [TaskID], inRetry number: UInt64) {
@@ -21,16 +22,17 @@ struct RetryTracker: Sendable {
     }
 
     mutating func recordFinished(_ record: TaskRecord) {
-        // Most tasks were never run again.
+        // Fast path: most tasks have never been retried manually.
         guard record.run > 1 else { return }
         for index in retries.indices where retries[index].unfinished.remove(record.id) != nil {
             retries[index].finished[record.status.rawValue] += 1
         }
     }
 
-    /// Open ones count as pending.
+    /// Returns the status counts of a retry. Unfinished tasks count as pending.
     ///
-    /// - Parameter isOwn: of a task that has another owner now, nobody will hear the end here.
+    /// - Parameter isOwned: returns whether this node still owns a task. Other tasks are omitted, because this node
+    ///   will not see them finish.
     func counts(of number: UInt64, isOwned: (TaskID) -> Bool) -> TaskCounts {
         guard let retry = retries.last(where: { $0.number == number }) else { return TaskCounts() }
         var counts = retry.finished

@@ -1,7 +1,7 @@
 import ApusPrimitives
 import ApusWire
 
-// What nodes ask each other while somebody watches the cluster.
+// RPCs that collect live statistics while a client is monitoring the cluster.
 extension Call {
     static var liveStats: Call<Void, NodeLiveStats> {
         .init(.liveStats, from: .members, .none, .nodeLiveStats, in: \.activity) { activity, _, _ in
@@ -9,7 +9,7 @@ extension Call {
         }
     }
 
-    /// So many seconds of the past.
+    /// Returns the per-second samples for the requested number of seconds.
     static var samples: Call<UInt64, [NodeStatsSample]> {
         .init(.statsSamples, from: .members, .number, .nodeStatsSamples, in: \.activity) { activity, seconds, _ in
             activity.recentSamples(seconds: Int(clamping: seconds))

@@ -4,10 +4,10 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// The takeovers that this node has made, and how they go on.
+/// The recent failovers in which this node became the owner of a ledger, and their progress.
 struct FailoverHistory {
     private(set) var all: [Failover] = []
-    /// Some of them wait for their first start.
+    /// Whether any failover has recovered tasks of which none has started yet.
     private(set) var awaitsFirstStart = false
 
     mutating func add(_ failover: Failover) {
@@ -16,7 +16,7 @@ struct FailoverHistory {
         awaitsFirstStart = true
     }
 
-    /// Tasks of these ledgers have begun.
+    /// Records the time of the first task start after a failover for each of these ledgers.
     mutating func recordTaskStarts(in ledgers: some Sequence<LedgerID>, at now: Timestamp) {
         guard awaitsFirstStart else { return }
         let ledgers = Set(ledgers)
@@ -26,7 +26,10 @@ struct FailoverHistory {
         awaitsFirstStart = all.contains { $0.recovered > 0 && $0.progress?.firstStart == nil }
     }
 
-    /// - Parameter open: open tasks of a ledger that is served in this term; nil: it is not.
+    /// Returns the failovers with their current number of unfinished tasks.
+    ///
+    /// - Parameter unfinishedCount: returns the number of unfinished tasks in a ledger, or nil if this node does not
+    ///   own the ledger in that term.
     func reports(unfinishedCount: (LedgerID, Term) -> Int?) -> [Failover] {
         all.map { failover in
             var failover = failover
@@ -49,14 +52,16 @@ extension OwnedQueue {
         node.meters.onLoop.failovers += 1
         node.meters.onLoop.recovered += UInt64(record.recovered)
         let member = node.components.membership.onLoop { $0.members.last { $0.id.name == previousOwner } }
-        // A node that shuts down in order hands its ledgers over. That is not a failover, so it is not reported as one.
+        // A node that shuts down gracefully hands its ledgers over. That is not a failover, so it is not reported as
+        // one.
         guard view?.member(previousOwner)?.isDraining != true, member?.state != .left else { return }
         failovers.add(
             Failover(
                 ledger: record.ledger, term: record.term, from: previousOwner, to: node.name, at: node.timestamp,
                 recovered: UInt64(record.recovered),
                 progress: Failover.Progress(
-                    // The system ends the links of a process that is killed: until then it was there.
+                    // The kernel closes the connections of a killed process, so the process was alive until its
+                    // connection was lost.
                     lastContact: [member?.reportedAt, node.linkLossTime(to: previousOwner)].compactMap(\.self).max()
                         .map(wallClock),
                     detectedAt: member.flatMap { $0.state.isLiving ? nil : wallClock($0.since) },

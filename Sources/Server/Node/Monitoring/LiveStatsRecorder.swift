@@ -4,9 +4,10 @@ import ApusTaskLedger
 import ApusWire
 import DequeModule
 
-/// What this node tells those who watch the cluster: its pulse, and its last ten minutes, whether anybody listened or not.
+/// Provides this node's live statistics, and records a sample every second for the last ten minutes, even if no client
+/// is watching.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked Sendable` because this class is used only on the event loop.
 final class LiveStatsRecorder: @unchecked Sendable {
     let node: NodeContext
 
@@ -24,7 +25,7 @@ final class LiveStatsRecorder: @unchecked Sendable {
     func stop() { timer?.cancel() }
 
     private func scheduleNextSample() {
-        // At the end of a second of the wall clock: those of several nodes are put beside each other.
+        // Sample at whole seconds of the wall clock, so that the samples of different nodes line up.
         let remainder = 1_000_000 - node.scheduler.microsecondsSince1970 % 1_000_000
         timer = node.scheduler.schedule(after: .microseconds(Int64(remainder))) { [self] in
             recordSample()
@@ -34,10 +35,10 @@ final class LiveStatsRecorder: @unchecked Sendable {
 
     private func recordSample() {
         let (counters, load) = node.components.queue.onLoop { ($0.owner.counters, $0.loadForMonitoring()) }
-        // The second that has just ended, also if the timer came a little early.
+        // The second that has just ended. The extra 100 ms tolerate a timer that fires slightly early.
         let second = (node.timestamp.milliseconds + 100) / 1000 - 1
         defer { previousCounters = counters }
-        // A clock that was set back tells nothing twice.
+        // If the clock was set back, skip the seconds that already have a sample.
         guard let previousCounters, second > samples.last?.second ?? .min else { return }
         samples.append(
             NodeStatsSample(
@@ -49,7 +50,7 @@ final class LiveStatsRecorder: @unchecked Sendable {
         if samples.count > Limits.statsSamples { samples.removeFirst() }
     }
 
-    /// Ascending by time.
+    /// Returns the samples of the last `seconds`, oldest first.
     func recentSamples(seconds: Int) -> [NodeStatsSample] { Array(samples.suffix(seconds)) }
 
     func liveStats() -> NodeLiveStats {
@@ -71,7 +72,7 @@ final class LiveStatsRecorder: @unchecked Sendable {
         return stats
     }
 
-    /// Ascending by owner.
+    /// Sums the counts for each owner, and sorts the result by owner.
     private func totalsByOwner(_ counts: [(NodeName?, UInt64)]) -> [NodeLiveStats.OwnerCount] {
         var sums: [NodeName: UInt64] = [:]
         for (owner, count) in counts { sums[owner ?? node.name, default: 0] += count }
@@ -82,7 +83,8 @@ final class LiveStatsRecorder: @unchecked Sendable {
 }
 
 extension OwnedQueue {
-    /// As it is for those who wait. What the others are told counts only what may start, since they look for work.
+    /// Returns the node's load with the age of the oldest waiting task. The load in gossip considers only tasks that
+    /// may start, because peers use it to find work.
     fileprivate func loadForMonitoring() -> LoadDigest {
         var load = load()
         load.oldestAge = UInt32(clamping: owner.longestWait(at: node.now).milliseconds / 100)

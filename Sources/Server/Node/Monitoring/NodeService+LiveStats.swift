@@ -3,7 +3,7 @@ import ApusPrimitives
 import ApusService
 import ApusViews
 
-/// What those see who watch the cluster.
+/// Provides live statistics to monitoring clients.
 extension NodeService {
     func liveStats() async -> ClusterLiveStats {
         let (responses, _) = await callAllNodes(.liveStats, (), within: Limits.liveStatsTimeout)
@@ -28,7 +28,7 @@ extension NodeService {
         return members + (node.view?.members.map(\.profile.http) ?? [])
     }
 
-    /// Ascending by name: also those that the view lists, and that this process has never heard of.
+    /// Returns the members sorted by name, including members of the view that gossip has not reported to this process.
     private func liveStatsMembers(_ records: [MemberRecord], _ view: View?) -> [ClusterLiveStats.Member] {
         let known = records.map {
             ClusterLiveStats.Member(
@@ -44,13 +44,14 @@ extension NodeService {
 }
 
 extension NodeContext {
-    /// One that is dead counts as left once nobody need do anything about it: others have what it had, and it has not come back.
+    /// Returns the state to report for a member. A dead member is reported as `left` once it needs no more attention:
+    /// other nodes have taken over its work, and it has not returned.
     func memberState(of record: MemberRecord, in view: View?) -> ClusterReport.MemberState {
         switch record.state {
         case .alive: view?.member(record.id) != nil ? .alive : .joining
         case .suspect: .suspect
         case .dead:
-            // One that was gone before this process began is not missed by it.
+            // A node that died before this process started is not expected to return.
             view?.member(record.id.name) == nil
                 && (now - record.since > Limits.deadNodeGracePeriod || record.reportedAt.map { $0 < startedAt } ?? true
                     || isDismissed(record.id))
@@ -61,8 +62,9 @@ extension NodeContext {
 }
 
 extension Limits {
-    /// How long a pulse waits for a node: the next one is due soon.
+    /// How long a live statistics request waits for each node. The timeout is short because the next request follows
+    /// soon.
     static let liveStatsTimeout = Duration.milliseconds(200)
-    /// For so long a node that has died is expected back: a restart takes less, and so does a new machine in its place.
+    /// How long a dead node is expected to return. Restarting a node or replacing its machine takes less time.
     static let deadNodeGracePeriod = Duration.seconds(600)
 }

@@ -5,10 +5,10 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Reports of the whole cluster, put together from what every node says of itself.
+/// Cluster-wide reports, assembled from the status of each node.
 extension NodeService {
     struct NodeStatuses: Sendable {
-        var responses: [NodeName: NodeStatus]  // Bound: members.
+        var responses: [NodeName: NodeStatus]  // Bound: one entry per member.
         var missing: [NodeName]
         var view: View?
         var members: [MemberRecord]
@@ -113,7 +113,7 @@ extension NodeService {
             ($0.at, $0.ledger, $0.term) < ($1.at, $1.ledger, $1.term)
         }
         let losses = (view?.losses ?? []).map { loss in
-            // With every copy of it, the number of its tasks is gone.
+            // The task count was lost together with the ledger's replicas.
             ClusterReport.Loss(ledger: loss.ledger, primary: loss.primary, view: loss.view, tasks: nil)
         }
         let members =
@@ -151,7 +151,8 @@ extension NodeService {
         }
     }
 
-    /// A process that has just started hears of the others one by one, and of those that are gone never.
+    /// Returns the members of the view that gossip has not reported. A new process learns of live nodes one by one, and
+    /// never learns of nodes that were already down.
     private func absentMembers(from statuses: NodeStatuses) -> [ClusterReport.MemberReport] {
         (statuses.view?.members ?? []).filter { member in !statuses.members.contains { $0.id.name == member.id.name } }
             .map {
@@ -177,8 +178,9 @@ extension NodeService {
 }
 
 extension Limits {
-    /// How long a report waits for a node's answer; `status` has to answer within a second.
+    /// How long a report waits for each node's status. `apus status` must respond within a second.
     static let statusTimeout = Duration.milliseconds(400)
-    /// The same for what programs ask for, which do without the answer if somebody is missing. Those wait for 3 s and longer.
+    /// The longer timeout for scaling reports. Autoscalers cannot use a report with missing nodes, and wait 3 s or more
+    /// for a response.
     fileprivate static let scalingStatusTimeout = Duration.seconds(2)
 }

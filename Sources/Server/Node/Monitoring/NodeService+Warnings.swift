@@ -2,8 +2,9 @@ import ApusPrimitives
 import ApusService
 import ApusViews
 
-/// Problems of the cluster itself, each with its effect and its fix. Any warning makes the cluster `degraded`, so problems of the
-/// application (no worker, stuck handlers, open circuit breakers) do not belong here: they are alerts (`TroubleFacts`).
+/// Builds the warnings about the cluster itself, each with its effect and its fix. Any warning makes the cluster
+/// `degraded`, so application problems (no worker, stuck handlers, open circuit breakers) do not belong here: they are
+/// alerts (`AlertEvaluator`).
 extension NodeService {
     func clusterWarnings(
         _ statuses: NodeStatuses, _ ledgers: [ClusterReport.LedgerReport], _ members: [ClusterReport.MemberReport]
@@ -13,7 +14,7 @@ extension NodeService {
         }
         let registryWarning = await components.registry.warning
         let foreignNodes = await foreignNodeWarnings()
-        // What all of them say is said once.
+        // Deduplicate warnings that several nodes report.
         let nodeWarnings = Set(statuses.responses.values.flatMap(\.warnings)).filter { !Self.isApplicationProblem($0) }
             .sorted()
         return nodeWarnings + quorumWarnings(members, view)
@@ -30,7 +31,8 @@ extension NodeService {
         warning.hasPrefix("tasks of the type \"") || warning.hasPrefix("tasks of the queue \"")
     }
 
-    /// Who takes no tasks, and why. Without a majority all have the same reason: it is told once.
+    /// Returns a warning for each node that does not accept tasks. Without a quorum, all nodes have the same reason, so
+    /// there is only one warning.
     private func quorumWarnings(_ members: [ClusterReport.MemberReport], _ view: View) -> [String] {
         let living = view.voters.count { voter in members.contains { $0.name == voter.name && $0.state == .alive } }
         let localReadiness = members.first { $0.name == node.name }?.status?.readiness

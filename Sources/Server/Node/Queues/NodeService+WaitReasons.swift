@@ -4,15 +4,17 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Why tasks wait, in the whole cluster. Owners count; only all nodes together know whether anybody serves a type.
+/// Determines why tasks are waiting. Each owner counts its own tasks, but only the statuses of all nodes together show
+/// whether a task type is served.
 extension NodeService {
-    /// Of the nodes that answer.
+    /// Returns the counts of waiting tasks from all nodes that responded, with unserved tasks marked as such.
     func waitingTasks(from statuses: NodeStatuses) -> [WaitingTasks] {
         let rows = statuses.responses.sorted { $0.key < $1.key }.flatMap { $0.value.waiting ?? [] }
         return rows.markingUnserved(unservedKinds(among: rows.presumedServed, from: statuses))
     }
 
-    /// Asks the others only about what this node does not run itself.
+    /// Returns the kinds that no node or worker serves. Other nodes are queried only if this node does not serve all of
+    /// the kinds itself.
     func unservedKinds(among kinds: Set<TaskKind>) async -> Set<TaskKind> {
         let takenQueues = node.configuration.servedQueues
         let others = kinds.filter { !components.slots.serves($0.type) || !takenQueues.includesQueue($0.queue) }
@@ -35,9 +37,10 @@ extension NodeService {
         }
     }
 
-    /// The request for a query. For a reason that depends on who serves a type, owners are told what nobody does.
+    /// Builds the list request for a query. If the query filters by a wait reason that depends on whether a type is
+    /// served, the request includes the unserved kinds.
     ///
-    /// - Returns: also the nodes of which that is not known.
+    /// - Returns: the request, and the nodes for which the served types are unknown.
     func listRequest(_ query: TaskQuery, limit: Int) async -> (request: ListRequest, unsure: [NodeName]) {
         var request = ListRequest(query, limit: limit)
         guard let reason = query.waiting, reason.mayBeUnserved || reason == .unserved else { return (request, []) }
@@ -47,7 +50,7 @@ extension NodeService {
         return (request, statuses.uncertainNodes)
     }
 
-    /// Gives tasks that nobody serves that reason, instead of their owner's.
+    /// Replaces the owner's wait reason with `unserved` for tasks that no node or worker serves.
     func markUnserved(_ tasks: inout [TaskSnapshot]) async {
         let unserved = await unservedKinds(among: Set(tasks.filter { $0.waiting?.mayBeUnserved == true }.map(\.kind)))
         for index in tasks.indices where tasks[index].waiting?.mayBeUnserved == true {
@@ -55,7 +58,7 @@ extension NodeService {
         }
     }
 
-    /// The word for what an owner says of one task.
+    /// Converts the wait cause that an owner reports into the wait reason that clients see.
     func waitReason(_ cause: WaitCause, of task: TaskSnapshot) async -> WaitReason? {
         var tasks = [task]
         let queue = settings?.queue(task.spec.queue)
@@ -75,7 +78,7 @@ extension NodeService {
         return tasks[0].waiting
     }
 
-    /// All tasks that the cluster ever had; nil: an owner is of an earlier version.
+    /// Returns the cluster's lifetime task counts, or nil if an owner runs an older version.
     func taskTotals(from statuses: NodeStatuses) -> ClusterTaskTotals? {
         guard let view = statuses.view, statuses.responses.values.allSatisfy({ $0.waiting != nil }) else { return nil }
         var totals = ClusterTaskTotals(
@@ -89,14 +92,14 @@ extension NodeService {
 }
 
 extension NodeService.NodeStatuses {
-    /// Nodes at which any worker may ask, for all that is known: they are silent, or of an earlier version.
+    /// The nodes whose workers are unknown, because the nodes did not respond or run an older version.
     fileprivate var uncertainNodes: [NodeName] {
         Set(missing + responses.filter { $0.value.waiting == nil }.keys).sorted()
     }
 }
 
 extension [WaitingTasks] {
-    /// What waits for a slot as far as its owner knows.
+    /// The task kinds that, according to their owners, only wait for a slot.
     var presumedServed: Set<TaskKind> { Set(filter(\.reason.mayBeUnserved).compactMap(\.kind)) }
 
     func markingUnserved(_ unserved: Set<TaskKind>) -> [WaitingTasks] {
@@ -111,7 +114,7 @@ extension [WaitingTasks] {
 }
 
 extension [String] {
-    /// Of the queues that somebody takes; none: all.
+    /// Returns whether this list of served queues includes `queue`. An empty list means all queues.
     fileprivate func includesQueue(_ queue: String) -> Bool { isEmpty || contains(queue) }
 }
 

@@ -1,31 +1,34 @@
 import ApusPrimitives
 import ApusWire
 
-/// Who is heard with a message.
+/// Determines which nodes may send a message.
 enum SenderPolicy: Sendable {
-    /// Whoever says hello for this cluster: it takes this to join, and gossip may not have told of him yet.
+    /// Any node whose hello names this cluster. A joining node needs these messages before gossip has reported it.
     case anyNode
-    /// Whom gossip knows to live, too: he may just be joining.
+    /// Members, and also nodes that gossip reports as alive, which may still be joining.
     case knownPeers
     /// Only nodes that the view lists.
     case members
 }
 
-/// A message between nodes: its tag, who may send it, how it and its reply are written, and which actor takes it.
+/// The definition of an RPC between nodes: its tag, its permitted senders, the codecs of its request and reply, and its
+/// handler.
 ///
-/// `NodeContext` asks it (`call`), or tells it if it needs no reply (`tell`). `CallTable` lists all of them.
+/// `NodeContext.call` sends a request and waits for the reply, and `NodeContext.notify` sends a one-way message.
+/// `CallTable` lists all calls.
 struct Call<Request: Sendable, Reply: Sendable>: Sendable {
-    /// Nil: nobody knows the reply. Another node is sent nothing then, and meets its deadline.
+    /// Receives the handler's reply. Nil means that the outcome is unknown: no reply is sent, and a remote caller times
+    /// out.
     typealias Completion = @Sendable (Reply?) -> Void
 
     let tag: MessageTag
     let senderPolicy: SenderPolicy
     let request: Codec<Request>
     let reply: Codec<Reply>
-    /// Called on the loop of the node that is asked, with the one that asks.
+    /// Handles a request on the receiving node's event loop. The `NodeID` identifies the caller.
     let handler: @Sendable (NodeComponents, Request, NodeID, @escaping Completion) -> Void
 
-    /// Answered by `actor` at once.
+    /// Defines a call that `actor` handles synchronously.
     init<Target: Actor>(
         _ tag: MessageTag, from senderPolicy: SenderPolicy, _ request: Codec<Request>, _ reply: Codec<Reply>,
         by actor: @escaping @Sendable (NodeComponents) -> Target,
@@ -34,7 +37,8 @@ struct Call<Request: Sendable, Reply: Sendable>: Sendable {
         self.init(tag, from: senderPolicy, request, reply, deferredBy: actor) { $3(handler($0, $1, $2)) }
     }
 
-    /// Answered by `actor` when it can; never, if only other nodes ask: they have a deadline.
+    /// Defines a call to which `actor` replies asynchronously. The handler may omit the reply if only remote nodes make
+    /// the call, because they have a timeout.
     init<Target: Actor>(
         _ tag: MessageTag, from senderPolicy: SenderPolicy, _ request: Codec<Request>, _ reply: Codec<Reply>,
         deferredBy actor: @escaping @Sendable (NodeComponents) -> Target,
@@ -45,7 +49,7 @@ struct Call<Request: Sendable, Reply: Sendable>: Sendable {
         }
     }
 
-    /// Answered at once in a `part` of the node that is no actor.
+    /// Defines a call that is handled synchronously by a component that is not an actor.
     init<Component: Sendable>(
         _ tag: MessageTag, from senderPolicy: SenderPolicy, _ request: Codec<Request>, _ reply: Codec<Reply>,
         in component: @escaping @Sendable (NodeComponents) -> Component,
@@ -54,7 +58,7 @@ struct Call<Request: Sendable, Reply: Sendable>: Sendable {
         self.init(tag, from: senderPolicy, request, reply, deferredIn: component) { $3(handler($0, $1, $2)) }
     }
 
-    /// Answered there when it can be.
+    /// Defines a call to which a component that is not an actor replies asynchronously.
     init<Component: Sendable>(
         _ tag: MessageTag, from senderPolicy: SenderPolicy, _ request: Codec<Request>, _ reply: Codec<Reply>,
         deferredIn component: @escaping @Sendable (NodeComponents) -> Component,

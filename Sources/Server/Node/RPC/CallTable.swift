@@ -2,12 +2,12 @@ import ApusPeers
 import ApusPrimitives
 import ApusWire
 
-/// Every message between nodes, once, and what is to be done with a frame of its tag.
+/// The table of all RPCs between nodes, which maps each message tag to its handler.
 enum CallTable {
     struct Row: Sendable {
         let tag: MessageTag
         let senderPolicy: SenderPolicy
-        /// No `PeerReply`: the frame came without a question.
+        /// Decodes a frame and calls its handler. The `PeerReply` is nil for a one-way message.
         let dispatch: @Sendable (Frame, NodeContext, NodeID, PeerReply?) throws(WireError) -> Void
 
         @inline(never) @_semantics("optimize.sil.specialize.generic.never")
@@ -27,21 +27,21 @@ enum CallTable {
     }
 
     static let rows: [Row] = [
-        // Copies of ledgers.
+        // Ledger replication.
         Row(.appendEntries), Row(.copyLedger), Row(.offerEntries), Row(.replicaPositions), Row(.transferKeys),
-        // Tasks and their owners.
+        // Requests to task owners.
         Row(.lookup), Row(.list), Row(.deadLetterGroups), Row(.inspect), Row(.cancel), Row(.cancelAll),
         Row(.changeTask), Row(.changeDeadLetters),
         Row(.forward), Row(.submitKeyed), Row(.extendWorkflow), Row(.workflow), Row(.parentStates),
         Row(.parentsFinished),
         Row(.errors), Row(.retryCounts), Row(.stalledKeys), Row(.workflowProgress), Row(.groupedSteps),
         Row(.pagedParents),
-        // Owners, and those who run their tasks.
+        // Work stealing and execution, between owners and executors.
         Row(.grant), Row(.confirmGrants), Row(.requestCredits), Row(.steal), Row(.attemptsStarted),
         Row(.reportOutcomes), Row(.outcomesCommitted), Row(.outcomesReceived),
         Row(.capabilities),
         Row(.stopAttempts), Row(.suspects),
-        // Owners, and nodes at which workers ask for tasks.
+        // Worker leases, between owners and the nodes that workers poll.
         Row(.acquireLeases), Row(.workerOutcomes), Row(.reportProgress), Row(.workerDemand), Row(.wakeWorkers),
         Row(.workerTypes),
         // Large results.
@@ -49,9 +49,9 @@ enum CallTable {
         Row(.repairStatus),
         // Backups.
         Row(.export), Row(.recognize), Row(.restore),
-        // The past.
+        // Metrics history and task archive.
         Row(.historySegments), Row(.historySegmentPart), Row(.historySums), Row(.archivedTasks), Row(.hiddenRuns),
-        // The cluster.
+        // Membership, consensus and monitoring.
         Row(.status), Row(.adminRequest), Row(.schedules), Row(.pushPull), Row(.permit), Row(.awaitView),
         Row(.evidence),
         Row(.view), Row(.liveStats), Row(.samples), Row(.relay), Row(.unauthenticatedHosts), Row(.keys),

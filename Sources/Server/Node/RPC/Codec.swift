@@ -2,12 +2,14 @@ import ApusPeers
 import ApusPrimitives
 import ApusWire
 
-/// How a value lies in the body of a frame.
+/// Encodes and decodes a value in the body of a frame.
 ///
-/// `Wire` has the layouts, and `WireTests` their golden bytes. Here each has a name by which calls refer to it.
+/// `Wire` defines the byte layouts, and `WireTests` records their golden bytes. A codec gives a layout a name by which
+/// calls can refer to it.
 struct Codec<Value>: Sendable {
     let write: @Sendable (inout ByteWriter, Value) -> Void
-    /// Throws nothing but `WireError`; untyped, since a closure that names its error needs three times the room.
+    /// Decodes a value, and throws only `WireError`. The error is untyped because a closure with a typed error takes
+    /// three times the space.
     let read: @Sendable (inout ByteReader) throws -> Value
 
     init(
@@ -18,14 +20,14 @@ struct Codec<Value>: Sendable {
         self.read = read
     }
 
-    /// Ages in it are relative to `now`.
+    /// Encodes `value` as a frame. Instants in the value are encoded relative to `now`.
     func encode(_ tag: MessageTag, _ value: Value, at now: Instant) -> Frame {
         var writer = ByteWriter(now: now)
         write(&writer, value)
         return Frame(tag.rawValue, writer.bytes)
     }
 
-    /// The whole body: bytes that remain are an error.
+    /// Decodes the whole body of `frame`. Trailing bytes are an error.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func decode(_ frame: Frame, at now: Instant) throws(WireError) -> Value {
         var reader = ByteReader(frame.body, now: now)
@@ -46,7 +48,7 @@ struct Codec<Value>: Sendable {
     }
 }
 
-// Of several subjects.
+// Codecs that several features share.
 extension Codec {
     static var none: Codec<Void> { .init({ _, _ in }, { _ in }) }
     static var bool: Codec<Bool> { .init({ $0.writeBool($1) }, { try $0.readBool() }) }

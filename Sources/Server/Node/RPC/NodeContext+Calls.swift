@@ -2,15 +2,19 @@ import ApusPeers
 import ApusPrimitives
 import ApusWire
 
-/// Asking and telling nodes: this one, whose actors are called at once, or another one, which is sent a frame.
+/// Sends requests and one-way messages to nodes. A call to this node invokes the handler directly, and a call to
+/// another node is sent as a frame.
 ///
-/// The generic functions here, and others that only pass a request or a reply along, are marked so that the optimizer does not
-/// specialize them. A copy for each message type makes the build much longer and the node no faster.
+/// The generic functions here, and others that only pass a request or a reply along, are marked so that the optimizer
+/// does not specialize them. A copy for each message type makes the build much longer and the node no faster.
 extension NodeContext {
-    // MARK: From any thread
+    // MARK: Callable from any thread
 
-    /// - Parameter limit: another node has so long to answer, and the way there and back besides; this one keeps to limits of its own.
-    /// - Returns: `timedOut` if the question may have arrived and has no answer, or none that makes sense.
+    /// Sends a request to the node called `name`, which may be this node, and waits for the reply.
+    ///
+    /// - Parameter timeout: how long a remote node has to reply, excluding the network round trip. A local call relies
+    ///   on the handler's own timeouts.
+    /// - Returns: the reply, or `timedOut` if the request may have arrived but there is no valid reply.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func call<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, at name: NodeName, within timeout: Duration
@@ -22,7 +26,7 @@ extension NodeContext {
         return Self.localResult(await awaitOnLoop { [self] in callLocally(call, request, $0) })
     }
 
-    /// Asks another process.
+    /// Sends a request to a specific remote process, and waits for the reply.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func call<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, of peer: NodeID, within timeout: Duration
@@ -32,10 +36,11 @@ extension NodeContext {
             await awaitOnLoop { [self] in self.sendRequest(frame, to: peer, within: timeout, $0) }, call, from: peer)
     }
 
-    /// Asks all other nodes at once.
+    /// Sends a request to all other nodes concurrently.
     ///
-    /// - Parameter vocabulary: nodes with a lower one are not asked: see `canAsk`.
-    /// - Returns: what they answer, and who does not.
+    /// - Parameter featureLevel: nodes with a lower feature level are skipped and reported as missing. See
+    ///   `peerSupports`.
+    /// - Returns: the responses, and the nodes that did not respond.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func callPeers<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, within timeout: Duration, featureLevel: UInt64 = 0
@@ -59,12 +64,14 @@ extension NodeContext {
         }
     }
 
-    /// Whether a node reads the newest questions. An earlier version would not even refuse them, and the asker would wait.
+    /// Returns whether a node understands the requests of `featureLevel`. An older version would not even reject them,
+    /// so the caller would wait until its timeout.
     func peerSupports(_ name: NodeName, featureLevel: UInt64 = Limits.historyFeatureLevel) async -> Bool {
         await awaitOnLoop { [self] in history.checkSupport(name, featureLevel: featureLevel, $0) }
     }
 
-    /// Has `ask` called on the loop, and returns what it is told. It has to be told something, once.
+    /// Runs `operation` on the event loop, and returns the value that it passes to its completion handler. The
+    /// operation must call the handler exactly once.
     func awaitOnLoop<Value: Sendable>(
         _ operation: @escaping @Sendable (@escaping @Sendable (Value) -> Void) -> Void
     ) async -> Value {
@@ -73,12 +80,13 @@ extension NodeContext {
         }
     }
 
-    // MARK: On the loop
+    // MARK: Callable only on the event loop
 
-    /// The process that has the name now; nil: it is none of those that are to be linked.
+    /// Returns the ID of the process that currently has `name`, or nil if the name is neither this node's nor a peer's.
     func nodeID(named name: NodeName) -> NodeID? { name == self.name ? identity : peers[name] }
 
-    /// `completion` is called on the loop: before this returns, if this node knows the answer.
+    /// Sends a request to `process`. `completion` runs on the event loop, and may run before this function returns if
+    /// the call is local.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func call<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, at process: NodeID, within timeout: Duration,
@@ -92,19 +100,19 @@ extension NodeContext {
         }
     }
 
-    /// Best effort.
+    /// Sends a one-way message on a best-effort basis.
     ///
-    /// - Returns: false if it certainly does not arrive.
+    /// - Returns: false if the message certainly will not arrive.
     @discardableResult
     func notify<Content>(_ call: Call<Content, Void>, _ content: Content, to process: NodeID) -> Bool {
         guard process != identity else {
-            callLocally(call, content) { _ in }  // Dropped: nobody waits for an answer.
+            callLocally(call, content) { _ in }  // Dropped: a one-way message has no reply.
             return true
         }
         return sendMessage(encodeFrame(call.request, call.tag, content), to: process)
     }
 
-    /// In as many messages as it takes.
+    /// Sends `all` in as many one-way messages as `bound` requires.
     @discardableResult
     func notify<Element>(
         _ call: Call<[Element], Void>, _ all: [Element], to process: NodeID, within bound: Bound,
@@ -115,7 +123,7 @@ extension NodeContext {
         return isSent
     }
 
-    /// Tells the process that listens at `address`, over a link of its own. Best effort.
+    /// Sends a best-effort message to the process that listens at `address`, over a separate connection.
     func notify<Content>(_ call: Call<Content, Void>, _ content: Content, at address: Address) {
         transport.request(
             encodeFrame(call.request, call.tag, content), at: address,
@@ -128,7 +136,7 @@ extension NodeContext {
 
     // MARK: Frames
 
-    /// With `readsBack`, what no node could read ends this one.
+    /// Encodes a frame. If `verifiesEncoding` is set, also decodes the frame, and stops the node if decoding fails.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func encodeFrame<Value>(_ codec: Codec<Value>, _ tag: MessageTag, _ value: Value) -> Frame {
         let frame = codec.encode(tag, value, at: now)
@@ -143,9 +151,10 @@ extension NodeContext {
         return frame
     }
 
-    // MARK: Answers
+    // MARK: Local calls and replies
 
-    /// This node asks itself. What it says is bound as if it went to another node, which may have to answer next time.
+    /// Handles a call from this node to itself. If `verifiesEncoding` is set, the request and the reply are also
+    /// encoded, to verify that they would fit the limits of a remote call.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     private func callLocally<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, _ completion: @escaping @Sendable (Reply?) -> Void
@@ -162,7 +171,8 @@ extension NodeContext {
         reply.map { .success($0) } ?? .failure(.timedOut(sent: true))
     }
 
-    /// An answer that makes no sense is as good as none: the question has arrived, and nobody knows what came of it.
+    /// Decodes a reply. An undecodable reply counts as a timeout, because the request arrived but its outcome is
+    /// unknown.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     private func decodeReply<Request, Reply>(
         _ response: Result<Frame, PeerError>, _ call: Call<Request, Reply>, from peer: NodeID

@@ -4,13 +4,14 @@ import ApusWire
 import Synchronization
 
 /// Dispatches messages from peer connections to the actors that `CallTable` names. A peer's bytes are untrusted, so a
-/// message that cannot be decoded is rejected and logged. So is a message that the sender may not send (see `Speaker`).
+/// message that cannot be decoded is rejected and logged. So is a message that the sender may not send (see
+/// `SenderPolicy`).
 ///
 /// A connection starts with a hello that names the sender and its cluster. The sender's role determines its messages:
 ///
-/// - Any sender may use `pushPull`, `view`, `permit` and `serves`, which it needs to join or to learn that it was
+/// - Any sender may use `pushPull`, `view`, `permit` and `capabilities`, which it needs to join or to learn that it was
 ///   removed.
-/// - A node that gossip reports as alive may also use `status` and `types`.
+/// - A node that gossip reports as alive may also use `status` and `workerTypes`.
 /// - A member may use every message. Membership is checked by name and not by generation, because only the next view
 ///   lists a restarted process. A node without a view relies on gossip for this check.
 ///
@@ -18,7 +19,7 @@ import Synchronization
 /// to 64 connections and to frames of 64 KB, so that they cannot lock members out.
 final class RPCDispatcher: PeerDelegate {
     private let node: NodeContext
-    /// Messages of strangers that were refused since the last one that the log tells of.
+    /// The number of messages from unknown nodes that were rejected since the last log line, and the time of that line.
     private let unloggedRejections = Mutex<(count: Int, since: Instant?)>((0, nil))
 
     init(_ node: NodeContext) { self.node = node }
@@ -46,9 +47,10 @@ final class RPCDispatcher: PeerDelegate {
         }
     }
 
-    // MARK: Strangers
+    // MARK: Sender checks
 
-    /// Nodes of every release match this phrase to tell a membership race from a replica that cannot read their entries.
+    /// Never reword this phrase. Nodes of every release match it to distinguish a membership race from a replica that
+    /// cannot read their entries.
     static let membersOnlyPhrase = "answers this to members of its cluster only"
 
     private func isSenderAllowed(_ peer: NodeID, for row: CallTable.Row) -> Bool {
@@ -59,13 +61,15 @@ final class RPCDispatcher: PeerDelegate {
         }
     }
 
-    /// A node without a view has nothing else to go by. It hears only whom it has asked itself.
+    /// Returns whether `peer` is one of the processes that this node connects to. A node without a view has no other
+    /// way to check a sender.
     private func isKnownPeer(_ peer: NodeID) -> Bool { node.nodeID(named: peer.name) == peer }
 
     private func rejectMessage(_ peer: NodeID, _ tag: MessageTag, _ reply: PeerReply?) {
         let reason = "\(peer.name) is not a cluster member (\(node.name) \(Self.membersOnlyPhrase))"
         reply?(RemoteError(reason, wasExecuted: false).frame)
-        // Who joins may have said it a moment too early, and who was removed does not know that yet.
+        // Log only at debug level, because a joining node may send too early, and a removed node may not know of its
+        // removal yet.
         guard !components.membership.onLoop({ $0.members }).contains(where: { $0.id.name == peer.name }) else {
             return node.logger.debug(
                 "rejected a message from a node that is not currently a member",
@@ -93,7 +97,8 @@ final class RPCDispatcher: PeerDelegate {
         node.recordLinkUp(peer)
         node.missingLinks.recordLinkUp(to: peer.name)
         node.suspects?.updateInvestigations { $0.remove(peer) }
-        // First of all that it hears by this link: what it grants depends on it.
+        // The capabilities must be the first message on a new connection, because they determine which tasks the peer
+        // grants to this node.
         node.notify(
             .capabilities, NodeCapabilities(types: components.slots.taskTypes, queues: node.configuration.servedQueues),
             to: peer)
@@ -108,7 +113,7 @@ final class RPCDispatcher: PeerDelegate {
         node.logger.info("peer disconnected", metadata: ["peer": "\(peer)", "reason": "\(reason)"])
         node.recordLinkDown(peer, isLost: reason == .lost)
         node.missingLinks.recordLinkDown(to: peer.name, reason, at: node.now)
-        // Before anything else happens here: it may begin the same.
+        // Mark the peer's tasks as crash suspects first, because the steps below may start the same tasks on this node.
         if reason != .goodbye, reason != .closed {
             node.reportCrashSuspects(of: peer, isLost: reason == .lost)
         }
@@ -147,6 +152,6 @@ final class RPCDispatcher: PeerDelegate {
 }
 
 extension Limits {
-    /// The log tells of refused strangers once in so long.
+    /// The minimum interval between log lines about rejected messages from unknown nodes.
     fileprivate static let rejectionLogInterval = Duration.seconds(60)
 }

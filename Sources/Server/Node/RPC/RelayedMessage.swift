@@ -10,13 +10,13 @@ import ApusWire
 struct RelayedMessage: Hashable, Sendable {
     var origin: NodeID
     var target: NodeID
-    /// Nil: nobody waits for an answer.
+    /// How long the sender waits for a reply. Nil for a one-way message.
     var timeout: Duration?
     var frame: Frame
 }
 
 extension Call {
-    /// Answered with the target's own answer; by nothing where there is none.
+    /// Relays a message to its target. The reply is the target's own reply, or an empty frame for a one-way message.
     static var relay: Call<RelayedMessage, Frame> {
         .init(.relay, from: .members, .relayedMessage, .frame, deferredBy: \.queue) { queue, message, _, reply in
             message.target == queue.node.identity
@@ -55,16 +55,17 @@ extension Codec {
     }
 }
 
-// MARK: - Who sends
+// MARK: - Sending
 
 extension NodeContext {
-    /// Copies of ledgers do not go this way: a view gives them another backup, which has a link.
+    /// The messages that are never relayed. For replication, a new view assigns a directly connected backup replica
+    /// instead.
     private static let neverRelayedTags: Set<UInt16> = [
         MessageTag.append.rawValue, MessageTag.copy.rawValue, MessageTag.relay.rawValue,
     ]
 
-    /// The node that has a link to this one, and probably one to that process; nil: it is linked itself, or gone, or the link was
-    /// lost only now. On the loop.
+    /// Returns a connected peer that can probably relay to `process`. Returns nil if `process` is directly connected,
+    /// is not alive, or lost its connection only just now. Call on the event loop.
     private func relayNode(for process: NodeID) -> NodeID? {
         guard !isLinked(process), let since = unlinkedSince(process), now - since >= Limits.relayDelay else {
             return nil
@@ -72,16 +73,16 @@ extension NodeContext {
         let isAlive = components.membership.onLoop { $0.members.contains { $0.id == process && $0.state == .alive } }
         guard isAlive else { return nil }
         let candidates = peers.values.filter { $0 != process && isLinked($0) }.sorted()
-        // Not always the same one: it may have no link either.
+        // Rotate among the candidates, because any of them may lack a connection to the target too.
         return candidates.isEmpty ? nil : candidates[Int(truncatingIfNeeded: nextRelayNumber()) % candidates.count]
     }
 
-    /// Whether what is asked may arrive. On the loop.
+    /// Returns whether a request may reach `process`, directly or through a relay. Call on the event loop.
     func isReachable(_ process: NodeID) -> Bool { isLinked(process) || relayNode(for: process) != nil }
 
-    /// Asks another process, by whatever way there is. On the loop.
+    /// Sends a request to another node, directly or through a relay. Call on the event loop.
     ///
-    /// - Parameter limit: without the way there and back.
+    /// - Parameter limit: the timeout, to which an allowance for the network round trip is added.
     func sendRequest(_ frame: Frame, to process: NodeID, within limit: Duration, _ completion: @escaping PeerCompletion)
     {
         let limit = limit + roundTripTimes.allowance(to: process.name)
@@ -97,8 +98,8 @@ extension NodeContext {
         }
     }
 
-    /// Tells another process. On the loop.
-    /// - Returns: false if it certainly does not arrive.
+    /// Sends a one-way message to another node, directly or through a relay. Call on the event loop.
+    /// - Returns: false if the message certainly will not arrive.
     func sendMessage(_ frame: Frame, to process: NodeID) -> Bool {
         guard !Self.neverRelayedTags.contains(frame.tag), let relay = relayNode(for: process) else {
             return transport.send(frame, to: process)
@@ -114,16 +115,16 @@ extension NodeContext {
         return true
     }
 
-    /// The answer that has come back by way of another node.
+    /// Extracts the target's reply from a relay node's reply.
     private func unwrapRelayedReply(_ outer: Frame) -> Result<Frame, PeerError> {
-        // Dropped: whoever asks is told that there is no answer.
+        // Dropped: the caller sees an undecodable reply as a timeout.
         guard let frame = try? Codec<Frame>.frame.decode(outer, at: now) else {
             return .failure(.timedOut(sent: true))
         }
         return RemoteError(frame).map { .failure(.refused($0)) } ?? .success(frame)
     }
 
-    // MARK: Who passes on, and who takes
+    // MARK: Relaying and receiving
 
     fileprivate func relayToTarget(_ message: RelayedMessage, _ reply: @escaping @Sendable (Frame?) -> Void) {
         guard isLinked(message.target) else {
@@ -161,8 +162,8 @@ extension NodeContext {
 }
 
 extension Limits {
-    /// How long a link may be away before messages go another way; it is dialled again all the while.
+    /// How long a connection must be down before messages are relayed. Reconnection attempts continue in the meantime.
     fileprivate static let relayDelay = Duration.seconds(1)
-    /// How long a node waits at most for the answer to what it passes on.
+    /// The longest time that a relay node waits for the target's reply.
     fileprivate static let maximumRelayTimeout = Duration.seconds(90)
 }

@@ -1,9 +1,11 @@
 import ApusPrimitives
 import Synchronization
 
-/// What strangers have tried at the port for links in the last minute: for people. Nothing is decided by it.
+/// Records suspicious activity of unknown nodes on the peer port in the last minute. The record is used only for
+/// warnings.
 ///
-/// Nodes that join are strangers for a moment, and may speak or come too early. So only orders count, and crowds.
+/// A joining node is briefly unknown, and may connect or send messages too early. Only administrative requests and
+/// large numbers of connections are therefore reported.
 final class UnauthenticatedPeerLog: Sendable {
     private struct State {
         var rejectedCommand: (from: NodeName, at: Instant)?
@@ -16,7 +18,7 @@ final class UnauthenticatedPeerLog: Sendable {
         state.withLock { $0.rejectedCommand = (peer, now) }
     }
 
-    /// A connection was closed since too many others are open.
+    /// Records that a connection was closed because too many connections are open.
     func recordRejectedConnection(at now: Instant) {
         state.withLock { state in
             let before =
@@ -26,7 +28,7 @@ final class UnauthenticatedPeerLog: Sendable {
         }
     }
 
-    /// Nil: nothing.
+    /// Describes the suspicious activity in the last minute, or returns nil if there was none.
     func recentActivity(at now: Instant) -> String? {
         let state = state.withLock { $0 }
         if let rejectedCommand = state.rejectedCommand, now - rejectedCommand.at < Limits.unauthenticatedPeerWindow {

@@ -3,9 +3,10 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-// Copies of ledgers. Primaries ask; backups, and those who are to follow a primary, answer.
+// RPCs for ledger replication, mainly from primaries to their backup replicas and learners.
 extension Call {
-    /// Answered once what is said is durable; not while the disk does not keep up.
+    /// Appends entries to a replica. The reply is sent once the entries are durable, so it is withheld while the disk
+    /// lags.
     static var appendEntries: Call<AppendRequest, ReplicaReply> {
         .init(.append, from: .members, .appendRequest, .replicaReply, deferredIn: \.replicas) {
             replicas, request, _, reply in
@@ -20,14 +21,15 @@ extension Call {
         }
     }
 
-    /// What a former primary may be the only one to have; true: it is committed by the present one.
+    /// Offers entries that only a former primary may have. The reply is true once the current primary has committed
+    /// them.
     static var offerEntries: Call<OfferRequest, Bool> {
         .init(.offer, from: .members, .offerRequest, .bool, deferredBy: \.queue) { queue, offer, _, reply in
             queue.handleOffer(offer, reply)
         }
     }
 
-    /// How long the node's copies are, before a takeover.
+    /// Returns the log positions of the receiving node's replicas, which the voters compare before a failover.
     static var replicaPositions: Call<[LedgerID], [ReplicaPosition]> {
         .init(
             .positions, from: .members, .array(of: .ledgerID, upTo: Limits.ledgers, "ledgers"),
@@ -35,7 +37,7 @@ extension Call {
         ) { replicas, ledgers, _ in replicas.positions(of: ledgers) }
     }
 
-    /// Keys that move from one home to another; true: they are bound there.
+    /// Transfers keys from their old home to their new home. The reply is true once the keys are bound there.
     static var transferKeys: Call<KeyShipment, Bool> {
         .init(.ship, from: .members, .keyShipment, .bool, deferredBy: \.queue) { queue, shipment, _, reply in
             queue.handleKeyShipment(shipment, reply)

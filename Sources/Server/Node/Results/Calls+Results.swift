@@ -2,16 +2,18 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-// Results that are too large for a ledger.
+// RPCs for results that are too large for a ledger.
 extension Call {
-    /// A part of a result to be kept; true: the node has it, and after the last one all of it durably.
+    /// Stores one part of a result. A true reply confirms the part, and after the last part also that the whole result
+    /// is durable.
     static var storeResult: Call<StoreResultRequest, Bool> {
         .init(.keep, from: .members, .keepRequest, .bool, deferredIn: \.results) { results, request, _, reply in
             results.receivePart(request, reply: reply)
         }
     }
 
-    /// A part of a result; nil: it is not there. No reply: the disk cannot be read now.
+    /// Reads one part of a result. The reply is nil if the node does not have the result, and is withheld if the disk
+    /// read fails.
     static var readResult: Call<FetchResultRequest, [UInt8]?> {
         .init(.read, from: .members, .readRequest, .resultPart, deferredIn: \.results) { results, request, _, reply in
             results.read(request.id, from: Int(request.offset)) { part in
@@ -20,14 +22,14 @@ extension Call {
         }
     }
 
-    /// What a node keeps of a result is read, and compared with what it should be.
+    /// Reads a node's replica of a result, and verifies its size and checksum.
     static var scrubResult: Call<ScrubResultRequest, CopyState> {
         .init(.scrub, from: .members, .scrubRequest, .copyState, deferredIn: \.results) { results, request, _, reply in
             results.scrub(request, completion: reply)
         }
     }
 
-    /// Whether the asker has to go on keeping results of tasks that the node owns.
+    /// Returns whether the caller must keep storing these results of tasks that the receiving node owns.
     static var resultNeeds: Call<ResultNeedsRequest, [ResultNeed]> {
         .init(
             .needed, from: .members, .resultNeedsRequest,
@@ -38,13 +40,13 @@ extension Call {
         }
     }
 
-    /// Somebody was handed a damaged copy of a result, or none.
+    /// Notifies an owner that a replica of a result was found to be corrupt or missing.
     static var reportBadReplica: Call<ResultID, Void> {
         .init(.doubt, from: .members, .resultID, .none, in: \.results) { results, id, _ in results.scheduleScrub(id) }
     }
 }
 
-/// Results that a node keeps, and on which disk.
+/// The results that a node stores, and the node and disk that store them.
 struct ResultNeedsRequest: Hashable, Sendable {
     var holder: StoreHolder
     var ids: [ResultID]

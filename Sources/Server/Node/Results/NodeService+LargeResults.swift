@@ -5,19 +5,22 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// What came of asking those who keep a result.
+/// The outcome of fetching a large result from the nodes that store it.
 enum LoadedResult: Sendable {
     case available([UInt8])
-    /// Somebody who keeps it cannot be asked now.
+    /// A node that stores the result is currently unreachable.
     case unreachable
-    /// None of them has it any more: their disks were lost, or have damaged it, or they are no members for long.
+    /// No node has the result any more, because each replica is lost, is corrupt, or is on a node that left the cluster
+    /// long ago.
     case lost
 }
 
-/// Results that are too large for a ledger: keeping them at several nodes, and getting them from there.
+/// Stores and fetches results that are too large for a ledger, and that are replicated separately on several nodes.
 extension NodeService {
-    /// Has a result kept by as many nodes as there are to be copies of a task: by this one, by those that hold the task, then
-    /// by others. By fewer if there are no more with room; nil if there is none.
+    /// Stores a result on as many nodes as a task has replicas, preferring this node and then the replicas of the
+    /// task's ledger. Uses fewer nodes if too few have disk space.
+    ///
+    /// - Returns: the result's location, or nil if no node could store it.
     func storeLargeResult(_ bytes: [UInt8], of attempt: AttemptID) async -> DetachedResult? {
         let id = ResultID(task: attempt.id, token: attempt.token)
         let (alive, copies) = await components.queue.resultPlacement
@@ -33,7 +36,7 @@ extension NodeService {
             byteCount: UInt32(clamping: bytes.count), checksum: CRC32C.checksum(of: bytes), holders: holders.sorted())
     }
 
-    /// True when the node has it on its disk.
+    /// Sends a result to `holder`, and returns true once the result is on that node's disk.
     private func sendResult(_ bytes: [UInt8], _ id: ResultID, to holder: StoreHolder) async -> Bool {
         if holder.name == node.name {
             return await node.awaitOnLoop { [node] done in node.results.store(bytes, as: id, completion: done) }
@@ -52,7 +55,7 @@ extension NodeService {
         return true
     }
 
-    /// From whichever of its holders can be asked. If some have it no more, or a damaged copy, its owner is told.
+    /// Fetches a result from any reachable holder, and notifies the task's owner if a replica is missing or corrupt.
     func loadLargeResult(_ id: ResultID, _ result: DetachedResult) async -> LoadedResult {
         let (loaded, hasBadReplica) = await fetchFromHolders(id, result)
         if hasBadReplica { await reportBadReplica(id) }
@@ -66,7 +69,7 @@ extension NodeService {
         var loaded: [UInt8]?
         var isAnyHolderUnreachable = false
         var hasBadReplica = false
-        // From this node's own disk first.
+        // Try this node's own disk first.
         for holder in result.holders.sorted(by: { $0.name == node.name && $1.name != node.name }) where loaded == nil {
             switch await fetchResult(id, Int(result.byteCount), from: holder) {
             case .available(let bytes) where CRC32C.checksum(of: bytes) == result.checksum: loaded = bytes
@@ -100,8 +103,8 @@ extension NodeService {
         return .available(bytes)
     }
 
-    /// As clients see the task: with its result, wherever that is kept. Without it nothing is told, as long as it may come back: a
-    /// program would take the lack of one for a result.
+    /// Adds a detached result to the task in `lookup`. If the result is temporarily unreachable, the whole task is
+    /// reported as unavailable, because a client would mistake a missing result for an empty one.
     func attachingResult(_ lookup: TaskLookup, _ hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup {
         guard case .found(var task) = lookup, let detached = task.detached, let token = task.finalToken else {
             return lookup
@@ -122,10 +125,11 @@ extension NodeService {
         return .found(task)
     }
 
-    /// Gives a result to others in place of those who kept it and are gone.
+    /// Re-replicates a result to replace the replicas on departed nodes.
     ///
-    /// - Parameter without: holders whose copies are of no use. One that has lost its copy may get another.
-    /// - Returns: who keeps it now; nil: nobody who has it can be asked, or nobody takes it.
+    /// - Parameter without: the holders whose replicas are unusable. A holder that merely lost its replica may receive
+    ///   a new one.
+    /// - Returns: the new list of holders, or nil if no replica is readable or no node accepted a new one.
     func repairResult(
         _ id: ResultID, _ result: DetachedResult, among members: ResultHolders, copies: Int,
         without: [StoreHolder: CopyState] = [:]
@@ -140,9 +144,9 @@ extension NodeService {
         return holders.count > before ? holders.sorted() : nil
     }
 
-    /// Has those who keep a result read it.
+    /// Has each live holder read and verify its replica of a result.
     ///
-    /// - Returns: those whose copies are of no use. Of one that does not answer nothing is known.
+    /// - Returns: the holders whose replicas are unusable. Holders that do not respond are omitted.
     func verifyResultReplicas(
         _ id: ResultID, _ result: DetachedResult, among members: ResultHolders
     ) async -> [StoreHolder: CopyState] {
@@ -155,7 +159,8 @@ extension NodeService {
         return found
     }
 
-    /// Tells the owners of the ledgers that the id hints at. If it is in another one by now, the next pass will find it.
+    /// Reports a bad replica to the owners of the ledgers that the task ID refers to. If the task has moved to another
+    /// ledger, the next scrub finds the bad replica.
     private func reportBadReplica(_ id: ResultID) async {
         guard let view = node.view else { return }
         let owners = view.ledgers.filter { TaskID.tag(of: $0.id) == id.task.ledgerTag }.map(\.primary.name)
@@ -164,10 +169,11 @@ extension NodeService {
         }
     }
 
-    /// What the owners of tasks say of results that this node keeps. Nothing of those that somebody may know who cannot be
-    /// asked.
+    /// Queries the task owners whether this node must keep the given results. A result is omitted if a node that might
+    /// own its task is unreachable.
     ///
-    /// First the owners of the ledgers that their ids hint at; then, for those that are not there, everybody.
+    /// Queries the owners of the ledgers that the task IDs refer to first, and then all owners for the tasks that were
+    /// not found.
     func resultNeeds(of ids: [ResultID]) async -> [ResultID: ResultNeed] {
         guard let view = node.view else { return [:] }
         var byOwner: [NodeName: [ResultID]] = [:]
@@ -183,7 +189,7 @@ extension NodeService {
             }
         }
         let remainder = ids.filter { found[$0] == nil }
-        // Of a ledger that nobody serves nothing is known.
+        // An unavailable ledger might contain the remaining tasks, so they cannot be reported as unknown.
         guard !remainder.isEmpty, view.ledgers.allSatisfy({ isAvailable($0, view) }) else { return found }
         var allOwnersResponded = true
         for name in Set(view.ledgers.map(\.primary.name)).sorted() {
@@ -209,10 +215,10 @@ extension NodeService {
 }
 
 extension TaskSnapshot {
-    /// Here, or kept elsewhere.
+    /// The task's result, whether it is inline or stored separately.
     var inlineOrDetachedResult: TaskResult? { result.map { .inline($0) } ?? detached.map { .detached($0) } }
 
-    /// Nobody has its large result any more.
+    /// Marks the task's large result as lost on all of its holders.
     mutating func markResultLost() {
         guard let bytes = detached?.byteCount else { return }
         detached?.holders = []
@@ -225,7 +231,7 @@ extension TaskSnapshot {
 }
 
 extension OwnedQueue {
-    /// Nil: there is no view.
+    /// The members that can store large results. Nil if this node has no view.
     var resultHolders: ResultHolders? {
         view.map { view in
             let members = replicaCandidates(in: view)
@@ -235,15 +241,15 @@ extension OwnedQueue {
 
     var desiredReplicaCount: Int { max(1, Int(view?.settings.copies ?? 1)) }
 
-    /// Who may keep a result, and how many are to.
+    /// The nodes that may store a new large result, and the number of replicas that it needs.
     var resultPlacement: (alive: [StoreHolder], copies: Int) {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         let alive = resultHolders?.alive ?? []
-        // Rather here than nowhere.
+        // If no node qualifies, storing the result locally is better than not storing it.
         return (alive.isEmpty ? [me] : alive, desiredReplicaCount)
     }
 
-    /// What this node, as their owner, says of results that somebody keeps.
+    /// Returns whether `holder` must keep each result, according to the tasks that this node owns.
     func resultNeeds(of ids: [ResultID], storedBy holder: StoreHolder) -> [ResultNeed] {
         guard isAuthoritative else { return ids.map { _ in .needed } }
         let repairing = node.results.repairing
@@ -252,6 +258,6 @@ extension OwnedQueue {
 }
 
 extension Limits {
-    /// One part of a result, there or back: the last one is synced.
+    /// The timeout for sending or fetching one part of a large result. It includes the disk sync after the last part.
     static let resultPartTimeout = Duration.seconds(5)
 }

@@ -4,7 +4,8 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Schedules: made and changed as settings of the cluster, with what their homes know of them.
+/// Creates and updates schedules, which are stored in the cluster's settings, and reports their status from their home
+/// nodes.
 extension NodeService {
     func setSchedule(_ draft: ScheduleDraft) async -> ScheduleOutcome {
         let known = await submittableTypes(including: Set(draft.task.requiredTypes))
@@ -36,7 +37,8 @@ extension NodeService {
         }
     }
 
-    /// As it stands in the settings. Throws if its time zone is not known here.
+    /// Converts a draft to the form that is stored in the settings. Throws if this node does not know the draft's time
+    /// zone.
     func scheduleSettings(of draft: ScheduleDraft) throws(ScheduleError) -> ScheduleSettings {
         let now = Timestamp(milliseconds: min(max(node.timestamp.milliseconds, 0), Limits.lastMillisecond))
         let schedule = ScheduleSettings(
@@ -73,7 +75,7 @@ extension NodeService {
         }
     }
 
-    /// What every node knows.
+    /// Builds the part of a schedule's report that needs only the settings, without the status from the home node.
     private func scheduleReport(for schedule: ScheduleSettings, zones: inout [String: TimeZoneRules]) -> ScheduleReport
     {
         var task = TaskSpec(type: "unreadable")
@@ -101,6 +103,6 @@ extension NodeService {
 }
 
 extension Limits {
-    /// Times to come that a report of a schedule tells.
+    /// The number of upcoming firing times in a schedule's report.
     static let nextFirings = 5
 }

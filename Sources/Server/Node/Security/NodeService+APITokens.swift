@@ -4,7 +4,8 @@ import ApusViews
 import ApusWire
 import Synchronization
 
-/// What the HTTP server needs to check tokens. They are a part of the settings, and change as those do.
+/// Provides the HTTP server with the data for checking API tokens. Tokens are stored in the cluster's settings, and
+/// change in the same way.
 extension NodeService {
     var tokenRules: TokenRules? { node.tokenRules }
 
@@ -24,7 +25,7 @@ extension NodeService {
     }
 }
 
-/// The hosts that have asked this node without a token in the last hour. For any thread.
+/// The hosts that sent this node a request without an API token in the last hour. Thread-safe.
 final class UnauthenticatedHosts: Sendable {
     private let seen = Mutex(
         Table<String, Instant>(
@@ -32,7 +33,7 @@ final class UnauthenticatedHosts: Sendable {
 
     func recordRequest(_ host: String, at now: Instant) {
         seen.withLock { seen in
-            // Most requests only look: setting an entry costs more.
+            // Update an entry at most every 10 s, because a write costs more than a read.
             if let last = seen.value(of: host, at: now), now - last < .seconds(10) { return }
             seen.set(host, to: now, at: now)
         }
@@ -53,7 +54,8 @@ extension Call {
 }
 
 extension OwnedQueue {
-    /// Tokens whose end is near. One that was made for a short time is meant to end.
+    /// A warning for each API token that expires soon. Short-lived tokens are omitted, because they are meant to
+    /// expire.
     var expiringTokenWarnings: [String] {
         let now = node.timestamp
         return (view?.settings.tokens ?? []).compactMap { token in

@@ -2,11 +2,11 @@ import ApusPrimitives
 import ApusTaskLedger
 import Foundation
 
-/// What of a task's document, as the registry holds it, others need that wait for the task. What comes from the registry is
-/// untrusted: anything that is no such document is nil.
+/// The fields of a task's registry document that dependent tasks need. Data from the registry is untrusted, so the
+/// initializer returns nil for a malformed document.
 struct ArchivedTask {
     let status: TaskStatus
-    /// JSON, byte for byte.
+    /// The result's JSON, exactly as stored.
     let result: [UInt8]?
     let failure: TaskFailure?
 
@@ -17,7 +17,7 @@ struct ArchivedTask {
         self.status = known
         result = members["result"].flatMap { $0.elementsEqual("null".utf8) ? nil : Array($0) }
         failure = members["error"].flatMap { error in
-            (try? JSONDecoder().decode(Failure.self, from: Data(error)))  // Dropped: what is no failure is none.
+            (try? JSONDecoder().decode(Failure.self, from: Data(error)))  // Dropped: a malformed error counts as no error.
                 .map { TaskFailure(type: $0.type, message: $0.message, isRetryable: $0.retryable) }
         }
     }
@@ -28,7 +28,7 @@ struct ArchivedTask {
         var retryable: Bool
     }
 
-    /// As those that wait for it are told.
+    /// The task's outcome in the form that dependent tasks receive.
     var outcome: ParentOutcome? { ParentOutcome(status, result: result.map { .inline($0) }, failure: failure) }
 
     private static func unquotedString(_ value: ArraySlice<UInt8>) -> String? {
@@ -36,8 +36,8 @@ struct ArchivedTask {
         return String(validating: value.dropFirst().dropLast(), as: UTF8.self)
     }
 
-    /// The members of an object, as they are spelled. Only the extent of values is looked at, not whether they are JSON.
-    /// `JSONPullParser` would refuse the whole for a flaw in a payload or result, and dependent tasks would go on waiting.
+    /// Splits a JSON object into the raw bytes of its members, without validating the values. `JSONPullParser` would
+    /// reject the whole document because of a malformed payload or result, and dependent tasks would keep waiting.
     static func members(of json: [UInt8]) -> [String: ArraySlice<UInt8>]? {
         guard json.first == UInt8(ascii: "{"), json.last == UInt8(ascii: "}") else { return nil }
         var members: [String: ArraySlice<UInt8>] = [:]

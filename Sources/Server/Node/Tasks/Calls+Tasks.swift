@@ -2,9 +2,9 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-// What clients want of tasks. Their owners answer.
+// RPCs that forward client requests to the owners of tasks.
 extension Call {
-    /// What the node knows of a task, once it has ended or the time is up.
+    /// Returns a task's record, once the task has finished or the requested wait has elapsed.
     static var lookup: Call<LookupRequest, LookupReply> {
         .init(.lookup, from: .members, .lookupRequest, .lookupReply, deferredBy: \.queue) { queue, request, _, reply in
             queue.lookup(request.id, wait: min(max(request.wait, .zero), .seconds(Limits.waitSeconds)), reply)
@@ -17,14 +17,15 @@ extension Call {
         }
     }
 
-    /// Dead letters, by what they have in common.
+    /// Returns the matching dead letters, grouped by similarity.
     static var deadLetterGroups: Call<ListRequest, DeadLetterGroupsReply> {
         .init(.groups, from: .members, .listRequest, .groupsReply, deferredBy: \.queue) { queue, request, _, reply in
             queue.groupDeadLetters(request, reply)
         }
     }
 
-    /// What happened to a task, and what it waits for; nil: the node does not own it, or must not tell yet.
+    /// Returns a task's history and wait cause. The reply is nil if the node does not own the task, or may not report
+    /// on it yet.
     static var inspect: Call<TaskID, TaskInspection?> {
         .init(.inspect, from: .members, .taskID, .inspection, by: \.queue) { queue, id, _ in queue.inspect(id) }
     }
@@ -35,7 +36,7 @@ extension Call {
         }
     }
 
-    /// All open tasks that fit.
+    /// Cancels all unfinished tasks that match a filter.
     static var cancelAll: Call<CancelAllRequest, CancelAllReply> {
         .init(.cancelAll, from: .members, .cancelAllRequest, .cancelAllReply, deferredBy: \.queue) {
             queue, request, _, reply in
@@ -58,9 +59,9 @@ extension Call {
         }
     }
 
-    // MARK: New tasks. No reply: they may yet be accepted.
+    // MARK: Submission (tasks may be accepted even if no reply arrives)
 
-    /// Tasks that the asker has no room for.
+    /// Forwards tasks that the caller cannot accept itself.
     static var forward: Call<ForwardRequest, ForwardReply> {
         .init(.forward, from: .members, .forwardRequest, .forwardReply, deferredBy: \.queue) {
             queue, request, _, reply in
@@ -68,14 +69,14 @@ extension Call {
         }
     }
 
-    /// Tasks with keys, for the home of the keys.
+    /// Submits tasks with keys to the home of those keys.
     static var submitKeyed: Call<KeyedRequest, KeyedReply> {
         .init(.keyed, from: .members, .keyedRequest, .keyedReply, deferredBy: \.queue) { queue, request, _, reply in
             queue.handleKeyedSubmission(request, reply)
         }
     }
 
-    /// More tasks for a workflow.
+    /// Adds tasks to a workflow.
     static var extendWorkflow: Call<WorkflowExtensionRequest, ExtensionDecision> {
         .init(.extend, from: .members, .extensionRequest, .extensionDecision, deferredBy: \.queue) {
             queue, request, _, reply in
@@ -83,14 +84,16 @@ extension Call {
         }
     }
 
-    // MARK: Tasks that belong together
+    // MARK: Workflows and dependencies
 
-    /// A workflow's record and those of its tasks; nil: the node does not own it, or must not tell yet.
+    /// Returns the records of a workflow and its tasks. The reply is nil if the node does not own the workflow, or may
+    /// not report on it yet.
     static var workflow: Call<TaskID, [TaskRecord]?> {
         .init(.workflow, from: .members, .taskID, .workflow, by: \.queue) { queue, id, _ in queue.workflowRecords(id) }
     }
 
-    /// Tasks that those of the asker wait for. `parentsEnded` tells it later of those that have not ended.
+    /// Returns the states of tasks that the caller's tasks depend on. The caller later receives `parentsFinished` for
+    /// those that are still unfinished.
     static var parentStates: Call<[TaskID], [ParentReply]> {
         .init(.parents, from: .members, .parents, .parentReplies, by: \.queue) { queue, parents, caller in
             queue.lookUpParents(parents, for: caller.name)
@@ -104,13 +107,13 @@ extension Call {
     }
 }
 
-/// A task, and how long its end may be waited for.
+/// A request for a task, with the maximum time to wait for the task to finish.
 struct LookupRequest: Hashable, Sendable {
     var id: TaskID
     var wait: Duration
 }
 
-/// Tasks for a node to accept, and the ids that they are to have there.
+/// Forwarded tasks, with the IDs that they will have on the receiving node.
 struct ForwardRequest: Hashable, Sendable {
     var ids: [TaskID]
     var specs: [TaskSpec]

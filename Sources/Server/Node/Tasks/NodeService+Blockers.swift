@@ -103,7 +103,7 @@ extension NodeService {
         return Explanation(reason: .dependencies, detail: "Waiting for \(record.blockerDescription).")
     }
 
-    /// The steps that hold up a workflow, most serious first.
+    /// Returns the steps that block a workflow, most serious first.
     private func blockingSteps(of workflow: TaskSnapshot) async -> [Blocker] {
         let workflowBlockers = await workflowProgress(of: [workflow])[workflow.id]?.blockers ?? []
         return await concurrentMap(Array(workflowBlockers.prefix(Limits.blockers))) { [self] workflowBlocker in
@@ -134,6 +134,8 @@ extension NodeService {
         TaskSnapshot(record, owner: owner ?? node.name, in: node.view, at: node.now, timestamp: node.timestamp)
     }
 
+    /// Describes `task` as a blocker of another task.
+    ///
     /// - Parameter waiting: why the task has not started, if it is pending and the reason is known.
     func makeBlocker(for task: TaskSnapshot, waiting: WaitReason? = nil) -> Blocker {
         let spec = task.spec
@@ -179,7 +181,7 @@ extension TaskRecord {
         return spec.signalParents.filter { open.contains($0.task) }.map(\.name)
     }
 
-    /// What a blocked task waits for, as a noun phrase that needs no lookup.
+    /// A noun phrase that describes what a blocked task waits for, built without looking up other tasks.
     var blockerDescription: String {
         let open = pendingParents
         if isSuspended {

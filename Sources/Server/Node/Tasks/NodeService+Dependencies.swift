@@ -4,20 +4,23 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// What is known of a task that others wait for.
+/// The result of looking up a parent, that is, a task that other tasks depend on.
 enum ParentLookup: Sendable, Hashable {
     case finished(ParentOutcome)
     case unfinished
-    /// Nobody knows it, and everybody who might was asked.
+    /// Every node that could have the task was queried, and none has it.
     case unknown
-    /// Somebody who might know it is away.
+    /// A node that may have the task is unreachable.
     case unavailable(String)
 }
 
-/// Looking after the tasks that others wait for, anywhere in the cluster.
+/// Looks up and validates task dependencies across the cluster.
 extension NodeService {
-    /// Each once. First the owners of the ledgers that their ids hint at, all tasks of one in one message, and who is asked
-    /// tells later of those that have not ended; then, for those that are not there, everybody, and the registry.
+    /// Looks up the state of each parent, which must be distinct.
+    ///
+    /// First sends a batched request to the owner of the ledger that each ID refers to. These owners later notify this
+    /// node when unfinished parents finish. Parents that are not found there are searched for on all nodes and in the
+    /// registry.
     func lookUpParents(_ parents: [TaskID]) async -> [(parent: TaskID, look: ParentLookup)] {
         let view = node.view
         var byOwner: [NodeName: [TaskID]] = [:]
@@ -52,7 +55,7 @@ extension NodeService {
         return parents.map { ($0, found[$0] ?? .unavailable("the lookup of task \($0) did not finish")) }
     }
 
-    /// Empty: it does not answer.
+    /// Fetches the states of `parents` from one owner. The result is incomplete or empty if the owner does not respond.
     private func fetchParentStates(_ parents: [TaskID], from name: NodeName) async -> [(TaskID, ParentReply)] {
         var all: [(TaskID, ParentReply)] = []
         var remainder = parents[...]
@@ -81,9 +84,10 @@ extension NodeService {
         }
     }
 
-    /// Tasks that wait for others are accepted only if those exist. Their signals become tasks first.
-    /// - Parameter isWanted: whether the one at a position may be accepted at all: no signal is made for another.
-    /// - Returns: the refusals of those that are not, by position.
+    /// Verifies that the dependencies of each spec exist, and creates a task for each signal that a spec waits for.
+    /// - Parameter isWanted: returns whether the spec at an index can still be accepted. No signal tasks are created
+    ///   for other specs.
+    /// - Returns: the rejections, by index of the spec.
     func resolveDependencies(
         of specs: inout [TaskSpec], where isWanted: (Int) -> Bool = { _ in true }
     ) async -> [Int: SubmissionRejection] {
@@ -91,7 +95,7 @@ extension NodeService {
         let waiting = specs.indices.filter { rejections[$0] == nil && !specs[$0].signals.isEmpty && isWanted($0) }
         guard !waiting.isEmpty else { return rejections }
         let wanted = waiting.flatMap { index in
-            // The time of a task that waits for a client has not begun.
+            // The expiry of an externally completed task has not started yet, so it does not limit the signal.
             let time = specs[index].isExternalWait ? nil : specs[index].expiry
             return specs[index].signals.map { TaskSpec.signal($0.name, awaitedFor: time) }
         }
@@ -111,8 +115,8 @@ extension NodeService {
         return rejections
     }
 
-    /// The same of the steps of a workflow.
-    /// - Returns: the first one that is refused.
+    /// Resolves the dependencies of a workflow's steps.
+    /// - Returns: the first rejected step, or nil if all steps are valid.
     func resolveDependencies(of draft: inout WorkflowDraft) async -> (step: Int, rejection: SubmissionRejection)? {
         var specs = draft.steps.map(\.spec)
         let rejections = await resolveDependencies(of: &specs)
@@ -120,7 +124,8 @@ extension NodeService {
         return rejections.min { $0.key < $1.key }.map { ($0.key, $0.value) }
     }
 
-    /// Asking again does no harm, so no outcome leaves a doubt about who waits for them.
+    /// Submits the tasks that represent signals. Resubmitting a signal is harmless, so an unconfirmed submission is
+    /// reported as unavailable.
     func submitSignalTasks(_ signals: [TaskSpec]) async -> [SubmissionOutcome] {
         await submitKeyed(signals).map { outcome in
             guard case .rejected(.unconfirmed) = outcome else { return outcome }
@@ -156,7 +161,8 @@ extension NodeService {
         return rejections
     }
 
-    /// The whole result of a task, for a handler whose task has waited for it; nil: nobody can tell it (any more).
+    /// Returns the full result of a task for a handler that has waited for it. Returns nil if the result has expired or
+    /// is unavailable.
     func result(of id: TaskID) async -> [UInt8]? {
         switch await task(id, wait: nil) {
         case .found(let task): task.result
@@ -167,6 +173,6 @@ extension NodeService {
 }
 
 extension Limits {
-    /// Tasks that everybody is asked for at a time.
+    /// The maximum number of parents that are searched for concurrently on all nodes.
     static let concurrentParentLookups = 32
 }

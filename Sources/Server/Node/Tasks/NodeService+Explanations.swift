@@ -61,7 +61,7 @@ extension NodeService {
         }
     }
 
-    /// `in 8m`, or `now` if the time has passed.
+    /// Formats the time until `time` as `in 8m`, or as `now` if the time has passed.
     func timeUntil(_ time: Timestamp?) -> String {
         guard let time, time > node.timestamp else { return "now" }
         return "in \(MessageText.duration(time - node.timestamp + .milliseconds(999)))"
@@ -109,7 +109,8 @@ extension NodeService {
         return await nodeSlots().contains { $0.taskTypes.contains(type) }
     }
 
-    /// Workers take the best task among all owners, so every owner is asked what it would offer.
+    /// Counts the ready tasks ahead of `task`. Workers take the best task among all owners, so the offers of every
+    /// owner are fetched.
     private func tasksAhead(of task: TaskSnapshot, _ owner: NodeName) async -> OfferBook.TasksAhead {
         let owners = Set(node.view?.ledgers.map(\.primary.name) ?? [])
         let offersRequest = WorkerLeaseRequest(

@@ -5,7 +5,7 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Tasks that wait for a client, and attempts that end by waiting.
+/// External completion of tasks by clients, and attempts that suspend their task.
 extension NodeService {
     func completeExternally(_ id: TaskID, with completion: ExternalCompletionRequest) async throws(TaskLookupError)
         -> ExternalCompletionOutcome
@@ -53,7 +53,7 @@ extension NodeService {
         }
     }
 
-    /// Draws a token, under which a large value is kept.
+    /// Generates a random fencing token for the completion, and stores a large value under that token.
     private func prepareCompletion(_ completion: ExternalCompletionRequest, for task: TaskSnapshot)
         async throws(TaskLookupError) -> (ExternalCompletion, FencingToken)
     {
@@ -74,9 +74,9 @@ extension NodeService {
         }
     }
 
-    /// What the owner is told of an attempt that waits: its signals are tasks by then.
+    /// Converts a suspension into the outcome to report to the owner, after creating a task for each awaited signal.
     ///
-    /// - Returns: nil: that cannot be found out now.
+    /// - Returns: nil if the feature level cannot be raised or the signal tasks cannot be created now.
     func attemptOutcome(for suspension: Suspension) async -> AttemptOutcome? {
         if let violation = suspension.limitViolation {
             return .failed(TaskFailure(type: "cannot_wait", message: violation, isRetryable: false))

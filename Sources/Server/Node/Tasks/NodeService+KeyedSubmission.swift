@@ -5,19 +5,20 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Tasks with an idempotency or ordering key go to the home of the key, which alone may accept them.
+/// Routes tasks with an idempotency or ordering key to the key's home node, which is the only node that may accept
+/// them.
 ///
-/// If the home changes, or dies, the next one is asked, for a while: it knows what the one before has committed. What was
-/// sent and not answered may have been accepted, and is sent again only where that does no harm: a task with an idempotency key
-/// is bound to it, and one without is known by its id to the ledger that it was sent to.
+/// If the home changes or dies, the submission is retried at the new home, which knows everything that the previous
+/// home committed. A request that got no response may have been accepted, so it is resent only if it cannot create a
+/// duplicate: either the task has an idempotency key, or it goes to the same ledger, which recognizes its ID.
 ///
-/// A workflow with a key goes the same way, as one thing.
+/// A workflow with a key is routed in the same way, as a single unit.
 extension NodeService {
-    /// What is to be decided. By reference, since items are sorted into batches, and a copy of a task counts as a reference to each
-    /// of its parts.
+    /// One keyed task or workflow. This is a class because items are copied while they are sorted into batches, and
+    /// copying a `TaskSpec` retains each of its fields.
     private final class KeyedSubmission: Sendable {
         let position: Int
-        /// The task's, or the workflow's own.
+        /// The spec of the task, or of the workflow's root task.
         let spec: TaskSpec
         let shard: KeyShard
         let workflow: WorkflowDraft?
@@ -32,18 +33,18 @@ extension NodeService {
 
     private struct Item: Sendable {
         let submission: KeyedSubmission
-        /// Under which it was sent, and to which ledger.
+        /// The IDs and the target ledger of the last request. Nil until the item is sent.
         var sent: (ids: [TaskID], ledger: LedgerID)?
-        /// It may have been accepted under these ids.
+        /// Whether the item may already have been accepted under the IDs in `sent`.
         var isResend = false
-        /// It may have been accepted, under these ids or others.
+        /// Whether the item may already have been accepted, under the IDs in `sent` or under earlier ones.
         var mayBeAccepted = false
 
         var position: Int { submission.position }
         var spec: TaskSpec { submission.spec }
         var shard: KeyShard { submission.shard }
         var workflow: WorkflowDraft? { submission.workflow }
-        /// How many ids it takes.
+        /// The number of task IDs that the item needs.
         var count: Int { (workflow?.steps.count ?? 0) + 1 }
         var cost: Int { (workflow?.cost ?? spec.cost) + 128 }
         var specs: [TaskSpec] { sent.flatMap { workflow?.specs(ids: $0.ids) } ?? [spec] }
@@ -51,13 +52,13 @@ extension NodeService {
 
     private enum BatchResponse: Sendable {
         case outcomes([SubmissionOutcome])
-        /// Nothing was accepted: the home is asked again, or the next one.
+        /// No task was accepted, so the batch can be resent to the same or a new home.
         case tryAgain(String)
-        /// Nobody knows.
+        /// The batch may or may not have been accepted.
         case unconfirmed(String)
     }
 
-    /// In the order of the specs, each of which has a key.
+    /// Submits tasks that all have a key, and returns their outcomes in the same order.
     func submitKeyed(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         await submitToKeyHomes(
             specs.enumerated().compactMap { position, spec in
@@ -66,7 +67,7 @@ extension NodeService {
         ).map(\.outcome)
     }
 
-    /// A workflow that has a key.
+    /// Submits a workflow that has an idempotency key.
     func submitKeyed(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
         let root = workflow.specs(ids: Array(repeating: TaskID(high: 0, low: 0), count: workflow.steps.count + 1))[0]
         guard let shard = root.homeShard,
@@ -88,7 +89,8 @@ extension NodeService {
         }
     }
 
-    /// In the order of their positions, with the ids under which they were sent last.
+    /// Sends each item to its key's home, and retries until `Limits.keyRoutingTimeout`. Returns the outcomes ordered by
+    /// position, each with the IDs that were sent last.
     private func submitToKeyHomes(_ items: [Item]) async -> [(outcome: SubmissionOutcome, ids: [TaskID])] {
         let deadline = node.now + Limits.keyRoutingTimeout
         var outcomes: [(outcome: SubmissionOutcome, ids: [TaskID])?] = Array(repeating: nil, count: items.count)
@@ -144,7 +146,7 @@ extension NodeService {
                     }
                 }
             }
-            // Tasks with the same ordering key keep their order.
+            // Sorting preserves the order of tasks that have the same ordering key.
             next.sort { $0.position < $1.position }
             waiting = next
             guard !waiting.isEmpty, node.now < deadline, !Task.isCancelled else { break }
@@ -154,7 +156,8 @@ extension NodeService {
         return outcomes.map { $0 ?? (.rejected(.unavailable("the task could not be routed to a node; try again")), []) }
     }
 
-    /// Of what may have been accepted before nobody may say that nothing was.
+    /// Replaces a definite rejection with an indeterminate one if an earlier request for the item may have been
+    /// accepted.
     private func finalOutcome(_ item: Item, _ outcome: SubmissionOutcome) -> SubmissionOutcome {
         guard item.mayBeAccepted, case .rejected(let rejection) = outcome else { return outcome }
         switch rejection {
@@ -167,7 +170,7 @@ extension NodeService {
         }
     }
 
-    /// By the ledger that each shard belongs to, no more of them together than fit a message.
+    /// Groups items by the ledger of their key's shard, in batches that each fit in one message.
     private func batchesByLedger(_ items: [Item], _ view: View) -> [(LedgerID, [Item])] {
         var groups: [(ledger: LedgerID, items: [Item], cost: Int)] = []
         for item in items {
@@ -186,8 +189,8 @@ extension NodeService {
         return groups.map { ($0.ledger, $0.items) }
     }
 
-    /// All at the same time, but for those with ordering keys: a home gets them one batch after the other, and nothing that follows a
-    /// batch which was not decided.
+    /// Sends all batches concurrently, except that batches with ordering keys go to each home one at a time. After such
+    /// a batch fails, the batches that follow it are not sent.
     private func sendBatches(_ batches: [LedgerID: [[Item]]], _ view: View) async -> [(
         sent: [Item], response: BatchResponse
     )] {
@@ -283,13 +286,13 @@ extension NodeService {
 }
 
 extension Limits {
-    /// How long a submission with a key looks for the key's home.
+    /// How long a keyed submission keeps retrying to reach the key's home.
     static let keyRoutingTimeout = Duration.seconds(5)
-    /// How long one home is waited for.
+    /// The timeout of one request to a key's home.
     static let keyRequestTimeout = Duration.seconds(2)
-    /// Between two looks.
+    /// The delay between two attempts to reach a key's home.
     static let keyRetryDelay = Duration.milliseconds(50)
-    /// Tasks of one message to a home, which decides about all of them in one step.
+    /// The maximum number of tasks in one request to a key's home, which processes them in a single step.
     static let keyedBatchTasks = 500
     static let keyedBatchBytes = 2 << 20
 }

@@ -4,10 +4,11 @@ import ApusService
 import ApusTaskLedger
 import Synchronization
 
-/// What a node does for its clients: answers from its own ledgers, or asks the peers that have what is wanted.
+/// Implements `ClusterService`. Serves client requests from this node's own ledgers, or forwards them to the peers that
+/// own the data.
 final class NodeService: ClusterService {
     let node: NodeContext
-    /// Nodes that had no room on their disks when they were asked last, and when that was.
+    /// The data directories of the nodes that recently reported a full disk, by node name.
     let fullDisks = Mutex(
         Table<NodeName, String>(
             "full_disks", limit: Limits.members, age: Limits.fullDiskCacheTTL, whenFull: .dropOldest))
@@ -35,7 +36,7 @@ final class NodeService: ClusterService {
         let validationFailures = zip(specs, required).map { spec, types -> SubmissionRejection? in
             if let nearest = nearest[spec.type] { return .unknownTaskType(nearest: nearest) }
             for type in types { if let nearest = nearest[type] { return .unknownNestedType(type, nearest: nearest) } }
-            // Nobody is told of anything without a signature.
+            // Webhooks are never sent unsigned.
             return spec.callbackURL != nil && !signsCallbacks ? .callbackUnsigned : nil
         }
         let parents = await resolveDependencies(of: &specs) { validationFailures[$0] == nil }
@@ -46,14 +47,14 @@ final class NodeService: ClusterService {
             isFirst: rejections.map { $0 == nil })
     }
 
-    /// Whether nothing has to be looked up before it is accepted, as for most tasks.
+    /// Returns whether a task can be accepted without looking up types or dependencies, which is true of most tasks.
     private func needsNoLookup(_ spec: TaskSpec) -> Bool {
         spec.dependencies.isEmpty && spec.callbackURL == nil && !spec.hasExtendedFields
             && !spec.type.hasPrefix(TaskSpec.reservedTypePrefix)
             && (components.slots.serves(spec.type) || node.taskTypesOfWorkers.contains(spec.type))
     }
 
-    /// The outcomes of two parts of a submission, in the order of the whole.
+    /// Interleaves the outcomes of two parts of a submission to restore the original order.
     func mergeOutcomes(
         _ first: [SubmissionOutcome], _ second: [SubmissionOutcome], isFirst: [Bool]
     ) -> [SubmissionOutcome] {
@@ -64,7 +65,7 @@ final class NodeService: ClusterService {
         }
     }
 
-    /// Here, or where there is room.
+    /// Accepts validated tasks on this node, and forwards those that it cannot accept to other nodes.
     private func acceptOrForward(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         if specs.contains(where: { $0.homeShard != nil }) { return await submitMixedBatch(specs) }
         switch await components.queue.submit(specs) {
@@ -85,7 +86,7 @@ final class NodeService: ClusterService {
         .unavailable(await components.queue.notAcceptingReason)
     }
 
-    /// The first of them here, as many as there is room for, and the others elsewhere.
+    /// Accepts as many leading tasks as this node has capacity for, and forwards the remainder.
     private func submitUpToCapacity(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         let count = await components.queue.capacity(for: specs)
         guard count > 0, count < specs.count else {
@@ -106,11 +107,11 @@ final class NodeService: ClusterService {
         return mergeOutcomes(await keyedOutcomes, others, isFirst: specs.map { $0.homeShard != nil })
     }
 
-    /// What any node can run. Nobody can have the cluster's own types run, by whatever way: what it signs would not be its
-    /// word any more.
+    /// The task types that any node or worker can run. The cluster's reserved types are excluded, because a client that
+    /// could submit them could make the cluster sign arbitrary content.
     var taskTypes: [String] {
         let localTypes = components.slots.taskTypes
-        // Nodes post tasks to endpoints as soon as the settings hold, which they do everywhere at once.
+        // Types with an endpoint are served as soon as the setting takes effect, which happens on all nodes at once.
         let endpointTypes = (settings?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
         let others = node.taskTypesOfOthers.union(node.taskTypesOfWorkers).union(endpointTypes).subtracting(localTypes)
         return (others.isEmpty ? localTypes : (localTypes + others).sorted()).filter {
@@ -120,7 +121,7 @@ final class NodeService: ClusterService {
 
     var signsCallbacks: Bool { node.configuration.signsCallbacks }
 
-    // MARK: The node
+    // MARK: Node status
 
     func isLive() async -> Bool { node.now - node.lastTurn() < .seconds(1) }
 

@@ -9,9 +9,12 @@ import ApusViews
 /// A submission is forwarded once, to the least loaded member that accepts work. If that member does not respond and
 /// may have accepted the task, no other member is tried, and the client gets 504 with the task's ID.
 extension NodeService {
-    /// One hop: the least loaded member that takes work; what it has no room for, the next one. If one does not answer in
-    /// time the tasks may have been accepted there, so nobody else is tried for them. A node whose disk is full says so at
-    /// once, and is not asked again for a moment: it costs no try, nor does one whose share of a queue's length is used up.
+    /// Forwards tasks in one hop to the least loaded member that accepts work, and offers any that do not fit to the
+    /// next member.
+    ///
+    /// If a member does not respond in time, it may have accepted the tasks, so no other member is tried for them. A
+    /// member whose disk is full is skipped for `Limits.fullDiskCacheTTL`. Neither a full disk nor an exhausted share
+    /// of a queue's length counts against `Limits.forwardAttempts`.
     func forwardSubmission(_ specs: [TaskSpec], after rejection: SubmissionRejection) async -> [SubmissionOutcome] {
         var outcomes: [SubmissionOutcome] = []
         for part in specs.parts(within: .forwardRequest, cost: \.cost).map(Array.init) {
@@ -22,9 +25,11 @@ extension NodeService {
         return outcomes
     }
 
+    /// Forwards `count` tasks that fit in one message.
+    ///
     /// - Parameters:
-    ///   - isWhole: one node takes all or nothing.
-    ///   - make: some of the tasks, under the ids that they are to have there.
+    ///   - isAtomic: whether a single node must accept all of the tasks.
+    ///   - makeSpecs: returns the specs for a range of the tasks, given the IDs that they will have on the target node.
     func forwardBatch(
         _ count: Int, isAtomic: Bool, after rejection: SubmissionRejection,
         _ makeSpecs: (Range<Int>, [TaskID]) -> [TaskSpec]
@@ -32,7 +37,7 @@ extension NodeService {
         let deadline = node.now + Limits.ownerRetryTimeout
         while true {
             let outcomes = await forwardToLeastLoadedPeers(count, isAtomic: isAtomic, after: rejection, makeSpecs)
-            // While a node hands its ledgers over, the others may be between two views for a moment.
+            // Retry while this node hands over its ledgers, because the other nodes may briefly be between two views.
             guard case .rejected(.unavailable)? = outcomes.first, node.now < deadline, !Task.isCancelled,
                 await components.queue.isHandingOver
             else { return outcomes }
@@ -63,7 +68,7 @@ extension NodeService {
                     rejection = rejection.combined(with: .full(retryAfter: retryAfter))
                     if isFirst { tries += 1 }
                     guard isFirst, !isAtomic, fitting > 0, fitting < portion.count else { break forwarding }
-                    // Once: its room may be gone by then.
+                    // Resend the tasks that fit only once, because the capacity may be gone by the time they arrive.
                     isFirst = false
                     portion = portion.prefix(fitting)
                 case .queueFull(let fitting, let queue):
@@ -87,7 +92,7 @@ extension NodeService {
     }
 
     private enum ForwardOutcome {
-        /// Accepted, or nobody knows.
+        /// The tasks were accepted, or their fate is unknown. Either way, they must not be sent to another node.
         case settled([SubmissionOutcome])
         case full(fitting: Int, retryAfter: Int)
         case queueFull(fitting: Int, queue: String)
@@ -123,7 +128,8 @@ extension NodeService {
 
     // MARK: Full queues
 
-    /// This node takes `room` more tasks of the queue; the others have shares of their own.
+    /// Accepts up to `localCapacity` tasks of `queue` on this node, and forwards the remainder to nodes that have their
+    /// own share of the queue's limit.
     func submitForwardingOverflow(_ specs: [TaskSpec], localCapacity: Int, in queue: String) async
         -> [SubmissionOutcome]
     {
@@ -135,7 +141,8 @@ extension NodeService {
         }
         let localSpecs = zip(specs, isOverflow).filter { !$0.1 }.map(\.0)
         let others = zip(specs, isOverflow).filter(\.1).map(\.0)
-        // Somebody else may have taken the room meanwhile: then it is less, and this ends all the same.
+        // A concurrent submission may have used the capacity. The recursion still terminates, because the capacity is
+        // then smaller.
         let localOutcomes = localSpecs.isEmpty ? [] : await validateAndSubmit(localSpecs)
         return mergeOutcomes(
             await forwardSubmission(others, after: queueFullRejection(for: queue)), localOutcomes, isFirst: isOverflow)
@@ -166,7 +173,7 @@ extension NodeService {
         let copies: Int
     }
 
-    /// Members with a ledger of their own that take work, the least loaded first.
+    /// Returns the members that have their own ledger and accept work, least loaded first.
     private func forwardTargets() async -> [Target] {
         guard let view = node.view else { return [] }
         let members = await components.membership.members
@@ -181,19 +188,20 @@ extension NodeService {
 }
 
 extension Bound {
-    /// Tasks of one message.
+    /// The maximum count and size of the tasks in one forwarding request.
     fileprivate static let forwardRequest = Bound(count: Limits.batchTasks, bytes: Limits.frameBytes / 2)
 }
 
 extension Limits {
-    /// Nodes that a submission is sent to before it is refused.
+    /// The number of nodes to which a submission is forwarded before it is rejected.
     static let forwardAttempts = 3
-    /// How long a node that had no room on its disk is not asked again.
+    /// How long a node that reported a full disk is skipped as a forwarding target.
     static let fullDiskCacheTTL = Duration.seconds(1)
 }
 
 extension TaskSpec {
-    /// As its owner will tell it, unless others with its ordering key come first.
+    /// The status that the owner reports for a newly accepted task, unless earlier tasks with its ordering key block
+    /// it.
     var initialStatus: TaskStatus {
         !dependencies.isEmpty || startsBlocked && !isWorkflow ? .blocked : delay > 0 ? .scheduled : .pending
     }

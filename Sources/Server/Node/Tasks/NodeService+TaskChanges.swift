@@ -5,8 +5,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Changing tasks, running them again, dead letters and histories, anywhere in the cluster: the node that is asked forwards
-/// to the owner.
+/// Task changes, retries, dead letters and task histories. The node that receives a request forwards it to the task's
+/// owner.
 extension NodeService {
     func applyChange(_ change: TaskChange, to id: TaskID) async throws(TaskLookupError) -> TaskChangeOutcome {
         if case .retryWithPayloads = change, await raiseFeatureLevel() != nil {
@@ -18,7 +18,7 @@ extension NodeService {
             task.status.isFinal, task.status != .completed
         {
             if let reason = await enableWorkflowRetries() { throw .unavailable(reason) }
-            // An owner of Apus 1.2 would run the step alone, so it is asked for the workflow first.
+            // An owner that runs Apus 1.2 would retry the step alone, so try to retry the whole workflow first.
             if await hasLowerFeatureLevel(owner, than: Limits.retryRulesFeatureLevel),
                 case .applied = try await applyChange(
                     .retryWithPayloads(payloads.map { NewPayload(ref: part.ref, payload: $0.payload) }),
@@ -36,12 +36,12 @@ extension NodeService {
             }
             switch reply.decision {
             case .done where snapshot != nil || change == .purge: return .applied(change == .purge ? nil : snapshot)
-            // The retry of its workflow has removed a step that an undone step had added.
+            // Retrying the workflow removed this step, because the step that had added it was undone.
             case .done where task.spec.addedBy != nil && change.newPayloads != nil: return .applied(task)
             case .done, .unsettled:
                 throw .unavailable(
                     "\(owner) has not confirmed the change; check the task, and try again if it is unchanged")
-            // It was there a moment ago.
+            // The lookup just found the task on this owner, so the task must be moving.
             case .unknown: throw .unavailable("the task is moving to another node; try again")
             case .running, .ended, .notEnded, .completed, .notDeadLetter, .wouldExpire, .full, .inWorkflow,
                 .notExternallyCompletable,
@@ -59,7 +59,7 @@ extension NodeService {
         if !change.isPurge, (settings?.featureLevel ?? 0) < Limits.waitsFeatureLevel {
             var workflows = TaskQuery()
             (workflows.listsWorkflows, workflows.limit) = (true, 1)
-            // If this fails, owners count the steps of workflows as left.
+            // If this fails, the owners report the steps of workflows as `remaining`.
             if await !tasks(matching: workflows).tasks.isEmpty { _ = await enableWorkflowRetries() }
         }
         let query = TaskQuery(
@@ -67,7 +67,8 @@ extension NodeService {
         var request = DeadLetterChangeRequest(isPurge: change.isPurge, filter: ListRequest(query, limit: 0))
         request.filter.group = change.group
         (request.filter.endedSince, request.filter.endedBefore) = (change.endedSince, change.endedBefore)
-        // No two retries begin in one microsecond by chance.
+        // The time in microseconds serves as the retry's ID, since two retries are unlikely to start in the same
+        // microsecond.
         if !change.isPurge { request.filter.retry = UInt64(clamping: node.scheduler.microsecondsSince1970) }
         let (responses, missing) = await broadcastChange(
             .changeDeadLetters, request, featureLevel: request.filter.requiredFeatureLevel, isCommitted: \.isCommitted)
@@ -81,7 +82,7 @@ extension NodeService {
 
     func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelAllOutcome {
         let (filter, uncertainNodes) = await listRequest(query, limit: 0)
-        // Nobody knows what these serve, so nobody knows which tasks are meant.
+        // These nodes did not report which types they serve, so the filter cannot be evaluated.
         guard uncertainNodes.isEmpty else {
             return CancelAllOutcome(cancelled: 0, requested: 0, next: nil, missing: uncertainNodes)
         }
@@ -91,13 +92,14 @@ extension NodeService {
         return CancelAllOutcome(
             cancelled: responses.reduce(0) { $0 + Int(clamping: $1.cancelled) },
             requested: responses.reduce(0) { $0 + Int(clamping: $1.requested) },
-            // Others may have gone on to older ones: these are cancelled by then, and are not counted again.
+            // Resume from the newest cursor. Older tasks that other owners have already cancelled are not counted
+            // again.
             next: responses.compactMap(\.stoppedAt).max(), missing: missing)
     }
 
-    /// Asks all nodes to change what fits of their own.
+    /// Sends a bulk change to all nodes, each of which applies it to its own matching tasks.
     ///
-    /// - Returns: what they answer, and whose tasks may have been left out.
+    /// - Returns: the responses, and the nodes whose tasks may have been skipped.
     private func broadcastChange<Request, Reply: LedgerCoveringReply>(
         _ call: Call<Request, Reply>, _ request: Request, featureLevel: UInt64, isCommitted: (Reply) -> Bool
     ) async -> (responses: [Reply], missing: [NodeName]) {
@@ -115,7 +117,7 @@ extension NodeService {
             groups: responses.values.reduce(into: DeadLetterGroups()) { $0.add($1.groups) }, missing: missing)
     }
 
-    // MARK: Histories
+    // MARK: Task history
 
     func diagnosis(of id: TaskID) async throws(TaskLookupError) -> TaskDiagnosis {
         let (inspection, _, owner) = try await queryOwner(of: id) { await inspectTask(id, at: $1) }
@@ -129,7 +131,8 @@ extension NodeService {
             truncatedCount: Int(record.history.truncatedCount), explanation: explanation)
     }
 
-    /// The history comes from its owner; what does not change, and the result, with the task itself.
+    /// Reconstructs a task's earlier state. The history comes from the owner, and the immutable fields and the result
+    /// come from the current snapshot.
     func task(_ id: TaskID, at time: Timestamp) async throws(TaskLookupError) -> HistoricalLookup {
         let (inspection, present, _) = try await queryOwner(of: id) { await inspectTask(id, at: $1) }
         let (now, wallClock) = (node.now, node.timestamp.milliseconds)
@@ -162,7 +165,7 @@ extension TaskChange {
 }
 
 extension TaskSnapshot {
-    /// The same task in an earlier state.
+    /// Returns this snapshot as it was in an earlier state.
     fileprivate func `as`(_ state: HistoricalTaskState) -> TaskSnapshot {
         let isLast = state.status == status && state.run == run && state.finishedAt == finishedAt
         var earlier = TaskSnapshot(

@@ -6,8 +6,8 @@ import ApusWire
 
 /// Finding, listing and cancelling tasks anywhere in the cluster.
 extension NodeService {
-    /// First the primary of the ledger that the id hints at; then everybody; then the registry. "Unknown" only if nobody
-    /// who may have it was missing.
+    /// Looks up a task on the primary of the ledger that its ID refers to, then on all other nodes, and finally in the
+    /// registry. Returns `unknown` only if every node that could have the task has responded.
     func task(_ id: TaskID, wait: Duration?, hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup {
         await attachingResult(pollTask(id, wait: wait), hasCapacity)
     }
@@ -17,25 +17,25 @@ extension NodeService {
         while true {
             let startedAt = node.now
             let remainder = max(deadline - startedAt, .zero)
-            // In slices: a client that leaves, or a server that stops, does not keep a question waiting for long.
+            // Wait in slices, so that a request ends soon after the client disconnects or the server stops.
             let response = await findTask(id, wait: min(remainder, Limits.longPollSlice))
             if node.now >= deadline || Task.isCancelled { return response }
             switch response {
             case .found(let snapshot) where snapshot.status.isFinal: return response
             case .archived, .expired: return response
-            // A task that was made long ago, or was not made yet, is not just changing owners.
+            // If the ID's timestamp is far in the past or in the future, the task is not merely changing owners.
             case .unknown where abs(id.createdAt.milliseconds - node.timestamp.milliseconds) > 60_000: return response
             case .found, .unknown, .unavailable: break
             }
             let pause = Limits.lookupRetryDelay - (node.now - startedAt)
-            // Cancelled: the next round finds out.
+            // A cancellation during this sleep is detected in the next iteration.
             if pause > .zero { await sleep(min(pause, remainder)) }
         }
     }
 
-    /// On the node's own clock, whatever that is.
+    /// Sleeps on the node's scheduler, which may use a simulated clock.
     func sleep(_ duration: Duration) async {
-        // Unchecked: of a node that ends nobody waits any longer.
+        // The continuation is unchecked because a node that stops never resumes it.
         await withUnsafeContinuation { continuation in
             node.scheduler.execute { [node] in
                 _ = node.scheduler.schedule(after: duration) { continuation.resume() }
@@ -43,8 +43,10 @@ extension NodeService {
         }
     }
 
-    /// - Parameter needsCurrentRun: the registry may hold the failure of an earlier run. If this is true, such a document counts
-    ///   only when every node that could own a later run has answered.
+    /// Looks up a task once in the ledgers and the registry, without fetching a large result.
+    ///
+    /// - Parameter needsCurrentRun: the registry may hold the failure of an earlier run. If this is true, such a
+    ///   document is returned only when every node that could own a later run has responded.
     func findTask(_ id: TaskID, wait: Duration, needsCurrentRun: Bool = false) async -> TaskLookup {
         let view = node.view
         var queried: Set<NodeName> = []
@@ -70,9 +72,10 @@ extension NodeService {
         where !queried.contains(ledger.primary.name) {
             if let found = await queryNode(ledger.primary.name, wait: wait) { return .found(found) }
         }
-        // Its owner has had it, and nobody else can.
+        // The owner has evicted the task, so no other node can have it.
         if isEvicted { return await lookUpInRegistry(id, view, problems, isEvicted: true) }
-        // Gossip may have given up somebody whom the view still names as an owner: that one is not forgotten, but missing.
+        // Include all owners in the view. An owner that gossip has declared dead must be reported as unreachable, not
+        // skipped.
         let others = Set([node.name] + node.peers.keys + (view?.ledgers.map(\.primary.name) ?? []))
         for name in others.subtracting(queried).sorted() {
             if let found = await queryNode(name, wait: .zero) { return .found(found) }
@@ -81,7 +84,7 @@ extension NodeService {
             id, view, problems, isEvicted: isEvicted, needsCurrentRun: needsCurrentRun && !isEvicted)
     }
 
-    /// No ledger that can be asked has it.
+    /// Looks up a task in the registry after no reachable ledger had it.
     private func lookUpInRegistry(
         _ id: TaskID, _ view: View?, _ problems: [NodeName: String], isEvicted: Bool, needsCurrentRun: Bool = false
     ) async -> TaskLookup {
@@ -90,14 +93,14 @@ extension NodeService {
         case .success(let document?):
             response = .archived(document)
             guard needsCurrentRun, ArchivedTask(document)?.status != .completed else { return response }
-        // The one that had it has said that there is nothing left.
+        // The owner evicted the task and the registry has no document, so the result has expired.
         case .success(nil) where isEvicted: return .expired
         case .success(nil): break
         case .failure(let error):
             return .unavailable(
                 "cannot look up the task in Redis, which stores finished tasks and is unavailable: \(error)")
         }
-        // Only who is up to date may say that there is no such task.
+        // Only a node with a current view and a permit may report that a task does not exist.
         if let reason = await components.queue.notAuthoritativeReason { return .unavailable(reason) }
         if await components.queue.mayBeRecovered(id) {
             return .unavailable(
@@ -118,12 +121,12 @@ extension NodeService {
             ? response : .unavailable(problems.sorted { $0.key < $1.key }.map(\.value).joined(separator: "; "))
     }
 
-    /// Finds a task, and asks its owner about it.
+    /// Finds a task and runs `query` against its owner.
     ///
-    /// Between the two the owner may have handed it over, or the registry may have come to be the only place that has it: then
-    /// it is looked for again, where it is now.
+    /// Between the two steps, the task may move to another owner or be evicted to the registry. In that case, the
+    /// lookup is repeated.
     ///
-    /// - Parameter question: nil: the owner does not answer, or does not have the task any more.
+    /// - Parameter query: returns nil if the owner does not respond or no longer has the task.
     func queryOwner<Value>(
         of id: TaskID, _ query: (TaskSnapshot, NodeName) async -> Value?
     ) async throws(TaskLookupError) -> (Value, task: TaskSnapshot, owner: NodeName) {
@@ -144,10 +147,10 @@ extension NodeService {
         view?.member(ledger.primary.name)?.replica == ledger.primary
     }
 
-    /// Asks all nodes, this one too.
+    /// Sends a request to all nodes, including this node.
     ///
-    /// - Returns: what they answer, and whose tasks are missing from it: who does not answer, and who owned a ledger that
-    ///   nobody serves.
+    /// - Returns: the responses, and the nodes whose tasks they do not cover: nodes that did not respond, and the
+    ///   primaries of unavailable ledgers.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func callAllNodes<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, featureLevel: UInt64 = 0
@@ -161,9 +164,11 @@ extension NodeService {
         return (responses, Set(missing).sorted())
     }
 
-    /// Asks all nodes about tasks, and again if some changed owners meanwhile, so that nobody had looked at them.
+    /// Sends a task query to all nodes, and repeats it if a ledger was missed because it changed owners during the
+    /// query.
     ///
-    /// - Returns: as `callAll`. Missing is also who owns what is still changing owners.
+    /// - Returns: the same as `callAllNodes`. The missing nodes also include the owners of ledgers that are still
+    ///   moving.
     func queryAllLedgers<Request, Reply: LedgerCoveringReply>(
         _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, featureLevel: UInt64
     ) async -> (responses: [NodeName: Reply], missing: [NodeName]) {
@@ -171,7 +176,7 @@ extension NodeService {
         while true {
             let (responses, missing) = await callAllNodes(call, request, within: limit, featureLevel: featureLevel)
             let moved = await uncoveredOwners(in: responses)
-            // Who does not answer is named, and not waited for again.
+            // Nodes that did not respond are reported as missing and do not cause a retry.
             if Set(missing).isSuperset(of: moved) || node.now - startedAt > Limits.ledgerMoveTimeout {
                 return (responses, Set(missing + moved).sorted())
             }
@@ -179,23 +184,26 @@ extension NodeService {
         }
     }
 
-    /// The owners of ledgers that nobody has looked at from the beginning to the end, though all may have answered.
+    /// Returns the owners of the ledgers that no response covers completely, which can happen even if all nodes
+    /// responded.
     func uncoveredOwners<Reply: LedgerCoveringReply>(in responses: [NodeName: Reply]) async -> [NodeName] {
-        // Without a view a node does not know who owns tasks.
+        // Without a view, this node does not know the owners.
         guard let view = node.view else { return [node.name] }
         let covered = responses.values.reduce(into: Set<LedgerID>()) { $0.formUnion($1.covered ?? []) }
         let owners = view.ledgers.filter { ledger in
-            // A node of an earlier version does not tell.
+            // Older versions do not report which ledgers they covered, so their responses count as complete.
             !covered.contains(ledger.id) && responses[ledger.primary.name].map { $0.covered != nil } ?? true
         }.map(\.primary.name)
         guard owners.isEmpty else { return owners }
-        // Only who is up to date may say that nothing is missing: a node that it has not heard of may have its ledgers by now.
+        // Only a node with a current view and a permit may report that nothing is missing. Otherwise, a node unknown to
+        // this one may own ledgers by now.
         return await components.queue.isAuthoritative ? [] : [node.name]
     }
 
     private typealias ListedTask = (record: TaskRecord, owner: NodeName, waiting: WaitReason?)
 
-    /// A task that changed owners meanwhile may be told by both: the one that has seen more of it counts.
+    /// Merges the nodes' task lists. A task that changed owners may be listed twice, in which case the more advanced
+    /// record wins.
     private static func deduplicatedTasks(in responses: [NodeName: ListReply]) -> [ListedTask] {
         var tasksByID: [TaskID: ListedTask] = [:]
         for (name, reply) in responses.sorted(by: { $0.key < $1.key }) {
@@ -208,11 +216,12 @@ extension NodeService {
     }
 
     func tasks(matching query: TaskQuery) async -> TaskPage {
-        // One more than a page, to see whether there is another.
+        // Request one extra task to detect whether there is another page.
         let request = await listRequest(query, limit: query.limit + 1).request
         let (responses, missing) = await queryAllLedgers(
             .list, request, within: .seconds(2), featureLevel: request.requiredFeatureLevel)
-        // Beyond the newest place where one of them stopped, older tasks of its own are not known.
+        // Drop tasks older than the newest point at which an owner stopped scanning, because that owner's older tasks
+        // are unknown.
         let end = responses.values.compactMap(\.stoppedAt).max()
         let found = Self.deduplicatedTasks(in: responses)
             .filter { found in end.map { $0 <= found.record.id } ?? true }.sorted { $0.record.id > $1.record.id }
@@ -251,12 +260,12 @@ extension NodeService {
 }
 
 extension TaskRecord {
-    /// Never declines.
+    /// A value that never decreases over the task's lifetime, used to pick the newer of two records.
     fileprivate var progressRank: (UInt32, Int, UInt32) { (run, status.isFinal ? 1 : 0, attempts) }
 }
 
 extension ListRequest {
-    /// The vocabulary that a node needs to understand all of the filters.
+    /// The feature level that a node needs to understand all of the request's filters.
     var requiredFeatureLevel: UInt64 {
         if endedSince != nil || endedBefore != nil { return Limits.alertsFeatureLevel }
         let isNew =
@@ -287,13 +296,13 @@ extension ListRequest {
 }
 
 extension Limits {
-    /// A long poll asks the owner for so long at a time.
+    /// The longest time for which one request of a long poll waits at the owner.
     static let longPollSlice = Duration.seconds(1)
-    /// Between two looks for a task that nobody owns up to.
+    /// The delay between two lookups of a task that was not found.
     static let lookupRetryDelay = Duration.milliseconds(50)
-    /// The owner of a task is looked for again within this.
+    /// How long a request keeps retrying while the task's owner is unreachable or changing.
     static let ownerRetryTimeout = Duration.seconds(2)
     static let ownerRetryDelay = Duration.milliseconds(20)
-    /// A list waits so long for ledgers that change owners.
+    /// How long a task list waits for ledgers that are changing owners.
     fileprivate static let ledgerMoveTimeout = Duration.milliseconds(500)
 }

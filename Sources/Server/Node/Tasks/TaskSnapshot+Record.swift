@@ -4,10 +4,13 @@ import ApusTaskLedger
 import ApusViews
 
 extension TaskSnapshot {
+    /// Creates the client-facing snapshot of a ledger record.
+    ///
     /// - Parameters:
-    ///   - owner: the node whose ledger has it.
-    ///   - view: says whom that ledger was made for. What ran there was not stolen, though another one may own it now.
-    ///   - now: the two clocks at one moment: what is due by one is shown by the other.
+    ///   - owner: the node whose ledger holds the task.
+    ///   - view: identifies the ledger's founder. An attempt that ran on the founder was not stolen, even if the ledger
+    ///     has since moved.
+    ///   - now: the monotonic time that corresponds to `timestamp`, used to convert the due time to wall-clock time.
     init(_ record: TaskRecord, owner: NodeName, in view: View?, at now: Instant, timestamp: Timestamp) {
         let worker = record.worker
         let founder = view?.ledgers.first { TaskID.tag(of: $0.id) == record.id.ledgerTag }?.founder.name

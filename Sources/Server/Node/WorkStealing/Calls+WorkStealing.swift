@@ -2,16 +2,16 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-// Between those who own tasks and those who run them.
+// RPCs for work stealing and execution, between the owners of tasks and the nodes that run them.
 extension Call {
-    /// A node has free slots.
+    /// Requests tasks for a node that has free slots.
     static var steal: Call<StealRequest, Void> {
         .init(.steal, from: .members, .stealRequest, .none, by: \.queue) { queue, request, thief in
             queue.handleStealRequest(request, from: thief)
         }
     }
 
-    /// What the node runs.
+    /// Announces the task types and queues that the sender runs.
     static var capabilities: Call<NodeCapabilities, Void> {
         .init(.serves, from: .anyNode, .capabilities, .none, by: \.queue) { queue, capabilities, executor in
             queue.node.setTaskTypes(Set(capabilities.types), in: capabilities.queues, of: executor)
@@ -31,21 +31,21 @@ extension Call {
         }
     }
 
-    /// How attempts ended: repeated until they are `settled`.
+    /// Reports the outcomes of attempts. The executor repeats this message until it receives `outcomesCommitted`.
     static var reportOutcomes: Call<[AttemptReport], Void> {
         .init(.report, from: .members, .attemptReports, .none, by: \.queue) { queue, reports, executor in
             queue.handleAttemptReports(reports, from: executor)
         }
     }
 
-    /// Their outcomes may be forgotten where they ran.
+    /// Notifies an executor that these outcomes are committed, so it may discard them.
     static var outcomesCommitted: Call<[AttemptID], Void> {
         .init(.settled, from: .members, .attempts, .none, by: \.slots) { slots, attempts, _ in
             slots.handleSettled(attempts)
         }
     }
 
-    /// Their outcomes are known, and not committed yet: they have to be kept.
+    /// Notifies an executor that these outcomes have arrived but are not committed yet, so it must keep them.
     static var outcomesReceived: Call<[AttemptID], Void> {
         .init(.noted, from: .members, .attempts, .none, by: \.slots) { slots, attempts, _ in
             slots.handleCommitPending(attempts)
@@ -58,14 +58,14 @@ extension Call {
         }
     }
 
-    /// Whether the node still has what it was given.
+    /// Checks whether an executor still has the attempts that were granted to it.
     static var confirmGrants: Call<[AttemptID], HeldAttempts> {
         .init(.holds, from: .members, .attempts, .heldAttempts, by: \.slots) { slots, attempts, _ in
             slots.heldAttempts(among: attempts)
         }
     }
 
-    /// Starts in a queue whose limits its home counts.
+    /// Requests credits from a queue's home, to start tasks under the queue's rate or concurrency limit.
     static var requestCredits: Call<CreditRequest, CreditGrant> {
         .init(.claim, from: .members, .creditClaim, .creditLoan, deferredBy: \.queue) { queue, claim, owner, reply in
             queue.handleCreditRequest(claim, from: owner, reply)
@@ -73,15 +73,15 @@ extension Call {
     }
 }
 
-/// Tasks that a node has asked for, and what it is to know of the one that gives them.
+/// The tasks that an owner grants in response to a steal request, together with the owner's current load.
 struct Grant: Hashable, Sendable {
     var load: LoadDigest
-    /// The number of the view by which they were given.
+    /// The number of the view in which the tasks were granted.
     var view: UInt64
     var assignments: [Assignment]
 }
 
-/// Which of the attempts that it was asked for a node has.
+/// The reply to `confirmGrants`: which of the queried attempts the executor has.
 struct HeldAttempts: Hashable, Sendable {
     var held: [AttemptID]
     var missing: [AttemptID]
@@ -127,8 +127,8 @@ extension Codec {
 }
 
 extension Limits {
-    /// Attempts that one message between nodes names.
+    /// The maximum number of attempts in one message between nodes.
     static let attemptsPerMessage = 65_536
-    /// Tasks of one grant.
+    /// The maximum number of tasks in one grant.
     static let stolenAssignments = 4096
 }

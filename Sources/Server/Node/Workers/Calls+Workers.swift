@@ -2,9 +2,9 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-// Between owners, and nodes at which workers ask for tasks.
+// RPCs between task owners and the nodes that workers poll.
 extension Call {
-    /// A worker is there: what it has, and would take.
+    /// Renews a worker's leases at an owner, and leases new tasks to the worker.
     static var acquireLeases: Call<WorkerLeaseRequest, WorkerGrant> {
         .init(.acquireLeases, from: .members, .workerLeaseRequest, .workerGrant, deferredBy: \.queue) {
             queue, request, poller, reply in
@@ -12,7 +12,7 @@ extension Call {
         }
     }
 
-    /// How attempts of workers ended. Nil: the owner cannot say yet what becomes of it.
+    /// Reports the outcomes of workers' attempts. A verdict is nil if the owner cannot decide it yet.
     static var workerOutcomes: Call<[WorkerReport], [WorkerVerdict?]> {
         .init(.finish, from: .members, .workerReports, .workerVerdicts, deferredBy: \.queue) {
             queue, reports, _, reply in
@@ -20,7 +20,7 @@ extension Call {
         }
     }
 
-    /// An attempt that runs is so far, or leaves something for the next one.
+    /// Reports the progress or the checkpoint of a running attempt.
     static var reportProgress: Call<ProgressRequest, AttemptUpdate.Response> {
         .init(.note, from: .members, .progressRequest, .progressResponse, deferredBy: \.queue) {
             queue, update, _, reply in
@@ -28,21 +28,21 @@ extension Call {
         }
     }
 
-    /// Workers wait at a node.
+    /// Announces that workers are waiting for tasks at the sending node.
     static var workerDemand: Call<WorkerInterest, Void> {
         .init(.expect, from: .members, .workerInterest, .none, by: \.queue) { queue, interest, poller in
             queue.handleWorkerInterest(interest, from: poller)
         }
     }
 
-    /// Some of them may find something at the owner, or have to hear of something.
+    /// Wakes waiting workers, because the owner has ready tasks for them or one of their leases has changed.
     static var wakeWorkers: Call<WorkerWakeup, Void> {
         .init(.ready, from: .members, .workerWakeup, .none, by: \.workerRequests) { poller, wakeup, owner in
             poller.handleWakeup(wakeup, from: owner)
         }
     }
 
-    /// Types of tasks that workers have served.
+    /// Shares the task types that workers have served.
     static var workerTypes: Call<[WorkerTypes.Entry], Void> {
         .init(.types, from: .knownPeers, .servedTypes, .none, by: \.workerRequests) { poller, types, _ in
             poller.mergeTypes(types)
@@ -55,27 +55,28 @@ struct WorkerReport: Hashable, Sendable {
     var report: AttemptReport
 }
 
-/// Of a worker, or of a node's own slot.
+/// A progress update from a lease holder, which is either a worker or a node's own slot.
 struct ProgressRequest: Hashable, Sendable {
     var holder: NodeID
     var update: AttemptUpdate
 }
 
-/// What became of an outcome that a worker has brought.
+/// The owner's decision on an outcome that a worker reported.
 struct WorkerVerdict: Hashable, Sendable {
-    /// It counts; not if the task had another one before, or if somebody else had the lease by then.
+    /// Whether the outcome was recorded. False if the task already had an outcome, or the lease had passed to another
+    /// holder.
     var isRecorded: Bool
-    /// Of the task; nil: it is not kept any more.
+    /// The task's status. Nil if the task is no longer retained.
     var status: TaskStatus?
     /// When the next attempt is due.
     var due: Instant?
 }
 
-/// Workers that are to ask an owner again.
+/// An owner's notification that waiting workers should contact it again.
 struct WorkerWakeup: Hashable, Sendable {
-    /// These, since a lease of theirs is not what it was.
+    /// The workers to wake because one of their leases has changed.
     var workers: [NodeName]
-    /// And some that wait for tasks of these types.
+    /// The task types that have ready tasks. Some of the workers that wait for these types are woken.
     var taskTypes: [String]
 }
 
@@ -288,6 +289,6 @@ extension Codec {
 }
 
 extension Limits {
-    /// Workers that wait at one node.
+    /// The maximum number of workers that can poll one node.
     static let workers = 4096
 }

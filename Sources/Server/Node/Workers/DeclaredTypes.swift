@@ -5,7 +5,8 @@ import ApusViews
 import ApusWire
 import Synchronization
 
-// Types of tasks that a client says are declared in its code: they are taken before any worker has served them.
+// Task types that a client has declared in its code. The cluster accepts tasks of these types before any worker has
+// served them.
 
 extension NodeService {
     func declareTaskTypes(_ types: [String]) async -> Bool {
@@ -13,10 +14,10 @@ extension NodeService {
         return unknown.isEmpty ? true : await components.workerRequests.declareTypes(unknown)
     }
 
-    /// All types that can be submitted, as far as `wanted` are concerned.
+    /// Returns the task types that can be submitted, querying the other nodes if any of `wanted` is unknown here.
     ///
-    /// What any node has answered holds at all of them: so the others are asked before a type is refused, which they may have heard of
-    /// a moment ago.
+    /// A type that one node has confirmed must be valid on all nodes. Before a type is rejected, the peers are
+    /// therefore checked, because they may have learned of it only a moment ago.
     func submittableTypes(including wanted: Set<String>) async -> [String] {
         let known = taskTypes + TaskSpec.submittableTypes.filter(wanted.contains)
         guard !wanted.isSubset(of: known), node.typeSearch.tryAcquire(at: node.now) else { return known }
@@ -28,7 +29,8 @@ extension NodeService {
         return Set(known).union(taskTypes).union(discovered).sorted()
     }
 
-    /// Why a task waits whose type no worker has served yet; nil: one has.
+    /// Returns an explanation for tasks of a declared type that no worker has served yet. Returns nil for any other
+    /// type.
     func unservedDeclarationMessage(for type: String) async -> String? {
         guard let since = await components.workerRequests.types.declaredAt(type) else { return nil }
         return
@@ -37,7 +39,7 @@ extension NodeService {
 }
 
 extension OwnedQueue {
-    /// Tasks wait for a worker that should have come by now.
+    /// A warning for each declared type that has ready tasks and whose first worker is overdue.
     var unservedTypeWarnings: [String] {
         let declared = node.components.workerRequests.onLoop { $0.types.all }.filter {
             $0.isDeclared && !$0.isDeleted && node.timestamp - $0.at > Limits.firstWorkerGracePeriod
@@ -49,11 +51,12 @@ extension OwnedQueue {
     }
 }
 
-/// How often a node asks the others for a type that it does not know. A client that sends a misspelt one in a loop keeps nobody busy.
+/// Rate-limits the lookups of unknown task types on other nodes, so that a client that repeatedly submits a misspelled
+/// type cannot overload the cluster.
 final class TypeLookupLimiter: Sendable {
     private let recent = Mutex<(since: Instant, count: Int)>((Instant(nanoseconds: .min), 0))
 
-    /// - Returns: false: it has asked often enough.
+    /// Counts a lookup, and returns false if this second's limit is exceeded.
     func tryAcquire(at now: Instant) -> Bool {
         recent.withLock { recent in
             if now - recent.since > .seconds(1) { recent = (now, 0) }
@@ -64,11 +67,10 @@ final class TypeLookupLimiter: Sendable {
 }
 
 extension Limits {
-    /// A type that was declared for so long, and whose tasks wait, is told of.
+    /// How long a declared type with waiting tasks may lack a worker before a warning is raised.
     fileprivate static let firstWorkerGracePeriod = Duration.seconds(300)
     fileprivate static let typesPerWarning = 10
-    /// In a second.
     fileprivate static let typeLookupsPerSecond = 20
-    /// A type that is known for longer is known everywhere.
+    /// The time after which all nodes are assumed to know a new task type.
     static let newTypeAge = Duration.seconds(10)
 }

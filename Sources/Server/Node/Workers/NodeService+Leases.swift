@@ -3,12 +3,12 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Workers: programs of users that ask any node for tasks, keep what they have by asking again, and say how it ended.
+/// Serves workers, which lease tasks from any node, renew their leases by polling, and report outcomes.
 ///
-/// The owner of a task keeps the lease (`TaskOwner`, `Workers`); a node only passes on what both say. So it may end at any time, and the
-/// worker goes on with another one.
+/// The task's owner (`TaskOwner`) stores the lease, and this node only relays requests and responses. The node can
+/// therefore stop at any time, and the worker continues with another node.
 extension NodeService {
-    /// `lease`, without the records for people.
+    /// Serves a lease request. `leaseTasks(_:)` wraps this function to record the worker's presence for monitoring.
     func handleLeaseRequest(_ request: LeaseRequest) async -> LeaseResponse {
         if let reason = await notReadyReason() { return .unavailable(reason) }
         var request = request
@@ -30,12 +30,13 @@ extension NodeService {
     private func pollForTasks(_ request: LeaseRequest, for poll: WorkerRequests.Poll) async -> LeaseResponse {
         let deadline = node.now + request.wait
         var held = request.heldLeases ?? []
-        // Between two requests of a busy worker its owners hear nothing new.
+        // Skip contacting the owners if the leases of a busy worker have not changed since its last request.
         var mustContactOwners = await !components.workerRequests.hasFreshLeaseCache(request.worker, held)
         var isFullReport = request.heldLeases != nil && mustContactOwners
-        // If the worker has polled another node in between, its owners notify that node until they hear from this one.
+        // If the worker has polled another node in between, its owners notify that node until this node contacts them.
         var needsRenewal = !mustContactOwners && !held.isEmpty
-        /// How often in a row owners had nothing for it: what they have may be for others, of another queue, say.
+        /// The number of consecutive rounds without a task. The owners' ready tasks may be for other workers, for
+        /// example in another queue.
         var misses = 0
         while true {
             let wanted = max(0, request.limit - held.count)
@@ -71,12 +72,13 @@ extension NodeService {
             if !update.finished.isEmpty { misses = 0 }
             held.removeAll { update.finished.contains($0) }
             mustContactOwners = update.isUpdateDue
-            // Nobody is heard of by a connection that is closed.
+            // A closed connection is no evidence that the worker is alive, so its leases must not be renewed.
             guard !Task.isCancelled else { return await abandonPoll(poll, held, [], request) }
         }
     }
 
-    /// The client has gone, and perhaps the worker with it.
+    /// Handles a client that disconnected, possibly because the worker died, and releases the tasks that were just
+    /// leased for it.
     private func abandonPoll(
         _ poll: WorkerRequests.Poll, _ held: [WorkerLease], _ tasks: [LeasedTask], _ request: LeaseRequest
     ) async -> LeaseResponse {
@@ -117,7 +119,7 @@ extension NodeService {
         while !reports.isEmpty {
             reports = await sendOutcomesToOwners(reports, &verdicts)
             guard !reports.isEmpty, node.now < deadline, !Task.isCancelled else { break }
-            // It may just be changing owners.
+            // The tasks may be changing owners, so retry shortly.
             await sleep(Limits.ownerRetryDelay)
         }
         await components.workerRequests.handleFinishedLeases(
@@ -127,14 +129,16 @@ extension NodeService {
         return verdicts
     }
 
-    /// - Returns: those that nobody could decide about.
+    /// Sends each report to the task's owner and stores the verdicts.
+    ///
+    /// - Returns: the reports for which no owner returned a verdict.
     private func sendOutcomesToOwners(
         _ reports: [(place: Int, report: WorkerReport)], _ verdicts: inout [LeaseVerdict]
     ) async -> [(place: Int, report: WorkerReport)] {
         guard let view = node.view else { return reports }
         var remaining: [(place: Int, report: WorkerReport)] = []
         let owners = Dictionary(grouping: reports) { view.ledger($0.report.report.attempt.ledger)?.primary.name }
-        // A ledger that was deleted had no open task any more.
+        // A ledger is deleted only when it has no unfinished tasks, so these outcomes are obsolete.
         for (position, report) in owners[nil] ?? [] {
             if report.report.attempt.ledger < view.nextLedger {
                 verdicts[position] = .settled(isRecorded: false, status: nil, next: nil)
@@ -169,7 +173,7 @@ extension NodeService {
         return remaining
     }
 
-    // MARK: Types
+    // MARK: Task types
 
     func taskTypeReports() async -> [TaskTypeReport] { await taskTypeReports(from: await collectStatuses()) }
 
@@ -214,9 +218,10 @@ extension NodeService {
         await reportProgress(update, for: lease.holder)
     }
 
-    /// What the holder of a lease says of its attempt: a worker, or a slot of this node.
+    /// Sends an attempt's progress and checkpoint to the task's owner. `holder` is a worker, or this node for one of
+    /// its own slots.
     ///
-    /// - Returns: once a checkpoint is safe; nil: the owner cannot be asked.
+    /// - Returns: the owner's response once any checkpoint is committed, or nil if the owner is unreachable.
     func reportProgress(_ update: AttemptUpdate, for holder: NodeID) async -> AttemptUpdate.Response? {
         let deadline = node.now + Limits.ownerRetryTimeout
         let ledger = update.attempt.ledger
@@ -230,16 +235,16 @@ extension NodeService {
                     return response
                 }
             }
-            // How far it is will be said again, and soon be something else.
+            // Only checkpoints are retried, because the next progress update soon replaces a lost one.
             guard update.checkpoint != nil, node.now < deadline, !Task.isCancelled else { return nil }
             await sleep(Limits.ownerRetryDelay)
         }
         return nil
     }
 
-    /// Keeps leases for longer, or for less long.
+    /// Lengthens or shortens leases.
     ///
-    /// - Returns: those that are not the worker's any more; nil: an owner cannot be asked.
+    /// - Returns: the leases that the worker no longer holds, or nil if an owner is unreachable.
     func extendLeases(_ leases: [WorkerLease], by leaseDuration: Duration) async -> [StoppedLease]? {
         guard let worker = leases.first?.holder.name, let view = node.view else { return nil }
         var stopped: [StoppedLease] = []
@@ -261,10 +266,10 @@ extension NodeService {
 }
 
 extension Limits {
-    /// Visits without a task after which a worker is told of ready tasks only once a second.
+    /// The number of rounds without a task after which a worker is notified of ready tasks only once a second.
     static let eagerPollMisses = 2
-    /// How long an owner may take to answer a worker's visit.
+    /// The timeout of a lease request to an owner.
     static let ownerLeaseTimeout = Duration.seconds(3)
-    /// How often a node says again what its workers wait for, while any do.
+    /// How often a node re-announces to the owners which tasks its waiting workers need.
     static let demandRenewalInterval = Duration.seconds(1)
 }

@@ -3,13 +3,13 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Visits of a worker to the owners of tasks.
+/// Acquires and renews a worker's leases at the owners of the tasks.
 extension NodeService {
-    /// What a worker has asked for, and what its owners have said.
+    /// One worker's lease request, and the owners' responses that have been collected so far.
     struct LeaseRound {
         let request: LeaseRequest
         let held: [WorkerLease]
-        /// Every owner has to know that it has nothing else.
+        /// Whether `held` is the worker's complete list of leases, which every owner must then receive.
         let isFullReport: Bool
         let view: View
         var tasks: [LeasedTask] = []
@@ -25,7 +25,9 @@ extension NodeService {
             }.map { StoppedLease($0, .lost) }
         }
 
-        /// - Parameter isNews: the owner has to hear that the worker is there.
+        /// Builds the request to the owner of `portion`.
+        ///
+        /// - Parameter renewsLeases: whether the request also renews the worker's leases at that owner.
         func ownerRequest(for portion: OfferBook.Selection, renewsLeases: Bool) -> WorkerLeaseRequest {
             WorkerLeaseRequest(
                 worker: request.worker, leaseMilliseconds: UInt32(clamping: request.leaseDuration.milliseconds),
@@ -52,12 +54,13 @@ extension NodeService {
         }
     }
 
-    /// Gets the worker the best tasks of the cluster, from all their owners at the same time, until it has what it wants.
+    /// Leases the best ready tasks in the cluster to the worker, querying their owners concurrently until `wanted`
+    /// tasks are leased.
     ///
     /// - Parameters:
-    ///   - isNews: owners have to hear that the worker is there.
-    ///   - isAll: `held` is all that it has: every owner has to know.
-    ///   - isExpecting: it has waited for tasks before.
+    ///   - renewsLeases: whether to renew the `held` leases at their owners.
+    ///   - isFullReport: whether `held` is the worker's complete list of leases, which every owner must then receive.
+    ///   - hasWaited: whether the worker has already waited for tasks in this poll.
     func leaseFromOwners(
         _ request: LeaseRequest, _ held: [WorkerLease], wanted: Int, renewsLeases: Bool, isFullReport: Bool,
         hasWaited: Bool
@@ -82,10 +85,10 @@ extension NodeService {
             }
             await requestLeases(portions, for: interest, ownersToContact, &round)
             ownersToContact = []
-            // What was chosen may be gone, or more than one answer holds.
+            // Try again, because the selected tasks may be gone or may not fit in one response.
             needsMore = needsMore && round.tasks.count < wanted && requests < Limits.leaseRounds && !Task.isCancelled
         }
-        // Owners of an earlier version, one after the other.
+        // Owners that run an older version send no offers, so query them one at a time.
         for owner in await components.workerRequests.ownersWithoutOffers(for: interest) where round.tasks.count < wanted
         {
             let portion = OfferBook.Selection(
@@ -95,8 +98,8 @@ extension NodeService {
         return (round.tasks, round.stopped)
     }
 
-    /// Asks every owner for its ready tasks now, bypassing the cached offers, so that a poll sees each task that was accepted or
-    /// released before it started.
+    /// Requests every owner's ready tasks now, bypassing the cached offers, so that a poll sees each task that was
+    /// accepted or released before it started.
     func leaseFromFreshOffers(_ request: LeaseRequest, wanted: Int) async -> [LeasedTask] {
         guard let view = node.view else { return [] }
         let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
@@ -142,7 +145,7 @@ extension NodeService {
         for grant in grants { if let grant { round.add(grant) } }
     }
 
-    /// Does the same for all at the same time, and returns what comes of it in their order.
+    /// Runs `work` concurrently for all elements, and returns the results in the order of the elements.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func concurrentMap<Element: Sendable, Value: Sendable>(
         _ elements: [Element], _ work: @escaping @Sendable (Element) async -> Value
@@ -161,7 +164,7 @@ extension NodeService {
 }
 
 extension Limits {
-    /// How often owners are visited for one answer to a worker.
+    /// The maximum number of rounds of owner requests for one response to a worker.
     static let leaseRounds = 8
     /// How long a short poll waits for an owner's offers.
     static let freshOfferTimeout = Duration.milliseconds(500)

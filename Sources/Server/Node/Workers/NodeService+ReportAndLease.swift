@@ -3,14 +3,17 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// A busy worker brings outcomes and wants the next tasks. Where one owner has both, they share a commit: the worker waits half as long.
+/// Reports a busy worker's outcomes and leases its next tasks in one request. If the same owner handles both, they
+/// share a commit, which halves the worker's wait.
 ///
-/// Tasks of other owners wait for the outcomes: their time would run while an owner that is slow holds the answer up.
+/// Tasks of other owners are not leased in this request, because their leases would be running while a slow owner
+/// delays the response.
 extension NodeService {
     func reportOutcomes(
         _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
     ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask]) {
-        // An owner that has to hear all that the worker has would take back the leases whose outcomes it has not got yet.
+        // Require a fresh lease cache. Otherwise, the owner would get a full lease report and revoke the leases whose
+        // outcomes it has not received yet.
         guard let held = request.heldLeases, request.limit > held.count, let view = node.view,
             let owner = singleOwner(of: outcomes, in: view), await notReadyReason() == nil,
             await components.workerRequests.hasFreshLeaseCache(request.worker, held + outcomes.map(\.lease)),
@@ -32,7 +35,8 @@ extension NodeService {
         return (verdicts, tasks)
     }
 
-    /// Nil also if a result is large, or an attempt waits: others are asked first, which takes a while.
+    /// Returns the owner if all outcomes belong to one ledger. Returns nil if they do not, or if a large result or a
+    /// suspension first needs slow requests to other nodes.
     private func singleOwner(of outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], in view: View) -> NodeName? {
         for case (_, .completed(let result)) in outcomes where result.count > node.configuration.inlineResultBytes {
             return nil

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusService
 import ApusWire
 
-/// Who is there of the workers, as all nodes know it together.
+/// Records the presence of workers, and builds the cluster-wide worker list.
 extension NodeService {
     func leaseTasks(_ request: LeaseRequest) async -> LeaseResponse {
         let requestID = node.workerPresence.recordRequest(request, at: node.now)
@@ -24,7 +24,7 @@ extension NodeService {
             reports[snapshot.name] = WorkerSummary(snapshot, at: reporter)
         }
         for share in statuses.responses.sorted(by: { $0.key < $1.key }).flatMap(\.value.workerLeases) {
-            // The node at which it asked is gone, perhaps.
+            // A worker that holds leases may be unlisted, because the node that it polled is down.
             var report = reports[share.worker] ?? WorkerSummary(name: share.worker, state: .unresponsive)
             report.busy += Int(share.count)
             report.runningTasks += share.runs.map {
@@ -41,7 +41,7 @@ extension NodeService {
         }
     }
 
-    /// Each worker once, from the node that has heard of it last.
+    /// Returns one snapshot per worker, from the node that saw the worker most recently.
     func latestWorkerSnapshots(from statuses: NodeStatuses) -> [(WorkerSnapshot, at: NodeName)] {
         var snapshots: [NodeName: (WorkerSnapshot, at: NodeName)] = [:]
         for (reporter, status) in statuses.responses.sorted(by: { $0.key < $1.key }) {
@@ -65,7 +65,8 @@ extension NodeService {
 }
 
 extension WorkerSnapshot {
-    /// Whether requests of this name wait at two nodes, and have for so long that one process cannot just have gone from one to the other.
+    /// Returns whether two snapshots from different nodes belong to separate processes: requests are waiting at both
+    /// nodes, and either their metadata differs or they have overlapped for longer than a worker needs to switch nodes.
     fileprivate func isDistinctProcess(from other: WorkerSnapshot) -> Bool {
         guard let pollingFor, let others = other.pollingFor else { return false }
         return info.isDifferentProcess(from: other.info) || min(pollingFor, others) > Limits.workerNodeSwitchTime

@@ -3,12 +3,12 @@ import ApusTaskLedger
 import ApusWire
 
 extension OwnedQueue {
-    /// What workers have of this node's tasks, wherever they ask.
+    /// The leases that each worker holds on this node's tasks, whichever node the worker polls.
     var leasesByWorker: [WorkerLeaseSummary] {
         var runs: [NodeName: [WorkerLeaseSummary.Run]] = [:]
         for ledger in owner.ownedLedgers {
             for id in owner.copy(of: ledger)?.state.leased ?? [] {
-                // Leases of nodes do not end by silence.
+                // Only workers' leases have a duration, so this skips tasks that are leased to nodes.
                 guard let record = owner.task(id), let lease = record.lease, lease.workerLeaseMilliseconds != nil else {
                     continue
                 }
@@ -34,20 +34,20 @@ extension OwnedQueue {
             busy: leasesByWorker.reduce(0) { $0 + Int($1.count) })
     }
 
-    /// Workers that ask here, and need somebody to look at them.
+    /// Warnings about the workers that poll this node: stuck handlers and shared names.
     var workerWarnings: (hanging: [String], shared: [String]) {
         let workers = node.workerPresence.snapshots(at: node.now)
         return (WorkerWarnings.stuckHandlerWarnings(for: workers), WorkerWarnings.sharedNameWarnings(for: workers))
     }
 }
 
-/// Sums for the metrics. Those of all nodes add up to the cluster's.
+/// Worker totals for this node's metrics. The values of all nodes add up to the cluster's totals.
 struct WorkerStats: Sendable {
-    /// Of those that ask here and are not silent.
+    /// The number of responsive workers that poll this node. `slots` and `stuck` are summed over these workers.
     var count = 0
     var slots = 0
     var stuck = 0
-    /// Of the tasks of this node.
+    /// The number of this node's tasks that are leased to workers.
     var busy = 0
 }
 
@@ -87,6 +87,6 @@ extension WorkerSnapshot {
 }
 
 extension Limits {
-    /// Workers that one sentence names.
+    /// The maximum number of workers that one warning names.
     fileprivate static let workersPerWarning = 3
 }

@@ -3,10 +3,11 @@ import ApusService
 import ApusWire
 import Synchronization
 
-/// Who asks for tasks at this node, or did in the last minutes: for people. Nothing is decided by it.
+/// Tracks the workers that poll this node or did so in the last minutes. The data is used only for monitoring.
 ///
-/// A worker is there as long as a request of it waits, and `Limits.workerSilence` longer. One that says goodbye, by a request for nothing,
-/// is forgotten at once; one that does not is told of as silent for `Limits.workerMemory`.
+/// A worker is present while one of its requests is waiting, and for `Limits.workerPresenceTimeout` afterwards. A
+/// worker that announces its shutdown with an empty request is removed immediately. Any other worker is then reported
+/// as unresponsive for `Limits.workerPresenceRetention`.
 final class WorkerPresence: Sendable {
     struct RequestID: Hashable, Sendable {
         fileprivate let worker: NodeName
@@ -15,14 +16,15 @@ final class WorkerPresence: Sendable {
 
     private struct Entry {
         var snapshot: WorkerSnapshot
-        /// Its newest request.
+        /// The number of the worker's latest request.
         var number: UInt64
-        /// Since when that waits; nil: it was answered.
+        /// When the latest request started waiting. Nil once it has a response.
         var waitingSince: Instant?
         var lastSeenAt: Instant
-        /// Which process asked before this one.
+        /// The metadata of the process that used this worker name before the current process.
         var previousProcess: WorkerInfo?
-        /// Requests that were cut short by another one of the same name, though somebody waited for their answers.
+        /// The number of requests that another request with the same worker name superseded while their clients were
+        /// still connected.
         var overlaps = 0
         var overlapsSince: Instant
         /// When two processes were last seen to use the name.
@@ -37,7 +39,7 @@ final class WorkerPresence: Sendable {
 
     private let state = Mutex(State())
 
-    /// A worker asks.
+    /// Records the start of a worker's request.
     func recordRequest(_ request: LeaseRequest, at now: Instant) -> RequestID {
         state.withLock { state in
             state.lastRequestNumber += 1
@@ -53,7 +55,7 @@ final class WorkerPresence: Sendable {
                     snapshot: WorkerSnapshot(name: request.worker, taskTypes: [], limit: 0), number: 0, lastSeenAt: now,
                     overlapsSince: now)
             if request.info.isDifferentProcess(from: entry.snapshot.info) {
-                // A process that was replaced does not come back.
+                // A replaced process never returns, so if the previous process is back, two processes share the name.
                 if let previousProcess = entry.previousProcess, !request.info.isDifferentProcess(from: previousProcess)
                 {
                     entry.sharedAt = now
@@ -67,16 +69,16 @@ final class WorkerPresence: Sendable {
             entry.snapshot.taskTypes = Array(request.taskTypes.prefix(Limits.reportedWorkerTypes))
             entry.snapshot.queues = Array(request.queues.prefix(Limits.reportedWorkerTypes))
             entry.snapshot.isStopping = request.limit == 0
-            // Who stops still has its slots.
+            // A stopping worker sends a limit of 0, but still has its slots.
             if request.limit > 0 { entry.snapshot.limit = UInt32(clamping: request.limit) }
             state.entries.set(request.worker, to: entry, at: now)
             return requestID
         }
     }
 
-    /// The request was answered.
+    /// Records the end of a worker's request.
     ///
-    /// - Parameter isLost: nobody waits for the answer any more.
+    /// - Parameter isDisconnected: whether the client closed the connection before the response.
     func recordResponse(_ requestID: RequestID, isDisconnected: Bool, at now: Instant) {
         state.withLock { state in
             guard var entry = state.entries.value(of: requestID.worker, at: now) else { return }
@@ -94,7 +96,7 @@ final class WorkerPresence: Sendable {
         }
     }
 
-    /// Those who were heard of last come first, up to what a message may have of them.
+    /// Returns a snapshot of each worker, most recently seen first, truncated to fit in a status message.
     func snapshots(at now: Instant) -> [WorkerSnapshot] {
         var snapshots: [WorkerSnapshot] = []
         var bytes = 0
@@ -114,7 +116,7 @@ final class WorkerPresence: Sendable {
 }
 
 extension LeaseRequest {
-    /// It has nothing, and wants nothing.
+    /// Whether the worker holds no leases and requests none, which means that it is shutting down.
     fileprivate var isShutdownNotice: Bool { limit == 0 && heldLeases?.isEmpty == true }
 }
 
@@ -123,14 +125,16 @@ extension WorkerSnapshot {
 }
 
 extension Limits {
-    /// A worker that nobody has heard of for longer is silent.
+    /// A worker that has sent no request for this long is reported as unresponsive.
     static let workerPresenceTimeout = Duration.seconds(5)
-    /// For how long a silent one is told of.
+    /// How long an unresponsive worker remains listed.
     static let workerPresenceRetention = Duration.seconds(600)
-    /// For how long two processes are told of that were seen to use one name: each asks again within this.
+    /// How long a worker name is reported as shared after the last evidence. Each of the processes polls again within
+    /// this time.
     static let sharedNameRetention = Duration.seconds(90)
-    /// So many requests that cut each other short within `crossingTime` come from two processes. One that gives a request up closes its
-    /// connection, but this may be noticed after the next one.
+    /// The number of overlapping requests within `overlapWindow` that indicates two processes with the same name. A
+    /// single worker causes a few overlaps too, because its next request may arrive before the node notices that its
+    /// previous connection has closed.
     static let overlapsForSharedName = 20
     static let overlapWindow = Duration.seconds(10)
 }

@@ -3,7 +3,7 @@ import ApusPeers
 import ApusPrimitives
 import ApusTaskLedger
 
-/// What workers take: those that take the same share what this node knows of ready tasks.
+/// The task types and queues that a worker serves. Workers with the same interest share one `OfferBook` of ready tasks.
 struct OfferInterest: Hashable, Sendable {
     let types: [String]
     let queues: [String]
@@ -14,21 +14,22 @@ struct OfferInterest: Hashable, Sendable {
     }
 }
 
-/// Which ready tasks of the cluster come first for a worker at this node. `OfferBook` decides; here owners are asked.
+/// Selects the best ready tasks in the cluster for a worker that polls this node. `OfferBook` makes the selection, and
+/// this extension fetches the owners' offers.
 extension WorkerRequests {
-    /// A worker that waits for answers.
+    /// A worker's request that is waiting for offers from owners.
     struct OfferWait {
         let interest: OfferInterest
-        var awaited: Set<NodeName>  // Bound: members.
+        var awaited: Set<NodeName>  // Bound: one entry per member.
         let continuation: CheckedContinuation<Void, Never>
         let timer: any ScheduledAction
     }
 
-    /// Whom to visit for the best tasks, and which these are.
+    /// Selects the best ready tasks for a worker, grouped by the owners from which to lease them.
     ///
     /// - Parameters:
-    ///   - owner: see `OfferBook.choose`.
-    ///   - isExpecting: the worker has waited here for a call.
+    ///   - owner: if set, the selection stops before the first task of any other owner.
+    ///   - hasWaited: whether the worker has already waited for a wakeup in this poll.
     func choosePortions(_ wanted: Int, of owner: NodeName? = nil, for interest: OfferInterest, hasWaited: Bool) async
         -> [OfferBook.Selection]
     {
@@ -46,14 +47,15 @@ extension WorkerRequests {
         return []
     }
 
-    /// An owner was visited for what was chosen; nil: it has not answered.
+    /// Updates the offer book with an owner's response to the lease request for `portion`. `grant` is nil if the owner
+    /// did not respond.
     func recordGrant(_ portion: OfferBook.Selection, for interest: OfferInterest, _ grant: WorkerGrant?) {
         offerBooks.update(interest) {
             $0.handleLeaseResponse(portion, leasedCount: grant?.assignments.count, grant?.offers, at: node.now)
         }
     }
 
-    /// Owners that tell of no tasks, and are asked for them one after the other.
+    /// Returns the owners that send no offers, from which tasks must be requested one owner at a time.
     func ownersWithoutOffers(for interest: OfferInterest) -> [NodeName] {
         offerBooks.value(of: interest, at: node.now)?.ownersWithoutOfferSupport ?? []
     }
@@ -68,7 +70,7 @@ extension WorkerRequests {
         updateOfferBooks()
     }
 
-    /// Owners and queues are as the view has them.
+    /// Updates the owners and queue weights of all offer books from the current view.
     func updateOfferBooks() {
         guard let view = node.view else { return }
         let (owners, queueWeights) = (Set(view.ledgers.map(\.primary.name)), queueWeights)
@@ -77,7 +79,7 @@ extension WorkerRequests {
         }
     }
 
-    /// Of the starts, by queue, where it is not 1.
+    /// The weight of each queue whose weight is not 1. A queue's weight determines its share of the task starts.
     var queueWeights: [String: UInt16] {
         let queues = node.view?.settings.queues ?? []
         return Dictionary(uniqueKeysWithValues: queues.lazy.filter { $0.weight != 1 }.map { ($0.name, $0.weight) })
@@ -90,13 +92,13 @@ extension WorkerRequests {
         }
     }
 
-    // MARK: Questions
+    // MARK: Fetching offers
 
     private func offerTimeout(for owner: NodeName) -> Duration {
         Limits.offerTimeout + node.roundTripTimes.allowance(to: owner)
     }
 
-    /// Returns when all have answered that are worth waiting for.
+    /// Requests new offers from the owners, and returns once all owners worth waiting for have responded or timed out.
     private func refreshOffers(_ wanted: Int, for interest: OfferInterest, _ hasWaited: Bool) async {
         var (ownersToQuery, offers, awaited): ([NodeName], Int, Set<NodeName>) = ([], 0, [])
         offerBooks.update(interest) {
@@ -115,7 +117,7 @@ extension WorkerRequests {
                 onLoop { $0.handleOffers(response, from: name, for: interest) }
             }
         }
-        // This node has answered already.
+        // The call to this node itself has already completed, so do not wait for it.
         offerBooks.update(interest) { book in awaited = awaited.filter(book.isPollInFlight) }
         guard let longest = awaited.map(offerTimeout(for:)).max(), !isStopped else { return }
         await withCheckedContinuation { continuation in
@@ -130,7 +132,7 @@ extension WorkerRequests {
     private func handleOffers(
         _ response: Result<WorkerGrant, PeerError>, from owner: NodeName, for interest: OfferInterest
     ) {
-        // Dropped: who does not answer is not waited for, and asked again.
+        // Dropped: an owner that fails to respond is not waited for, and is queried again later.
         let grant = try? response.get()
         var hasNewOffers = false
         offerBooks.update(interest) {
@@ -141,7 +143,7 @@ extension WorkerRequests {
             isAwaited = offerWaits[number]?.awaited.remove(owner) != nil || isAwaited
             if offerWaits[number]?.awaited.isEmpty == true { finishOfferWait(number) }
         }
-        // Somebody who did not wait for this answer may wait for a call.
+        // No request was waiting for these offers, but a worker may be waiting for a wakeup.
         if hasNewOffers, !isAwaited { wakeLongestWaitingWorker(for: Set(interest.types)) }
     }
 
@@ -153,11 +155,11 @@ extension WorkerRequests {
 }
 
 extension Limits {
-    /// An owner that does not answer for longer is not waited for. The way there and back is added to it.
+    /// How long a worker waits for an owner's offers, excluding the network round trip.
     static let offerTimeout = Duration.milliseconds(50)
-    /// How often owners are asked for one choice.
+    /// The maximum number of rounds of offer requests for one selection.
     static let offerRounds = 4
-    /// Sets of types and queues that workers at one node take.
+    /// The maximum number of offer books on one node. Each distinct set of task types and queues needs one book.
     static let offerBooks = 256
     static let offerBookAge = Duration.seconds(60)
 }

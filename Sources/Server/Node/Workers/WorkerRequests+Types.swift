@@ -3,20 +3,20 @@ import ApusService
 import ApusTaskLedger
 import ApusWire
 
-/// Which types of tasks workers serve.
+/// Tracks the task types that workers serve.
 extension WorkerRequests {
-    /// In the node's folder.
+    /// The name of the file in the node's data directory that stores the types.
     static let typesFileName = "task-types"
 
-    /// A worker serves them.
+    /// Records that a worker serves these task types.
     ///
-    /// - Parameter renewing: false: those that were served before keep their time.
-    /// - Returns: those that the cluster has room for.
+    /// - Parameter renewing: if false, types that were served before keep their timestamp.
+    /// - Returns: the types that were accepted within the cluster's type limit.
     func registerServedTypes(_ names: [String], renewing: Bool = true) -> [String] {
         let (updates, rejected) = types.markServed(
             names, at: node.timestamp, renewingAfter: renewing ? typeMaintenanceInterval : nil)
         persistAndBroadcast(updates)
-        // Its worker says them again with each request.
+        // The worker repeats its types in every request, so log only when the rejected types change.
         if !rejected.isEmpty, rejected != rejectedTypes {
             rejectedTypes = rejected
             node.logger.warning(
@@ -29,21 +29,21 @@ extension WorkerRequests {
         return rejected.isEmpty ? names : names.filter { !rejected.contains($0) }
     }
 
-    /// - Returns: false: there is no room for all of them.
+    /// Declares task types before any worker serves them. Returns false if the type limit does not allow all of them.
     func declareTypes(_ names: [String]) -> Bool {
         let (updates, rejected) = types.declare(names, at: node.timestamp)
         persistAndBroadcast(updates)
         return rejected.isEmpty
     }
 
-    /// - Returns: false: no worker has served it.
+    /// Deletes a task type. Returns false if the type is unknown or already deleted.
     func deleteType(_ type: String) -> Bool {
         guard let updates = types.delete(type, at: node.timestamp) else { return false }
         persistAndBroadcast([updates])
         return true
     }
 
-    /// Others may not have heard of these.
+    /// The recently added types, which other nodes may not know yet.
     var newTypes: [String] {
         types.all.filter { !$0.isDeleted && node.timestamp - $0.at < Limits.newTypeAge }.map(\.name)
     }
@@ -52,7 +52,8 @@ extension WorkerRequests {
 
     func mergeTypes(_ others: [WorkerTypes.Entry]) { persistAndBroadcast(types.merge(others)) }
 
-    /// Writes down what is new, and tells the others. Those who knew it say nothing more.
+    /// Saves the types to disk and sends the updates to all peers. A peer that already has an update does not forward
+    /// it again.
     private func persistAndBroadcast(_ updates: [WorkerTypes.Entry]) {
         guard !updates.isEmpty else { return }
         node.taskTypesOfWorkers = types.served
@@ -68,9 +69,9 @@ extension WorkerRequests {
         if !types.all.isEmpty { node.notify(.workerTypes, types.all, to: peer) }
     }
 
-    // MARK: Upkeep
+    // MARK: Maintenance
 
-    /// How often old names are looked for, and how often it is news that a type is served.
+    /// How often idle types are deleted, and how often the timestamp of a served type is renewed.
     private var typeMaintenanceInterval: Duration { min(.seconds(3600), node.configuration.typeRetention / 30) }
 
     func runMaintenance() {
@@ -82,8 +83,8 @@ extension WorkerRequests {
         }
     }
 
-    /// Types that no worker has served for long go, unless tasks of them are open anywhere. One that is wanted again comes back
-    /// with its worker.
+    /// Deletes the types that no worker has served for a long time, unless they are still in use anywhere in the
+    /// cluster. A deleted type is restored when a worker serves it again.
     private func deleteIdleTypes() {
         let idle = types.idleTypes(for: node.configuration.typeRetention, at: node.timestamp)
         guard !idle.isEmpty, !isCheckingTypeUsage else { return }
@@ -101,7 +102,7 @@ extension WorkerRequests {
 
     private func deleteType(_ unused: [String]) {
         isCheckingTypeUsage = false
-        // A worker may have come meanwhile.
+        // Check again, because a worker may have served a type during the usage check.
         let idle = Set(types.idleTypes(for: node.configuration.typeRetention, at: node.timestamp))
         for type in unused where idle.contains(type) && deleteType(type) {
             node.logger.info(
@@ -117,14 +118,14 @@ extension WorkerRequests {
 }
 
 extension NodeService {
-    /// Whether a task of the type is open, it has an endpoint, or a schedule or a subscription makes such tasks; also if that cannot
-    /// be found out now.
+    /// Returns whether a type has unfinished tasks or an endpoint, or is used by a schedule or a subscription. Also
+    /// returns true if this cannot be determined now.
     fileprivate func isInUse(_ type: String) async -> Bool {
         let settings = settings
         if settings?.type(type).endpoint != nil { return true }
         let templates = (settings?.schedules.map(\.task) ?? []) + (settings?.subscriptions.map(\.task) ?? [])
         for template in templates {
-            // Dropped: what cannot be read is kept.
+            // Dropped: an undecodable task might have this type, so the type is kept.
             guard let spec = try? TaskSpec(encoded: template) else { return true }
             if spec.type == type { return true }
         }

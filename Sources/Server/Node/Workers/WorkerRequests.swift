@@ -2,14 +2,15 @@ import ApusEventLoop
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Where the workers are that ask for tasks at this node: who waits, for what, and which types of tasks workers serve.
+/// Manages the long polls of the workers that lease tasks through this node, and the task types that workers serve.
 ///
-/// It gives out nothing itself: it wakes those that wait, and they ask the owners (`NodeService.lease`).
+/// This actor grants no leases itself. It wakes waiting polls, which then request tasks from the owners
+/// (`NodeService.leaseTasks`).
 actor WorkerRequests {
     nonisolated let node: NodeContext
     nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
 
-    /// One request of a worker.
+    /// Identifies one lease request of a worker.
     struct Poll: Hashable, Sendable {
         let worker: NodeName
         fileprivate let number: UInt64
@@ -18,20 +19,20 @@ actor WorkerRequests {
     private struct PollState {
         var poll: Poll
         var interest = WorkerInterest(taskTypes: [], wanted: 0)
-        /// Set while it waits.
+        /// The continuation of the suspended poll. Nil unless the poll is waiting.
         var continuation: CheckedContinuation<Void, Never>?
         var timer: (any ScheduledAction)?
-        /// Something has come up while it did not wait.
+        /// Whether a wakeup arrived while the poll was not waiting.
         var hasPendingWakeup = false
-        /// Leases that have ended by requests of their own.
-        var finished: Set<WorkerLease> = []  // Bound: leases of one worker.
-        /// Its owners have to hear of it, or have something to say.
+        /// The leases whose outcomes the worker reported in separate requests during this poll.
+        var finished: Set<WorkerLease> = []  // Bound: the leases of one worker.
+        /// Whether the poll must contact the owners, to renew the worker's leases or to fetch changes to them.
         var needsOwnerContact = false
     }
 
-    /// What a worker has, as far as this node knows, and when its owners heard of it last.
+    /// A worker's leases as this node last saw them, and when they were last renewed at the owners.
     private struct CachedLeases {
-        var held: Set<WorkerLease>  // Bound: leases of one worker.
+        var held: Set<WorkerLease>  // Bound: the leases of one worker.
         var renewedAt: Instant
     }
 
@@ -39,16 +40,17 @@ actor WorkerRequests {
     private var leaseCache = Table<NodeName, CachedLeases>(
         "worker_memories", limit: Limits.workers, age: Limits.leaseCacheTTL, whenFull: .dropOldest)
     private var lastPollNumber: UInt64 = 0
-    /// Workers that have left without a word, what they had, and until when that may matter.
+    /// The workers that disconnected without notice, with their leases and the time at which those leases expire at the
+    /// latest.
     private var disconnected = Table<NodeName, (held: [WorkerLease], until: Instant)>(
         "departed_workers", limit: Limits.workers, age: .seconds(Limits.leaseSecondsRange.upperBound),
         whenFull: .dropOldest)
-    /// See `WorkerRequests+Offers.swift`.
+    /// The cached offers of ready tasks, by worker interest. See `WorkerRequests+Offers.swift`.
     var offerBooks = Table<OfferInterest, OfferBook>(
         "offer_books", limit: Limits.offerBooks, age: Limits.offerBookAge, whenFull: .dropOldest)
     var offerWaits: [UInt64: OfferWait] = [:]  // Bound: `Limits.workers`.
     var lastOfferWaitNumber: UInt64 = 0
-    /// See `WorkerRequests+Types.swift`.
+    /// The task types that workers have served. See `WorkerRequests+Types.swift`.
     var types: WorkerTypes
     var rejectedTypes: [String] = []
     var isCheckingTypeUsage = false
@@ -71,9 +73,10 @@ actor WorkerRequests {
         for worker in polls.keys.sorted() { wakeWorker(worker) }
     }
 
-    // MARK: Visitors
+    // MARK: Polls
 
-    /// A worker asks. What it has asked before is answered now.
+    /// Registers a worker's new poll and wakes its previous poll, which then returns. Returns nil if the node has
+    /// stopped or has too many workers.
     func beginPoll(_ worker: NodeName) -> Poll? {
         guard !isStopped, polls.count < Limits.workers || polls[worker] != nil else { return nil }
         wakeWorker(worker)
@@ -84,7 +87,8 @@ actor WorkerRequests {
         return poll
     }
 
-    /// False: the worker has asked again since.
+    /// Returns whether `poll` is still active, that is, the node is running and the worker has not started a newer
+    /// poll.
     func isCurrent(_ poll: Poll) -> Bool { !isStopped && polls[poll.worker]?.poll == poll }
 
     func endPoll(_ poll: Poll) {
@@ -93,9 +97,9 @@ actor WorkerRequests {
         polls[poll.worker] = nil
     }
 
-    /// Returns when there may be something for the visitor, after `limit`, or when nobody waits for the answer any more.
+    /// Suspends until there may be work for the poll, `limit` has elapsed, or the client disconnects.
     ///
-    /// - Parameter isEager: owners hear of it now, and not only with the next renewal.
+    /// - Parameter isEager: whether to announce the worker's demand to the owners now instead of at the next renewal.
     func waitForWakeup(
         _ poll: Poll, for interest: WorkerInterest, atMost limit: Duration, isEager: Bool
     ) async {
@@ -118,7 +122,8 @@ actor WorkerRequests {
         }
     }
 
-    /// The connection of a worker was closed while it waited. It has some seconds to ask again, at any node.
+    /// Handles a connection that closed during a poll. The worker keeps its leases if it polls any node within
+    /// `Limits.workerReconnectGracePeriod`.
     func handleDisconnect(_ poll: Poll, _ held: [WorkerLease], after leaseDuration: Duration) {
         guard isCurrent(poll), !held.isEmpty else { return }
         disconnected.set(poll.worker, to: (held, node.now + leaseDuration), at: node.now)
@@ -140,7 +145,8 @@ actor WorkerRequests {
         }
     }
 
-    /// A new owner knows the leases, and not which workers are there, nor who has gone.
+    /// Contacts the owners again after a view change, because a new owner knows the leases but not which workers are
+    /// connected or have disconnected.
     func handleViewInstalled() {
         updateOfferBooks()
         for worker in polls.keys.sorted() { wakeWorker(worker, needsOwnerContact: true) }
@@ -152,7 +158,8 @@ actor WorkerRequests {
     private func wakeWorker(_ worker: NodeName, needsOwnerContact: Bool = false) {
         if needsOwnerContact {
             polls[worker]?.needsOwnerContact = true
-            // The worker may be between two requests, or its request may end first: the next one has to contact the owners.
+            // The worker may be between two requests, or its request may end first, so the next request has to contact
+            // the owners.
             leaseCache.remove(worker)
         }
         guard let continuation = polls[worker]?.continuation else {
@@ -165,7 +172,7 @@ actor WorkerRequests {
         continuation.resume()
     }
 
-    /// Those of types are beside them.
+    /// The sizes of this actor's tables. `typeTableStats` reports the task types separately.
     var tableStats: [TableStats] {
         let workers = TableStats(
             "workers", entries: polls.count, limit: Limits.workers,
@@ -175,14 +182,15 @@ actor WorkerRequests {
         ]
     }
 
-    // MARK: Calls
+    // MARK: Demand and wakeups
 
     private func announceDemand() {
         let interest = interest
         for id in ([node.identity] + node.peers.values).sorted() { node.notify(.workerDemand, interest, to: id) }
     }
 
-    /// What an owner has heard is used up by a call, which may be lost.
+    /// Repeats the demand announcement periodically, because an owner discards the demand when it sends a wakeup, and
+    /// that wakeup may be lost.
     private func scheduleDemandRenewal() {
         guard demandRenewalTimer == nil, !isStopped, interest.wanted > 0 else { return }
         demandRenewalTimer = node.scheduler.schedule(after: Limits.demandRenewalInterval) { [self] in
@@ -194,7 +202,7 @@ actor WorkerRequests {
         }
     }
 
-    /// Of all that wait.
+    /// The combined demand of all waiting polls.
     private var interest: WorkerInterest {
         var interest = WorkerInterest(taskTypes: [], wanted: 0)
         var types: Set<String> = []
@@ -211,12 +219,12 @@ actor WorkerRequests {
         for worker in wakeup.workers { wakeWorker(worker, needsOwnerContact: true) }
         guard !wakeup.taskTypes.isEmpty else { return }
         wakeLongestWaitingWorker(for: Set(wakeup.taskTypes))
-        // The others wait on.
+        // The owner discarded the demand with this wakeup, so announce the workers that are still waiting.
         let remainder = interest
         if remainder.wanted > 0 { node.notify(.workerDemand, remainder, to: owner) }
     }
 
-    /// There may be something for who has waited longest for one of these types.
+    /// Wakes the worker that has waited longest for one of these task types.
     func wakeLongestWaitingWorker(for types: Set<String>) {
         let first = polls.values.filter { waiting in
             waiting.continuation != nil && waiting.interest.wanted > 0
@@ -225,9 +233,10 @@ actor WorkerRequests {
         if let first { wakeWorker(first.poll.worker) }
     }
 
-    /// Whether the worker has what this node has given it, and its owners have heard of it just now: they need not hear again.
+    /// Returns whether `held` matches the worker's cached leases, and these were renewed so recently that the owners
+    /// need not be contacted.
     ///
-    /// One that was at another node meanwhile may have been given something there.
+    /// A worker that polled another node in the meantime may have received more leases there.
     func hasFreshLeaseCache(_ worker: NodeName, _ held: [WorkerLease]) -> Bool {
         guard let cached = leaseCache.value(of: worker, at: node.now) else { return false }
         return node.now - cached.renewedAt < Limits.leaseCacheTTL && cached.held == Set(held)
@@ -237,13 +246,13 @@ actor WorkerRequests {
     func cacheLeases(_ poll: Poll, _ held: [WorkerLease], isRenewed: Bool) {
         guard isCurrent(poll), polls[poll.worker]?.needsOwnerContact == false else { return }
         let now = node.now
-        // What is too old to be known was not renewed since.
+        // If the cache entry has expired, the leases have not been renewed since, so mark the new entry as stale.
         let renewedAt =
             isRenewed ? now : leaseCache.value(of: poll.worker, at: now)?.renewedAt ?? now - Limits.leaseCacheTTL
         leaseCache.set(poll.worker, to: CachedLeases(held: Set(held), renewedAt: renewedAt), at: now)
     }
 
-    /// A worker need not keep them any more.
+    /// Removes leases whose outcomes are recorded from the cache, and wakes their workers' polls.
     func handleFinishedLeases(_ leases: [WorkerLease]) {
         for lease in leases { leaseCache.update(lease.holder.name) { $0.held.remove(lease) } }
         for lease in leases where polls[lease.holder.name] != nil {
@@ -252,7 +261,8 @@ actor WorkerRequests {
         }
     }
 
-    /// What has come up while the visitor waited: leases that it does not have any more, and whether owners are to be asked.
+    /// Returns and clears the events that occurred while a poll was waiting: its finished leases, and whether the
+    /// owners must be contacted.
     func takeUpdates(_ poll: Poll) -> (finished: Set<WorkerLease>, isUpdateDue: Bool) {
         guard isCurrent(poll), let waiting = polls[poll.worker] else { return ([], false) }
         polls[poll.worker]?.finished = []
@@ -262,8 +272,8 @@ actor WorkerRequests {
 }
 
 extension Limits {
-    /// How long what a node knows of a worker is as good as the owners' own knowledge.
+    /// How long this node's cache of a worker's leases can be used without contacting the owners.
     static let leaseCacheTTL = Duration.seconds(2)
-    /// A worker whose connection was closed has so long to ask again.
+    /// How long a worker whose connection closed has to poll again before its leases expire.
     static let workerReconnectGracePeriod = Duration.seconds(5)
 }

@@ -1,95 +1,100 @@
 import ApusPrimitives
 
-/// The types of tasks that workers have served in this cluster, as far as a node has heard. Every node keeps them: a task can be
-/// submitted from then on, also while no worker is there.
+/// The task types that workers have served in this cluster, as known to one node. Every node stores them, so that tasks
+/// of a known type can be submitted while no worker is running.
 ///
-/// Nodes tell each other all that they know. Of two that differ about a type the later word counts, so one that was forgotten while
-/// a node was away does not come back with it.
+/// Nodes exchange all of their entries, and the entry with the later timestamp wins. Deleted types remain as
+/// tombstones, so that a node that missed a deletion does not restore the type when it returns.
 struct WorkerTypes: Hashable, Sendable {
     struct Entry: Hashable, Sendable {
         var name: String
-        /// When a worker served it, or a client had it forgotten.
+        /// When the type was last served, declared or deleted.
         var at: Timestamp
         var isDeleted: Bool
-        /// No worker has served it yet: a client has said that it is declared in code, and `at` is when.
+        /// Whether a client has declared the type and no worker has served it yet. If so, `at` is the time of the
+        /// declaration.
         var isDeclared = false
     }
 
     private(set) var entries: [String: Entry] = [:]  // Bound: twice `Limits.workerTypes`.
-    /// How often a worker was told that there is no room for a type.
+    /// How often a worker's type was rejected because of the type limit.
     private(set) var rejectedCount: UInt64 = 0
 
     var served: Set<String> { Set(entries.values.lazy.filter { !$0.isDeleted }.map(\.name)) }
-    /// Ascending by name.
+    /// All entries including tombstones, sorted by name.
     var all: [Entry] { entries.values.sorted { $0.name < $1.name } }
 
-    /// When the type was declared; nil: a worker has served it, or nobody knows it.
+    /// Returns when the type was declared, or nil if the type is unknown or a worker has served it.
     func declaredAt(_ name: String) -> Timestamp? {
         entries[name].flatMap { $0.isDeclared && !$0.isDeleted ? $0.at : nil }
     }
 
-    /// - Returns: those that are news, and those that there is no room for.
+    /// Adds the unknown types among `names` as declared types.
+    ///
+    /// - Returns: the new entries, and the types that were rejected because of the type limit.
     mutating func declare(_ names: [String], at now: Timestamp) -> (added: [Entry], refused: [String]) {
         let unknown = Set(names).filter { entries[$0]?.isDeleted ?? true }.sorted()
-        let capacity = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both count what is here.
+        let capacity = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both are small, non-negative counts.
         let updates = unknown.prefix(capacity).map {
             Entry(name: $0, at: nextTimestamp(for: $0, now), isDeleted: false, isDeclared: true)
         }
         return (merge(updates), Array(unknown.dropFirst(capacity)))
     }
 
-    /// What is known is served in any case.
+    /// Records that a worker serves these types. Known types are never rejected.
     ///
-    /// - Parameter age: after this it is news again that a type is served; nil: never.
-    /// - Returns: those that are news, and those that there is no room for.
+    /// - Parameter age: the age after which the timestamp of a known type is renewed. Nil means never.
+    /// - Returns: the new or changed entries, and the types that were rejected because of the type limit.
     mutating func markServed(
         _ names: [String], at now: Timestamp, renewingAfter age: Duration?
     ) -> (added: [Entry], refused: [String]) {
         let unknown = Set(names).filter { entries[$0]?.isDeleted ?? true }.sorted()
-        let capacity = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both count what is here.
+        let capacity = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both are small, non-negative counts.
         let old = Set(names).filter { name in
             guard let entry = entries[name], !entry.isDeleted else { return false }
             return entry.isDeclared || age.map { now - entry.at > $0 } ?? false
         }
         let updates = unknown.prefix(capacity) + old.sorted()
         let overflow = Array(unknown.dropFirst(capacity))
-        rejectedCount += UInt64(overflow.count)  // Holds: a count.
+        rejectedCount += UInt64(overflow.count)  // Holds: a 64-bit count cannot overflow.
         return (merge(updates.map { Entry(name: $0, at: nextTimestamp(for: $0, now), isDeleted: false) }), overflow)
     }
 
-    /// Those that no worker has served for so long, ascending.
+    /// Returns the types that no worker has served for longer than `age`, in ascending order.
     func idleTypes(for age: Duration, at now: Timestamp) -> [String] {
         entries.values.filter { !$0.isDeleted && now - $0.at > age }.map(\.name).sorted()
     }
 
-    /// - Returns: nil: no worker has served it.
+    /// Replaces a type with a tombstone and returns the tombstone. Returns nil if the type is unknown or already
+    /// deleted.
     mutating func delete(_ name: String, at now: Timestamp) -> Entry? {
         guard let known = entries[name], !known.isDeleted else { return nil }
         return merge([Entry(name: name, at: nextTimestamp(for: name, now), isDeleted: true)]).first
     }
 
-    /// Later than what it takes back, whatever the clock of that node said.
+    /// Returns a timestamp later than that of the type's existing entry, even if the node that wrote that entry had a
+    /// faster clock.
     private func nextTimestamp(for name: String, _ now: Timestamp) -> Timestamp {
-        max(now, entries[name].map { $0.at + .milliseconds(1) } ?? now)  // Holds: times saturate.
+        max(now, entries[name].map { $0.at + .milliseconds(1) } ?? now)  // Holds: timestamp arithmetic saturates.
     }
 
-    /// - Returns: those that were news.
+    /// Merges entries, keeping the later entry for each type. Returns the entries that changed this node's state.
     mutating func merge(_ others: [Entry]) -> [Entry] {
         let updates = others.filter { other in
             guard let known = entries[other.name] else { return true }
             return (known.at, known.isDeleted ? 1 : 0) < (other.at, other.isDeleted ? 1 : 0)
         }
         for entry in updates { entries[entry.name] = entry }
-        let surplus = entries.count - 2 * Limits.workerTypes  // Holds: both count what is here.
+        let surplus = entries.count - 2 * Limits.workerTypes  // Holds: both are small, non-negative counts.
         guard surplus > 0 else { return updates }
-        // The oldest of what is forgotten goes first: all nodes have heard of it.
+        // Evict the oldest tombstones first, because all nodes have received them by now.
         let oldest = entries.values.sorted { ($0.isDeleted ? 0 : 1, $0.at) < ($1.isDeleted ? 0 : 1, $1.at) }
         for entry in oldest.prefix(surplus) { entries[entry.name] = nil }
         return updates
     }
 }
 
-// As a file: a line for each, with its time and its name.
+// The file format: one line per type, with its state, its timestamp in milliseconds and its name.
 extension WorkerTypes {
     var fileBytes: [UInt8] {
         let lines = all.map { entry in
@@ -99,7 +104,7 @@ extension WorkerTypes {
         return Array(lines.joined().utf8)
     }
 
-    /// What makes no sense is left out: a worker that asks again names its types.
+    /// Parses the file, skipping malformed lines. Skipping is safe because workers list their types in every request.
     init(_ bytes: [UInt8]) {
         for line in bytes.split(separator: UInt8(ascii: "\n")) {
             let fields = line.split(separator: UInt8(ascii: " "), maxSplits: 2)

@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import ApusWire
 
-/// Which steps of a workflow's groups have these refs.
+/// A request for the task IDs of the grouped workflow steps that have these refs.
 struct GroupedStepsRequest: Hashable, Sendable {
     var workflow: TaskID
     var refs: [String]
@@ -14,7 +14,7 @@ struct ParentPageRequest: Hashable, Sendable {
     var cursor: TaskID?
 }
 
-// What nodes ask each other about workflows. Nil: the node does not own it, or must not tell of it yet.
+// RPCs about workflows. A nil reply means that the node does not own the workflow, or may not report on it yet.
 extension Call {
     static var groupedSteps: Call<GroupedStepsRequest, [TaskID?]?> {
         .init(.groupedSteps, from: .members, .groupedStepsRequest, .groupedSteps, by: \.queue) { queue, request, _ in
@@ -28,7 +28,7 @@ extension Call {
         }
     }
 
-    /// Workflows that the node does not own, or must not tell of yet, are left out.
+    /// Returns the progress of workflows, omitting those that the node does not own or may not report on yet.
     static var workflowProgress: Call<[TaskID], [WorkflowProgress]> {
         .init(.workflowProgress, from: .members, .workflowIDs, .workflowProgressList, deferredBy: \.queue) {
             queue, ids, _, reply in
@@ -119,11 +119,11 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// Workflows of one question.
+    /// The maximum number of workflows in one progress request.
     static let workflowsPerProgressRequest = 100
 }
 
 extension Bound {
-    /// Refs of one question.
+    /// The maximum count and size of the refs in one request.
     static let refs = Bound(count: Limits.workflowTasks, bytes: 1 << 20)
 }

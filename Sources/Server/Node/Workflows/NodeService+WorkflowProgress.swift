@@ -3,7 +3,8 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// How far workflows are, by what their owners say and by who serves their tasks.
+/// Reports the progress of workflows, combining their owners' reports with the cluster-wide knowledge of which task
+/// types are served.
 extension NodeService {
     func workflowProgress(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowProgress] {
         let owned = Dictionary(grouping: workflows) { $0.owner ?? node.name }
@@ -25,7 +26,7 @@ extension NodeService {
         return Dictionary(progress.map { ($0.id, $0) }, uniquingKeysWith: { first, _ in first })
     }
 
-    /// An owner that fails to answer once is not waited for again.
+    /// Fetches the progress of workflows from one owner in batches, and stops at the first batch that fails.
     private func fetchWorkflowProgress(from owner: NodeName, for ids: [TaskID]) async -> [WorkflowProgress] {
         guard await node.peerSupports(owner) else { return [] }
         var progress: [WorkflowProgress] = []

@@ -6,9 +6,10 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Workflows, anywhere in the cluster.
+/// Submits, extends and reads workflows, whichever node owns them.
 extension NodeService {
-    /// All of it in one ledger: this node's, or that of the first that has room.
+    /// Validates a workflow and stores all of it in one ledger: this node's ledger, or that of the first peer that has
+    /// capacity.
     func validateAndSubmit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
         let known = await submittableTypes(including: workflow.taskTypes)
         let unknown = workflow.taskTypes.subtracting(known).sorted()
@@ -99,7 +100,7 @@ extension NodeService {
             guard let workflow else { throw .unknown }
             return workflow
         } catch .archived(let document) where ArchivedTask.members(of: document)?["progress"] == nil {
-            // The document is that of a task.
+            // The archived document describes a plain task, not a workflow.
             throw .unknown
         }
     }
@@ -140,7 +141,7 @@ extension NodeService {
         return page
     }
 
-    /// Whether a node reports a lower vocabulary, and so lacks the behavior of that level.
+    /// Returns whether `owner` reports a feature level below `featureLevel`, and so lacks the behavior of that level.
     func hasLowerFeatureLevel(_ owner: NodeName?, than featureLevel: UInt64) async -> Bool {
         guard let owner, owner != node.name, (settings?.featureLevel ?? 0) < featureLevel,
             case .success(let status) = await node.call(.status, (), at: owner, within: .seconds(2))
@@ -156,9 +157,9 @@ extension NodeService {
     }
 }
 
-/// Handlers that add tasks to the workflow that they are a part of.
+/// Lets handlers add tasks to the workflow that they belong to.
 extension NodeService {
-    /// Nil: the task is no step of a workflow.
+    /// Returns the handler's interface to its workflow, or nil if the task is not a workflow step.
     func workflowAccess(of assignment: Assignment) -> WorkflowAccess? {
         guard let part = assignment.spec.workflow, part.isStep else { return nil }
         return WorkflowAccess(id: part.workflow, ref: part.ref) { [self] (tasks) throws(HandlerError) in
@@ -169,8 +170,8 @@ extension NodeService {
     private func addChildTasks(
         _ tasks: [ChildTask], to workflow: TaskID, by parentAttempt: Assignment
     ) async throws(HandlerError) -> [TaskID] {
-        // Somebody else may add to it at the same time, or it may get another owner, who does not know all that the one before
-        // has told: then what is there is looked at once more.
+        // Retry, because another request may add the same refs concurrently, or a new owner may lack uncommitted steps
+        // that the previous owner reported.
         for _ in 0..<4 {
             let known = try await existingStepIDs(for: tasks, in: workflow)
             let missing = tasks.filter { isMissing($0, known) }
@@ -179,7 +180,8 @@ extension NodeService {
             if let violation = draft.limitViolation {
                 throw HandlerError(type: "added_tasks_refused", message: violation, isRetryable: false)
             }
-            // Also if none is missing: what is there may not be committed, and is once this is answered.
+            // Send the request even if no task is missing. The existing steps may be uncommitted, and the response
+            // confirms their commit.
             let outcome: WorkflowExtensionOutcome
             do { outcome = try await extendWorkflow(workflow, with: draft) } catch {
                 throw Self.handlerError(for: error, workflow)

@@ -2,11 +2,11 @@ public import ApusPrimitives
 public import ApusTaskLedger
 public import ApusViews
 
-/// Some lines of a backup. The pages, one after the other, are the file.
+/// One page of a backup. The backup file is the concatenation of all pages.
 public struct BackupPage: Sendable, Hashable {
-    /// JSON, each with a line end. The last one is of the kind `more`, or `end`.
+    /// Newline-terminated JSON lines. The last line has the kind `more` or `end`.
     public var lines: [UInt8]
-    /// For the next page; nil: this is the last.
+    /// The cursor of the next page. Nil on the last page.
     public var next: String?
 
     public init(lines: [UInt8], next: String?) {
@@ -16,28 +16,29 @@ public struct BackupPage: Sendable, Hashable {
 }
 
 public struct RestoreOptions: Sendable, Hashable {
-    /// The queues that the lines name are paused before anything of them is there.
+    /// Whether to pause the queues that the backup mentions before anything is restored into them.
     public var pausesQueues = false
-    /// The lines of settings are passed over.
+    /// Whether to skip the settings in the backup and keep the cluster's current settings.
     public var keepsSettings = false
-    /// The lines count as those of another cluster: what this one has forgotten long ago comes back.
+    /// Whether to treat the backup as if another cluster had made it, which also restores tasks that this cluster
+    /// finished and evicted long ago.
     public var isForeign = false
 
     public init() {}
 }
 
-/// What came of some lines of a backup.
+/// The result of restoring a batch of backup lines.
 public struct RestoreReport: Sendable, Hashable, Codable {
-    /// Those that have changed something.
+    /// The number of settings that the restore changed.
     public var settings = 0
     public var keys = 0
     public var tasks = 0
     public var workflows = 0
-    /// Tasks and workflows that the cluster has, or has had.
+    /// The number of tasks and workflows that were skipped because the cluster has them or once had them.
     public var known = 0
-    /// Of `tasks`: those that were open, and must not run.
+    /// The number of restored `tasks` that were unfinished, but were marked as failed because they must not run.
     public var failed = 0
-    /// Queues, ascending.
+    /// The names of the queues that the restore paused, in ascending order.
     public var paused: [String] = []
     // Nodes of Apus 1.2 do not report the following lists.
     /// The settings that were changed, as kind and name: `queue mail`.
@@ -69,12 +70,12 @@ public struct RestoreReport: Sendable, Hashable, Codable {
     }
 }
 
-/// What the lines of a backup hold.
+/// A summary of the contents of a backup file.
 package struct BackupContents: Sendable, Hashable, Codable {
     /// The names of the settings, by kind.
-    package var settings: [String: [String]] = [:]  // Bound: the settings of one file.
+    package var settings: [String: [String]] = [:]  // Bound: one name per setting in the file.
     /// The number of tasks, by queue and status.
-    package var tasks: [String: [String: Int]] = [:]  // Bound: the queues of one file.
+    package var tasks: [String: [String: Int]] = [:]  // Bound: one entry per queue in the file.
     package var workflows = 0
     package var keys = 0
 
@@ -83,26 +84,29 @@ package struct BackupContents: Sendable, Hashable, Codable {
 
 /// Decodes the lines of a backup without a cluster. Only the server knows their format.
 package protocol BackupDecoder: SendableMetatype {
-    /// - Parameter firstLine: the number that the first of `lines` has in its file.
+    /// Decodes `lines` and adds their counts to `contents`.
+    ///
+    /// - Parameter firstLine: the line number of the first of `lines` within the file.
     static func add(_ lines: [UInt8], firstLine: Int, to contents: inout BackupContents) throws(BackupFailure)
 }
 
-/// Why there is no page, or not all lines were taken in. The same request may be sent again.
+/// The reason why an export returned no page, or a restore did not apply all lines. The request is safe to repeat.
 public enum BackupFailure: Error, Sendable, Hashable {
-    /// Which part of the request is wrong, and how: 422.
+    /// The invalid part of the request, and what is wrong with it (HTTP 422).
     case invalid(String, String)
-    /// This member does not know backups: 409.
+    /// This member runs a version that does not support backups (HTTP 409).
     case memberTooOld(NodeName)
     case rejected(SettingsRejection)
     case full(String)
     case unavailable(String)
 }
 
-/// The CRC-32 of zlib (ISO 3309), which every language has: the last line of a backup has that of all bytes before it.
+/// CRC-32 as in zlib (ISO 3309), chosen because every language provides it. The last line of a backup contains the
+/// checksum of all preceding bytes.
 public struct BackupChecksum: Sendable, Hashable {
     public private(set) var value: UInt32
 
-    /// - Parameter value: of the bytes so far.
+    /// Resumes a checksum from `value`, the checksum of the preceding bytes.
     public init(_ value: UInt32 = 0) { self.value = value }
 
     private static let table: [UInt32] = (0..<256).map { byte in
@@ -125,11 +129,12 @@ public struct BackupChecksum: Sendable, Hashable {
 }
 
 extension TaskSpec {
-    /// The task type that makes a backup. Only schedules have it: they take the scope `admin`, and a backup has all payloads.
+    /// The task type that makes a backup. Only schedules may submit this type, because a backup contains all payloads
+    /// and creating a schedule requires the `admin` scope.
     public static let backupType = reservedTypePrefix + "backup"
 }
 
 extension Limits {
-    /// For how long a backup or a restore asks again while ledgers are away.
+    /// How long a backup or a restore keeps retrying a page while ledgers are unavailable.
     public static let backupRetryTimeout = Duration.seconds(60)
 }

@@ -1,6 +1,7 @@
 import ApusPrimitives
 
-/// Operations on the lines of a backup that touch every byte. The command line uses them, and is itself not optimized.
+/// Operations that scan every byte of a backup file. They are defined here because the CLI module is built without
+/// optimization.
 package enum BackupText {
     package static func lineCount(of bytes: [UInt8]) -> Int { bytes.count { $0 == 0x0A } }
 
@@ -20,7 +21,7 @@ package enum BackupText {
         return (Array(lines.joined(separator: [0x0A])), lines.count { $0.contains { $0 > 0x20 } })
     }
 
-    /// The first line that is neither blank nor JSON.
+    /// Returns the first JSON syntax error in the non-blank lines, or nil if there is none.
     package static func syntaxError(in bytes: [UInt8]) -> (offset: Int, reason: String)? {
         for line in bytes.split(separator: 0x0A) where line.contains(where: { $0 > 0x20 }) {
             var parser = JSONPullParser(bytes, in: line.indices, maximumDepth: 4 * Limits.jsonDepth + 1)

@@ -2,15 +2,15 @@ public import ApusPrimitives
 public import ApusTaskLedger
 public import ApusViews
 
-/// The slots of one node.
+/// The execution slots of one node.
 public struct NodeSlots: Sendable, Hashable {
     public struct Slot: Sendable, Hashable {
         public var index: Int
-        /// Nil: free.
+        /// The task that is running in the slot. Nil if the slot is free.
         public var task: TaskID?
         public var taskType: String?
         public var queue: String?
-        /// The owner of the task.
+        /// The node that owns the running task.
         public var owner: NodeName?
         public var since: Timestamp?
 
@@ -28,7 +28,7 @@ public struct NodeSlots: Sendable, Hashable {
     }
 
     public var node: NodeName
-    /// False: the node did not answer, so nothing is known of its slots.
+    /// Whether the node responded. If false, its slots are unknown.
     public var isReachable: Bool
     public var slots: [Slot]
     public var taskTypes: [String]
@@ -41,21 +41,21 @@ public struct NodeSlots: Sendable, Hashable {
     }
 }
 
-/// One queue, over the whole cluster.
+/// The state of one queue, aggregated over the whole cluster.
 public struct QueueSummary: Sendable, Hashable {
     public var name: String
-    /// Tasks in each status that the ledgers hold.
+    /// The number of tasks in the ledgers, by status.
     public var depth: [TaskStatus: Int]
     /// How long the oldest ready task has been waiting.
     public var oldestAge: Duration?
     public var settings: QueueSettings
-    /// Of the last minute, of the nodes that answer.
+    /// Statistics for the last minute, summed over the nodes that responded.
     public var statistics: QueueStatistics
-    /// Types of tasks that wait in it for a circuit breaker, ascending.
+    /// The task types in this queue that an open circuit breaker is blocking, in ascending order.
     public var breakerBlockedTypes: [String] = []
-    /// Nil: a node is of an earlier version.
-    public var waiting: [WaitReason: UInt64]?  // Bound: reasons.
-    /// Nodes that did not answer.
+    /// The number of waiting tasks for each wait reason. Nil if any node runs an older version.
+    public var waiting: [WaitReason: UInt64]?  // Bound: one entry per wait reason.
+    /// Nodes that did not respond.
     public var missing: [NodeName]
 
     public init(
@@ -71,34 +71,34 @@ public struct QueueSummary: Sendable, Hashable {
     }
 }
 
-/// The cluster as one node sees it, with what the others say of themselves.
+/// The state of the cluster as one node sees it, combined with the status that each other node reports.
 public struct ClusterReport: Sendable, Hashable {
     public enum MemberState: String, Sendable {
         case alive
         case suspect
-        /// Gone without a word.
+        /// The node stopped responding without announcing its departure.
         case dead
-        /// Gone as announced.
+        /// The node announced its departure and left.
         case left
-        /// Known to gossip, and not yet in the view.
+        /// The node is known through gossip, but is not in the view yet.
         case joining
-        /// Listed by the view, and never heard of since this node's process began.
+        /// The node is in the view, but this process has had no contact with it since starting.
         case absent
     }
 
     public struct MemberReport: Sendable, Hashable {
         public var name: NodeName
         public var state: MemberState
-        /// Since when it is in that state, as far as this node knows.
+        /// When the member entered `state`, as observed by the reporting node.
         public var since: Timestamp
         public var generation: Generation
         public var incarnation: Incarnation
         public var profile: MemberProfile
         public var load: LoadDigest
         public var isVoter: Bool
-        /// Age of what is told about it.
+        /// The age of the information about this member.
         public var dataAge: Duration
-        /// What it says of itself; nil: it did not answer.
+        /// The member's own status report. Nil if the member did not respond.
         public var status: NodeStatus?
 
         public init(
@@ -124,13 +124,13 @@ public struct ClusterReport: Sendable, Hashable {
         public var term: Term
         public var primary: NodeName
         public var backups: [NodeName]
-        /// The node that it was made for.
+        /// The node for which the ledger was created.
         public var founder: NodeName
-        /// Whether its primary is a living member: else its tasks answer 503.
+        /// Whether the ledger's primary is a live member. If not, requests for its tasks get HTTP 503.
         public var isAvailable: Bool
-        /// As many copies as the setting asks for.
+        /// Whether the ledger has as many replicas as the cluster's setting requires.
         public var isFullyReplicated: Bool
-        /// Tasks without an outcome; nil if the primary did not answer.
+        /// The number of unfinished tasks. Nil if the primary did not respond.
         public var openTasks: UInt64?
 
         public init(
@@ -148,13 +148,13 @@ public struct ClusterReport: Sendable, Hashable {
         }
     }
 
-    /// A ledger of which no listed copy is left: what was not yet ended in it is gone.
+    /// A ledger that lost all of its listed replicas, and with them its unfinished tasks.
     public struct Loss: Sendable, Hashable {
         public var ledger: LedgerID
         public var primary: NodeName
-        /// The view that gave it up.
+        /// The number of the view that abandoned the ledger.
         public var view: UInt64
-        /// Open tasks as last heard of; nil if nobody knows.
+        /// The last known number of unfinished tasks. Nil if unknown.
         public var tasks: UInt64?
 
         public init(ledger: LedgerID, primary: NodeName, view: UInt64, tasks: UInt64?) {
@@ -170,23 +170,23 @@ public struct ClusterReport: Sendable, Hashable {
     public var respondingNode: NodeName
     public var viewNumber: UInt64
     public var viewDigest: UInt64
-    /// False: two living members have different views at this moment.
+    /// False if two live members currently have different views.
     public var viewsAgree: Bool
     public var voters: [NodeName]
     public var copies: Int
-    /// Ascending by name: members, those that are gone, and those about to join.
+    /// Current, departed and joining members, sorted by name.
     public var members: [MemberReport]
     public var ledgers: [LedgerReport]
     public var failovers: [Failover]
     public var losses: [Loss]
-    /// Of the nodes that answer.
+    /// Dead letter totals over the nodes that responded.
     public var deadLetters: NodeStatus.DeadLetters
     public var retention: NodeStatus.Retention
-    /// What a user should know or do; empty if all is well.
+    /// Problems that need an operator's attention. Empty if the cluster is healthy.
     public var warnings: [String]
-    /// What a user should know of a cluster that is healthy all the same.
+    /// Information for the operator that does not affect the cluster's health.
     public var notices: [String] = []
-    /// Nil: a node is of an earlier version.
+    /// The cluster's lifetime task counts. Nil if any node runs an older version.
     public var tasks: ClusterTaskTotals?
 
     public init(
@@ -214,11 +214,11 @@ public struct ClusterReport: Sendable, Hashable {
     }
 }
 
-/// What `/health` tells.
+/// The response to `/health`.
 public struct NodeHealth: Sendable, Hashable {
     public enum Status: String, Sendable {
         case healthy
-        /// It works, and something needs attention.
+        /// The node is working, but something needs attention.
         case degraded
         case draining
         case starting
@@ -226,12 +226,12 @@ public struct NodeHealth: Sendable, Hashable {
 
     public var status: Status
     public var node: NodeName
-    /// Living members of the view.
+    /// The number of live members.
     public var members: Int
     public var workers: Int
-    /// Over the whole cluster, as gossip tells it.
+    /// The number of ready tasks in the whole cluster, according to gossip.
     public var pendingTasks: UInt64
-    /// Recorded by this node since it began.
+    /// The number of completions that this node has recorded since it started.
     public var completedTasks: UInt64
     public var timestamp: Timestamp
 

@@ -1,15 +1,15 @@
 public import ApusPrimitives
 
-/// What an operator should know before the cluster is told to go on without what is missing.
+/// The missing voters and replicas, which an operator should review before forcing a recovery.
 public struct RecoveryReport: Sendable, Hashable {
     public struct Ledger: Sendable, Hashable {
         public var id: LedgerID
-        /// The node that it was made for: where its tasks were submitted.
+        /// The node for which the ledger was created, and which accepted its tasks.
         public var founder: NodeName
         public var primary: NodeName
-        /// Everybody whose copy counts.
+        /// The nodes that the view lists as replicas of the ledger.
         public var replicas: [NodeName]
-        /// Of those, who is there with that copy.
+        /// The listed replicas that are alive and still have their copy of the ledger.
         public var liveReplicas: [NodeName]
 
         public init(id: LedgerID, founder: NodeName, primary: NodeName, replicas: [NodeName], liveReplicas: [NodeName])
@@ -22,10 +22,10 @@ public struct RecoveryReport: Sendable, Hashable {
         }
     }
 
-    /// A voter of the view that is not there.
+    /// A voter of the current view that is absent.
     public struct MissingVoter: Sendable, Hashable {
         public var name: NodeName
-        /// The node is there, but with another disk: the one that voted is lost or not mounted.
+        /// Whether the node is running with a different disk, because the disk that voted is lost or not mounted.
         public var hasDifferentDisk: Bool
 
         public init(name: NodeName, hasDifferentDisk: Bool) {
@@ -35,17 +35,18 @@ public struct RecoveryReport: Sendable, Hashable {
     }
 
     public var respondingNode: NodeName
-    /// The view that this node has: what is missing, is missing of it.
+    /// The number of this node's view, against which voters and replicas are reported as missing.
     public var viewNumber: UInt64
     public var voters: Int
-    /// How many of them have to be there for the cluster to decide by itself.
+    /// The number of voters that form a quorum.
     public var majority: Int
     public var missingVoters: [MissingVoter]
-    /// Going on gives these up: no copy that counts is there. Their tasks are gone, unless a disk comes back before.
+    /// The ledgers that a forced recovery abandons, because none of their listed replicas is available. Their tasks are
+    /// lost unless a disk returns first.
     public var lostLedgers: [Ledger]
-    /// These go on.
+    /// The ledgers that survive a forced recovery.
     public var survivingLedgers: [Ledger]
-    /// False: a majority is there, the cluster decides by itself, and `recover` is refused.
+    /// Whether a forced recovery is needed. If false, the cluster has a quorum and `forceRecovery` is rejected.
     public var isNeeded: Bool
 
     public init(
@@ -64,10 +65,10 @@ public struct RecoveryReport: Sendable, Hashable {
 }
 
 public enum RecoveryOutcome: Sendable, Hashable {
-    /// This node goes on in a new view, without what the report says is missing.
+    /// This node has installed a new view without the voters and replicas that the report lists as missing.
     case forced(viewNumber: UInt64, RecoveryReport)
-    /// Nothing was done, and why: 409.
+    /// Nothing was changed, for the given reason (HTTP 409).
     case rejected(String)
-    /// It was begun, and is not done yet: ask again. 503.
+    /// The recovery has not finished, so the client should retry (HTTP 503).
     case unavailable(String)
 }

@@ -1,10 +1,10 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// The dead letters of the whole cluster, by what they have in common.
+/// The dead letters of the whole cluster, grouped by similarity.
 public struct DeadLetterOverview: Sendable, Hashable {
     public var groups: DeadLetterGroups
-    /// Nodes that did not answer: their dead letters are in no group.
+    /// Nodes that did not respond. Their dead letters are not included.
     public var missing: [NodeName]
 
     public init(groups: DeadLetterGroups, missing: [NodeName]) {
@@ -13,19 +13,19 @@ public struct DeadLetterOverview: Sendable, Hashable {
     }
 }
 
-/// What came of telling a node to drain, or to leave.
+/// The outcome of an administrative request to a node: drain, leave, or change the log level.
 public enum NodeAdminOutcome: Sendable, Hashable {
-    /// It has begun.
+    /// The node has started to perform the request.
     case accepted
-    /// No member is called so: these are.
+    /// No member has the requested name. The payload lists the known members.
     case unknownNode([NodeName])
-    /// It does not answer, and why. To be told twice does it no harm.
+    /// The node did not respond, for the given reason. The request is safe to repeat.
     case unavailable(String)
-    /// It is part of a program that sees to this itself.
+    /// The node is embedded in an application that controls this operation itself.
     case unsupported
 }
 
 extension Limits {
-    /// Tasks that each owner looks at for one page of a search.
+    /// The maximum number of tasks that each owner scans for one page of search results.
     public static let searchScanLimit = 50_000
 }

@@ -1,11 +1,11 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// The errors of the whole cluster, by their cause.
+/// The errors of the whole cluster, grouped by cause.
 public struct ErrorOverview: Sendable, Hashable {
     public var groups: ErrorGroups
     public var at: Timestamp
-    /// Nodes that did not answer: their errors are in no group.
+    /// Nodes that did not respond. Their errors are not included.
     public var missing: [NodeName]
 
     public init(groups: ErrorGroups, at: Timestamp, missing: [NodeName]) {
@@ -15,7 +15,8 @@ public struct ErrorOverview: Sendable, Hashable {
     }
 }
 
-/// Names a retry of dead letters: `5f3a9c01d2e4b778-37`. It says how many they were, so any node can tell how many nobody knows of.
+/// Identifies a bulk retry of dead letters, for example `5f3a9c01d2e4b778-37`. The ID includes the number of retried
+/// tasks, so that any node can compute how many of them are unaccounted for.
 public struct RetryID: Sendable, Hashable, CustomStringConvertible {
     public var number: UInt64
     public var count: UInt32
@@ -37,10 +38,11 @@ public struct RetryID: Sendable, Hashable, CustomStringConvertible {
     public var description: String { "\(String(number, radix: 16))-\(count)" }
 }
 
-/// What became of the dead letters of a retry.
+/// The current status counts of the tasks in a bulk retry.
 public struct RetryOutcome: Sendable, Hashable {
     public var id: RetryID
-    /// Open ones count as pending. Those that have changed owners since are in no count.
+    /// The number of tasks in each status. Unfinished tasks count as pending, and tasks that have changed owners since
+    /// the retry are not counted.
     public var counts: TaskCounts
     public var missing: [NodeName]
 
@@ -51,12 +53,12 @@ public struct RetryOutcome: Sendable, Hashable {
     }
 }
 
-/// All tasks that a cluster ever had.
+/// Task counts over the whole lifetime of the cluster.
 public struct ClusterTaskTotals: Sendable, Hashable {
     public var counts: TaskCounts
-    /// Of those that wait.
-    public var reasons: [WaitReason: UInt64]  // Bound: reasons.
-    /// False: the owner of some did not answer.
+    /// The number of waiting tasks for each wait reason.
+    public var reasons: [WaitReason: UInt64]  // Bound: one entry per wait reason.
+    /// False if the counts are incomplete because an owner did not respond.
     public var isComplete = true
 
     public init(counts: TaskCounts, reasons: [WaitReason: UInt64]) {

@@ -1,10 +1,10 @@
 package import ApusPrimitives
 
-/// Lines of the log that were dropped, since nobody has read them in time.
+/// Counts the log lines that were dropped because standard error was not read in time.
 public struct DroppedLogLines: Sendable {
-    /// Since the process began.
+    /// The number of lines dropped since the process started.
     public var lines: UInt64
-    /// Nobody reads now.
+    /// Whether lines are still being dropped.
     public var isOngoing: Bool
 
     public init(lines: UInt64, isOngoing: Bool) {

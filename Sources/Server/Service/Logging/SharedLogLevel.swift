@@ -2,20 +2,21 @@ import ApusPrimitives
 public import Logging
 import Synchronization
 
-/// The level of all loggers of a node, which can change while it runs.
+/// The log level that all loggers of a node share, and that can be changed at run time.
 ///
-/// A `Logger` is a value that copies its level when it is made, and every part of a node has a copy. So the handler behind them
-/// reads this one.
+/// A `Logger` is a value type that copies its level, and every component has its own copy. The log handler therefore
+/// reads the level from this shared object.
 public final class SharedLogLevel: Sendable {
     private struct Change {
-        /// What holds when no change for a time does.
+        /// The level that applies when no temporary level is set.
         var baseline: Logger.Level
-        /// Counts changes: the end of one that was replaced means nothing.
+        /// Incremented by each change, so that the expiry of a superseded temporary level is ignored.
         var number = 0
     }
 
     private let change: Mutex<Change>
-    /// An index of `Logger.Level.allCases`: it is read with every call of a logger, so no lock guards it.
+    /// The current level, as an index into `Logger.Level.allCases`. Every log call reads it, so it is atomic instead of
+    /// locked.
     private let index: Atomic<Int>
 
     public init(_ level: Logger.Level) {
@@ -25,9 +26,10 @@ public final class SharedLogLevel: Sendable {
 
     public var level: Logger.Level { Logger.Level.allCases[index.load(ordering: .relaxed)] }
 
-    /// Sets the level, for all loggers at once.
+    /// Sets the level of all loggers.
     ///
-    /// - Parameter time: afterwards the last level that was set without one holds again. Nil: until the next change.
+    /// - Parameter time: how long the level applies before the last permanent level is restored. Nil makes the change
+    ///   permanent.
     public func set(_ level: Logger.Level, for time: Duration? = nil) {
         let number = change.withLock { change in
             change.number += 1
@@ -37,7 +39,7 @@ public final class SharedLogLevel: Sendable {
         }
         guard let time else { return }
         Task { [weak self] in
-            // Nothing cancels it.
+            // This task is never cancelled.
             await Task.pause(for: time)
             self?.expireTemporaryLevel(number)
         }

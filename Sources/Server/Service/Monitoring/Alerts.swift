@@ -2,7 +2,7 @@ public import ApusPrimitives
 public import ApusTaskLedger
 import ApusViews
 
-/// Something that needs a person.
+/// A problem that needs an operator's attention.
 public struct ClusterAlert: Sendable, Hashable {
     public enum Name: String, Sendable, CaseIterable {
         case typeFails = "type_fails"
@@ -18,7 +18,7 @@ public struct ClusterAlert: Sendable, Hashable {
         case cluster
     }
 
-    /// Where the cure is.
+    /// The area in which the problem has to be fixed.
     public enum Cause: String, Sendable, CaseIterable {
         case code, external = "outside", setting, capacity, cluster
     }
@@ -58,7 +58,8 @@ public struct AlertReport: Sendable, Hashable {
     }
 }
 
-/// What troubles are made of. Nothing keeps a state: the last minute says whether something is so, and ages say since when.
+/// Derives alerts from the current state of the cluster. The evaluation is stateless: the statistics of the last minute
+/// determine whether an alert is active, and the ages of tasks and errors determine when it started.
 public struct AlertEvaluator: Sendable {
     public struct StalledKeyReport: Sendable {
         var key: String
@@ -79,9 +80,9 @@ public struct AlertEvaluator: Sendable {
     public var waiting: [WaitingTasks] = []
     public var types: [TaskTypeReport] = []
     public var workerList = WorkerList(nodes: [])
-    /// Of the types that fail.
+    /// The error groups of the failing task types.
     public var errors: [ErrorGroup] = []
-    /// Those of `status`.
+    /// The cluster warnings that `apus status` shows.
     public var warnings: [String] = []
     /// The longest-stalled keys, out of `stalledKeyCount`.
     public var stalledKeys: [StalledKeyReport] = []
@@ -89,7 +90,7 @@ public struct AlertEvaluator: Sendable {
 
     public init(now: Timestamp) { self.now = now }
 
-    /// The cluster's own come first, since they cause others.
+    /// The active alerts. Cluster alerts come first, because they can cause the others.
     public var alerts: [ClusterAlert] {
         let rows = Dictionary(grouping: waiting, by: \.queue)
         var alerts = warnings.map { ClusterAlert(.cluster, .cluster, $0) } + types.compactMap(failureAlert)
@@ -98,7 +99,7 @@ public struct AlertEvaluator: Sendable {
         return alerts + queues.flatMap { backlogAlerts(for: $0, rows[$0.name] ?? []) } + stalledKeyAlerts
     }
 
-    // MARK: Code
+    // MARK: Application errors
 
     private func failureAlert(for type: TaskTypeReport) -> ClusterAlert? {
         var alert = ClusterAlert(.typeFails, .code, "", taskType: type.name)
@@ -157,13 +158,14 @@ public struct AlertEvaluator: Sendable {
         return alerts
     }
 
-    /// Whether an error looks like a refused connection or a network timeout. The type `timeout` is the task's own time limit.
+    /// Returns whether an error resembles a failed connection or a network timeout. The error type `timeout` is
+    /// excluded, because it means that the task exceeded its own time limit.
     private static func isNetworkError(type: String, cause: String) -> Bool {
         let text = (type == "timeout" ? "" : type + " " + cause).lowercased()
         return ["connect", "refused", "timed out", "timeout", "unreachable", "econn"].contains { text.contains($0) }
     }
 
-    // MARK: Who runs it
+    // MARK: Workers and capacity
 
     private func sharedNameAlert(for worker: WorkerSummary) -> ClusterAlert? {
         guard worker.isNameShared else { return nil }
@@ -173,7 +175,8 @@ public struct AlertEvaluator: Sendable {
                 + "give each process a unique name")
     }
 
-    /// A worker that has ended in order is no trouble, unless tasks miss it.
+    /// The alert for unresponsive workers. A worker counts only if it holds leases or tasks are waiting for it, so a
+    /// clean shutdown raises no alert.
     private var unresponsiveWorkerAlert: ClusterAlert? {
         let unserved = waiting.filter { $0.reason == .unserved }.compactMap(\.kind)
         let workers = workerList.workers.filter { worker in
@@ -219,7 +222,7 @@ public struct AlertEvaluator: Sendable {
                 return
                     "no worker for \(kinds.count == 1 ? "type" : "types") \(MessageText.list(names)) in queue \(queue.name)"
             },
-            // The oldest task may wait for another reason, so free slots speak against it.
+            // The oldest task may be waiting for a different reason, so free slots and short waits suppress this alert.
             makeAlert(.tooFewSlots, .capacity, for: .free, after: Limits.slotAlertDelay) { kinds in
                 kinds.allSatisfy(hasFreeSlot) && (queue.statistics.waits.quantile(0.5) ?? .zero) < Limits.slotAlertDelay
                     ? nil : "queue \(queue.name) has too few slots\(busiestTypeSuffix)"
@@ -245,7 +248,7 @@ public struct AlertEvaluator: Sendable {
 }
 
 extension TaskTypeReport {
-    /// In the last minute.
+    /// Whether at least 10% of the type's attempts failed in the last minute, given enough attempts.
     public var isFailing: Bool {
         guard let stats else { return false }
         return stats.completed &+ stats.failed >= Limits.minimumAttemptsForAlert && stats.failureRatio >= 0.1
@@ -257,7 +260,7 @@ extension TypeStats {
 }
 
 extension WorkerSummary {
-    /// As far as is known: it may serve any of those that are not listed.
+    /// Returns whether the worker may serve `kind`. A truncated list of types or queues is assumed to include it.
     public func serves(_ kind: TaskKind) -> Bool {
         (taskTypes.contains(kind.type) || hasMoreTypes)
             && (queues.isEmpty || queues.contains(kind.queue) || hasMoreQueues)
@@ -265,7 +268,7 @@ extension WorkerSummary {
 }
 
 extension ErrorGroup {
-    /// Since when it has come without a pause of some minutes.
+    /// When the error started to occur without a gap longer than `Limits.errorBurstGapMinutes`.
     fileprivate var startOfLatestBurst: Timestamp {
         let times = minutes.keys.sorted()
         let begin = zip(times.dropFirst(), times).reversed().first { $0 &- $1 > Limits.errorBurstGapMinutes }?.0
@@ -274,11 +277,12 @@ extension ErrorGroup {
 }
 
 extension Limits {
-    /// Attempts of a minute from which on their share of failures says something.
+    /// The number of attempts per minute from which the failure ratio is considered meaningful.
     fileprivate static let minimumAttemptsForAlert: UInt64 = 20
-    /// Minutes without an error after which it counts as a new trouble.
+    /// The number of minutes without an error after which a recurrence counts as a new alert.
     fileprivate static let errorBurstGapMinutes: Int64 = 5
-    /// How long tasks may wait for a setting, for a slot, and for a worker that is being started again.
+    /// How long tasks may wait before an alert is raised: because of a setting, for a free slot, and for a worker that
+    /// may be restarting.
     fileprivate static let settingAlertDelay = Duration.seconds(600)
     fileprivate static let slotAlertDelay = Duration.seconds(60)
     fileprivate static let noWorkerAlertDelay = Duration.seconds(10)

@@ -1,12 +1,13 @@
 public import ApusPrimitives
 
-/// The cluster at one moment, for those who watch it: what this node knows, and what every node says of itself.
+/// A live snapshot of the cluster for monitoring clients: this node's view of the membership, and each node's own
+/// statistics.
 public struct ClusterLiveStats: Sendable, Hashable {
     public struct Member: Sendable, Hashable {
         public var name: NodeName
         public var state: ClusterReport.MemberState
         public var generation: Generation
-        /// Where it answers clients.
+        /// The address of the member's HTTP API.
         public var http: Address
 
         public init(name: NodeName, state: ClusterReport.MemberState, generation: Generation, http: Address) {
@@ -33,13 +34,13 @@ public struct ClusterLiveStats: Sendable, Hashable {
     public var cluster: String
     public var clusterID: ClusterID?
     public var respondingNode: NodeID
-    /// Ascending by name.
+    /// The members, sorted by name.
     public var members: [Member]
-    /// 0: there is none yet.
+    /// The number of the current view, or 0 if there is no view yet.
     public var viewNumber: UInt64
     public var voters: [NodeName]
     public var ledgers: [Ledger]
-    /// Of those that answer in time.
+    /// The statistics of the nodes that responded in time.
     public var nodes: [NodeName: NodeLiveStats]
     public var pausedQueues: Set<String>
 
@@ -61,11 +62,11 @@ public struct ClusterLiveStats: Sendable, Hashable {
     }
 }
 
-/// The last minutes, as the nodes remember them.
+/// The per-second samples of the last minutes, which the nodes hold in memory.
 public struct ClusterSamples: Sendable, Hashable {
-    /// Ascending by time; a node that was away has gaps.
+    /// Each node's samples, oldest first. A node has no samples for the time in which it was down.
     public var nodes: [NodeName: [NodeStatsSample]]
-    /// Nodes that did not answer. The past of those that are gone went with them.
+    /// Nodes that did not respond. The samples of a stopped node are lost.
     public var missing: [NodeName]
 
     public init(nodes: [NodeName: [NodeStatsSample]], missing: [NodeName]) {

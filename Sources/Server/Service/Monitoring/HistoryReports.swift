@@ -1,25 +1,25 @@
 public import ApusHistory
 public import ApusPrimitives
 
-/// The history of the whole cluster, as far as a query wants it.
+/// The part of the cluster's metrics history that matches a query.
 public struct HistoryReport: Sendable, Hashable {
     public var sums = HistoryAggregate()
-    /// Ascending by time.
+    /// The annotations in the queried period, oldest first.
     public var annotations: [HistoryAnnotation] = []
-    /// Of the oldest row that any node has.
+    /// The time of the oldest history row on any node.
     public var availableSince: Timestamp?
-    /// The setting `grafana` of the node that was asked.
+    /// The `grafana` setting of the node that served the query.
     public var grafana: String?
-    /// Nodes that did not answer. Their rows are in the sums as far as others have copies.
+    /// Nodes that did not respond. Their rows are included only where other nodes have replicas of them.
     public var missing: [NodeName] = []
 
     public init() {}
 }
 
-/// A page of the register of the whole cluster.
+/// One page of the cluster-wide archive of finished tasks.
 public struct ArchiveReport: Sendable, Hashable {
     public var page: ArchivePage
-    /// Nodes that did not answer. Their tasks are in the page as far as others have copies.
+    /// Nodes that did not respond. Their tasks are included only where other nodes have replicas of them.
     public var missing: [NodeName]
 
     public init(page: ArchivePage = ArchivePage(), missing: [NodeName] = []) {

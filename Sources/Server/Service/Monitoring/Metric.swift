@@ -3,7 +3,7 @@ public import ApusPrimitives
 /// One metric of a node, with all its series.
 public struct Metric: Hashable, Sendable {
     public enum Kind: String, Sendable {
-        /// Only grows, from the start of the process.
+        /// A value that only increases, starting at zero when the process starts.
         case counter
         case gauge
         case histogram
@@ -36,7 +36,7 @@ public struct Metric: Hashable, Sendable {
 
     public var name: String
     public var kind: Kind
-    /// A sentence.
+    /// A one-sentence description of the metric.
     public var help: String
     public var series: [Series]
 
@@ -53,7 +53,7 @@ extension Metric {
         Metric(name, .counter, help, [Series([], .number(Double(value)))])
     }
 
-    /// - Parameter value: nil: there is none now.
+    /// Creates a gauge, which has no series if `value` is nil.
     public static func gauge(_ name: String, _ help: String, _ value: Double?) -> Metric {
         Metric(name, .gauge, help, value.map { [Series([], .number($0))] } ?? [])
     }
@@ -62,7 +62,7 @@ extension Metric {
         gauge(name, help, Double(value))
     }
 
-    /// 1 or 0.
+    /// Creates a gauge that is 1 for true and 0 for false.
     public static func gauge(_ name: String, _ help: String, _ value: Bool) -> Metric {
         gauge(name, help, value ? 1.0 : 0)
     }
@@ -71,7 +71,7 @@ extension Metric {
         Metric(name, .histogram, help, [Series([], .histogram(value))])
     }
 
-    /// A series for each value of one label.
+    /// Creates a metric with one series for each value of `label`.
     public static func labeled(
         _ name: String, _ kind: Kind, _ help: String, by label: String, _ values: [(String, Double)]
     ) -> Metric {

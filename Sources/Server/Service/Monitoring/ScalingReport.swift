@@ -2,39 +2,43 @@ public import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// How many slots the cluster's tasks want.
+/// An estimate of how many slots the cluster's workload needs.
 ///
-/// What comes in keeps `arrivals a second x run time` slots busy, and what is ready is to be worked off within a minute. Depth alone
-/// would mislead: a queue that keeps up has none.
+/// New tasks occupy `arrivals per second x run time` slots, and the backlog of ready tasks should be cleared within a
+/// minute. Queue depth alone would be misleading, because a queue that keeps up with its arrivals is empty.
 public struct ScalingReport: Hashable, Sendable {
     public struct Queue: Hashable, Sendable {
         public var name: String
-        /// Tasks a second, of the last minute.
+        /// Tasks per second, averaged over the last minute.
         public var arrivalRate: Double
-        /// The mean of the last minute; if none has ended in it, how long the oldest has been running. Nil: none runs either.
+        /// The mean run time in the last minute. If no task finished in that minute, the age of the oldest running
+        /// task. Nil if no task is running either.
         public var meanRunTime: Duration?
         public var ready: Int
         public var running: Int
-        /// At least one while there are tasks: who has none, and asks for none, never learns how long they take.
+        /// The slots that the queue needs. This is at least 1 while the queue has tasks, because run times cannot be
+        /// measured without a slot.
         public var desiredSlots: Double
-        /// What they will keep busy, which may be next to nothing.
+        /// The expected number of busy slots, which may be close to zero.
         var load: Double
     }
 
-    /// Of the nodes that answer.
+    /// The total number of slots on the nodes that responded.
     public var slots: Int
     public var nodes: Int
     public var queues: [Queue]
-    /// Nodes that did not answer. Without what they know nothing follows from the figures.
+    /// Nodes that did not respond. If there are any, the estimate is unreliable.
     public var missing: [NodeName]
 
-    /// Queues share the nodes' slots: a hundred with a task each do not want a hundred.
+    /// The slots that all queues need together. Queues share slots, so 100 queues with one task each do not need 100
+    /// slots.
     public var desiredSlots: Int {
         let load = queues.reduce(0) { $0 + $1.load }.rounded(.up)
         return Int(min(max(load, queues.contains { $0.desiredSlots > 0 } ? 1 : 0), 1e9))
     }
 
-    /// With as many slots a node as now. Each keeps tasks, too, so there are never fewer than `Limits.storingNodes`.
+    /// The nodes needed at the current number of slots per node. Nodes also store tasks, so this is at least
+    /// `Limits.minimumStorageNodes`.
     public var desiredNodes: Int {
         guard slots > 0, nodes > 0 else { return Limits.minimumStorageNodes }
         let needed = (Double(desiredSlots) * Double(nodes) / Double(slots)).rounded(.up)
@@ -56,10 +60,12 @@ public struct ScalingReport: Hashable, Sendable {
 }
 
 extension ScalingReport.Queue {
-    /// - Parameter ages: how long its tasks in the nodes' slots have been running.
+    /// Estimates the demand of one queue.
+    ///
+    /// - Parameter ages: how long each of the queue's tasks has been running in the nodes' slots.
     fileprivate init(_ summary: QueueSummary, ages: [Duration]) {
         name = summary.name
-        // What came in the first seconds of a cluster is no rate yet.
+        // Use a minimum time span, so that a burst in the cluster's first seconds does not inflate the rate.
         let seconds = max(summary.statistics.span, Limits.statsWindow / 2).secondsValue
         arrivalRate = Double(summary.statistics.arrivals) / seconds
         meanRunTime = summary.statistics.runs.mean ?? ages.max()
@@ -69,13 +75,13 @@ extension ScalingReport.Queue {
         let needed =
             (arrivalRate + Double(ready) / Limits.backlogDrainTime.secondsValue) * runSeconds
             / Limits.targetSlotUtilization
-        // The last minute tells nothing of what runs for longer; nor of tasks that workers have, if none has ended.
+        // The last minute's statistics omit tasks that run for longer, and also tasks on workers if none has finished.
         let longRunning = meanRunTime == nil ? running : ages.count { $0 > Limits.statsWindow }
         load = max(needed, Double(longRunning))
         let settings = summary.settings
         if let rate = settings.rate, meanRunTime != nil { load = min(load, Double(rate) / 1000 * runSeconds) }
         if let concurrency = settings.concurrency { load = min(load, Double(concurrency)) }
-        // What runs keeps its slot, also in a queue that gives out nothing more.
+        // Running tasks keep their slots even when the queue is paused.
         if settings.isPaused { load = min(load, Double(running)) }
         desiredSlots = max(load, running > 0 || ready > 0 && !settings.isPaused ? 1 : 0)
     }
@@ -90,10 +96,10 @@ extension ClusterService {
 }
 
 extension Limits {
-    /// What is ready is to be worked off within this.
+    /// The time within which the backlog of ready tasks should be cleared.
     static let backlogDrainTime = Duration.seconds(60)
-    /// How much of the slots is to be used: tasks that find all of them busy wait.
+    /// The fraction of slots that should be busy. The headroom keeps new tasks from waiting for a slot.
     static let targetSlotUtilization = 0.7
-    /// Nodes that a cluster needs as a store: with fewer no majority outlives the loss of one.
+    /// The minimum cluster size. With fewer nodes, a quorum does not survive the loss of one node.
     static let minimumStorageNodes = 3
 }

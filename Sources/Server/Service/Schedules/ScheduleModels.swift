@@ -2,18 +2,18 @@ public import ApusPrimitives
 public import ApusTaskLedger
 public import ApusViews
 
-/// A schedule as a client asks for it.
+/// A schedule as submitted by a client.
 public struct ScheduleDraft: Hashable, Sendable {
     public var name: String
     public var timing: ScheduleSettings.Timing
-    /// Milliseconds.
+    /// The maximum jitter, in milliseconds.
     public var jitter: UInt32
     public var overlap: OverlapPolicy
     public var catchUp: CatchUpPolicy
     public var isPaused: Bool
-    /// What it submits: without keys, a time, or dependencies.
+    /// The task that the schedule submits. It has no keys, start time or dependencies.
     public var task: TaskSpec
-    /// What the queue says when it fires, since the task does not.
+    /// The options that the task leaves unset, and that it inherits from its queue each time the schedule fires.
     public var inherited: ScheduleSettings.Inherited
 
     public init(
@@ -32,40 +32,40 @@ public struct ScheduleDraft: Hashable, Sendable {
     }
 }
 
-/// What became of a change of a schedule.
+/// The outcome of creating or updating a schedule.
 public enum ScheduleOutcome: Hashable, Sendable {
-    /// The schedule as it is now.
+    /// The schedule was created. This case and `changed` carry the schedule's current state.
     case created(ScheduleReport)
     case changed(ScheduleReport)
-    /// The node knows no such time zone, and why: 422.
+    /// The node cannot load the schedule's time zone, for the given reason (HTTP 422).
     case unknownTimeZone(String)
-    /// Its task has a callback, and this node has no secret to sign it with: 422.
+    /// The task has a callback URL, but this node has no secret with which to sign webhooks (HTTP 422).
     case callbackUnsigned
-    /// No node has a handler for its task's type: 422.
+    /// No node has a handler for the task's type (HTTP 422).
     case unknownTaskType(nearest: String?)
     /// The workflow in the payload names a type that no node serves.
     case unknownNestedType(String, nearest: String?)
     case rejected(SettingsRejection)
-    /// Nothing was done, and why: 503.
+    /// Nothing was changed, for the given reason (HTTP 503).
     case unavailable(String)
-    /// It was not done yet, and why: 503. It may still be.
+    /// The change is not confirmed, for the given reason, but may still take effect (HTTP 503).
     case unconfirmed(String)
 }
 
-/// Everything that is known about a schedule.
+/// The definition and the current status of a schedule.
 public struct ScheduleReport: Hashable, Sendable {
     public var draft: ScheduleDraft
     public var version: UInt64
     public var createdAt: Timestamp
-    /// Since when it is as it is.
+    /// When the schedule was last changed.
     public var changedAt: Timestamp
-    /// When it fires next, ascending, without its jitter; none if it is paused.
+    /// The next firing times in ascending order, without jitter. Empty if the schedule is paused.
     public var next: [Timestamp]
-    /// The node that decides about its firings; nil: there is none at the moment.
+    /// The node that fires the schedule. Nil if no such node is currently available.
     public var home: NodeName?
-    /// The newest last, as far as its home knows: that begins anew with every home.
+    /// The recent firings that the home node knows of, oldest first. The list restarts when the home changes.
     public var recent: [FiringRecord]
-    /// Why its next firing is late, or there is none.
+    /// The reason why the next firing is late or will not happen. Nil if there is no problem.
     public var problem: String?
 
     public init(
@@ -84,7 +84,7 @@ public struct ScheduleReport: Hashable, Sendable {
 }
 
 extension QueueSettings {
-    /// What a task gets from its queue, where it does not name its own.
+    /// Applies the queue's defaults to the options of `spec` that are listed in `inherited`.
     package func applyDefaults(_ inherited: ScheduleSettings.Inherited, to spec: inout TaskSpec) {
         if inherited.contains(.retry), let retry {
             let retries = spec.retry.maxRetries

@@ -1,10 +1,11 @@
 public import ApusPrimitives
 
-/// Which members have which cluster keys, by their ids, and what follows from that.
+/// The IDs of the cluster keys that each member has, and the resulting advice for the operator.
 public struct ClusterKeyReport: Sendable, Hashable {
     public struct Member: Sendable, Hashable {
         public var name: NodeName
-        /// As its file has them; nil: it does not answer, or its version knows no keys.
+        /// The IDs of the keys in the member's key file. Nil if the member did not respond, or its version does not
+        /// support cluster keys.
         public var keys: [String]?
 
         public init(name: NodeName, keys: [String]?) {
@@ -13,9 +14,9 @@ public struct ClusterKeyReport: Sendable, Hashable {
         }
     }
 
-    /// Nodes without a key are refused.
+    /// Whether the cluster rejects nodes that have no key.
     public var isRequired: Bool
-    /// Of the view, ascending by name.
+    /// The members of the view, sorted by name.
     public var members: [Member]
     /// Nodes that were members recently and are down now, so their keys are unknown.
     public var absent: [NodeName] = []
@@ -29,12 +30,12 @@ public struct ClusterKeyReport: Sendable, Hashable {
         self.members = members
     }
 
-    /// The keys that every member has, ascending. All others can be removed, and all but one of these.
+    /// The keys that every member has, in ascending order. Any key can be removed as long as one of these remains.
     public var commonKeys: [String] { allKeys.filter { key in members.allSatisfy { $0.keys?.contains(key) == true } } }
 
     private var allKeys: [String] { Set(members.flatMap { $0.keys ?? [] }).sorted() }
 
-    /// Why the key cannot be required now; nil: it can.
+    /// The reason why the cluster cannot require a key yet, or nil if it can.
     public var requirementBlocker: String? {
         if let unresponsive = memberNames(whereKeys: { $0 == nil }) {
             return
@@ -46,7 +47,7 @@ public struct ClusterKeyReport: Sendable, Hashable {
         return commonKeys.isEmpty ? "the nodes have no key in common; give all nodes the same key file" : nil
     }
 
-    /// What an operator does next.
+    /// The operator's next step, as a sentence.
     public var advice: String {
         if let requirementBlocker { return requirementBlocker }
         if let mismatch = mismatches.first { return mismatch }

@@ -1,10 +1,10 @@
 public import ApusPrimitives
 public import ApusViews
 
-/// The tokens of one view, as requests are checked by them.
+/// The API tokens of one view, indexed for authenticating requests.
 public final class TokenRules: Sendable {
     public let isRequired: Bool
-    /// Ascending by name.
+    /// The tokens, sorted by name.
     public let tokens: [APITokenSettings]
     private let indexByDigest: [[UInt8]: Int]
 
@@ -14,15 +14,16 @@ public final class TokenRules: Sendable {
         indexByDigest = Dictionary(zip(tokens.map(\.digest), tokens.indices), uniquingKeysWith: { first, _ in first })
     }
 
-    /// A token is found by its hash, so the time that this takes tells nothing of any secret.
+    /// Returns the token with this hash. Because the lookup uses the hash, its timing reveals nothing about any secret.
     public func token(withDigest digest: [UInt8]) -> APITokenSettings? { indexByDigest[digest].map { tokens[$0] } }
 }
 
-/// Who has asked without a token in the last hour, at nodes that would want one if the cluster required it.
+/// The hosts that sent requests without an API token in the last hour, and that would be rejected if tokens were
+/// required.
 public struct UnauthenticatedClientReport: Sendable, Hashable {
-    /// Ascending, each once.
+    /// The distinct hosts, in ascending order.
     public var hosts: [String]
-    /// Nodes that did not answer.
+    /// Nodes that did not respond.
     public var missing: [NodeName]
 
     public init(hosts: [String], missing: [NodeName]) {
@@ -31,10 +32,11 @@ public struct UnauthenticatedClientReport: Sendable, Hashable {
     }
 }
 
-/// A member that keeps the first setting of a new kind out of the views, since it may not be able to read it.
+/// A member that prevents a new kind of setting from being added to the view, because it might be unable to read the
+/// setting.
 public enum UpgradeBlocker: Sendable, Hashable {
-    /// It runs a version that does not know such settings.
+    /// The member runs a version that does not support the setting.
     case memberTooOld(NodeName)
-    /// It does not answer.
+    /// The member did not respond, so its version is unknown.
     case unresponsive(NodeName)
 }

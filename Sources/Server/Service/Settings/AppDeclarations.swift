@@ -1,7 +1,7 @@
 public import ApusPrimitives
 public import ApusViews
 
-/// What an app says in its code: see `AppSettings`.
+/// The task types, queues and schedules that an app declares in its code. See `AppSettings`.
 public struct AppDraft: Sendable, Hashable {
     public var name: String
     public var types: [AppSettings.TaskType]
@@ -19,14 +19,15 @@ public struct AppDraft: Sendable, Hashable {
     }
 }
 
-/// What a declaration has changed, or would. Parts are named as in `schedules/nightly`.
+/// The changes that an app declaration made, or would make in a dry run. Each item is a path such as
+/// `schedules/nightly`.
 public struct AppReport: Sendable, Hashable {
     public var name: String
     public var added: [String] = []
     public var changed: [String] = []
     public var removed: [String] = []
     public var unchanged: [String] = []
-    /// Of these what was set by hand, or by another app: that goes before.
+    /// Declared items that are not in effect, because a manual setting or another app takes precedence.
     public var overridden: [String] = []
 
     public init(_ name: String, from before: ClusterSettings, to after: ClusterSettings) {
@@ -63,11 +64,11 @@ public struct AppReport: Sendable, Hashable {
 
 public enum AppOutcome: Sendable, Hashable {
     case applied(AppReport)
-    /// Nobody has declared or served the type that a schedule submits.
+    /// A schedule submits a task type that has been neither declared nor served.
     case unknownTaskType(String, schedule: String, nearest: String?)
     case unknownTimeZone(String, schedule: String)
     case callbackUnsigned
-    /// This member could not read it: 409.
+    /// This member runs a version that cannot read app declarations (HTTP 409).
     case memberTooOld(NodeName)
     case rejected(SettingsRejection)
     case unavailable(String)

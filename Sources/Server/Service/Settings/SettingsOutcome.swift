@@ -1,13 +1,13 @@
 public import ApusViews
 
-/// What became of a change of the cluster's settings.
+/// The outcome of a change to the cluster's settings.
 public enum SettingsOutcome: Sendable, Hashable {
-    /// Every node goes by these settings, or can start and accept nothing before it does.
+    /// Every node either uses these settings, or cannot accept or start tasks until it does.
     case applied(ClusterSettings)
-    /// It cannot be done: 409.
+    /// The change is not allowed (HTTP 409).
     case rejected(SettingsRejection)
-    /// Nothing was done, and why: 503.
+    /// Nothing was changed, for the given reason (HTTP 503).
     case unavailable(String)
-    /// It was not done yet, or not everywhere, and why: 503. It may still be.
+    /// The change is not confirmed on all nodes, for the given reason, but may still take effect (HTTP 503).
     case unconfirmed(String)
 }

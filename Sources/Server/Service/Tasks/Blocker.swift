@@ -20,7 +20,7 @@ public struct Blocker: Sendable, Hashable {
     public var runAt: Timestamp?
     /// The limit's setting: tasks per second, concurrent tasks, or consecutive failures.
     public var value: Double?
-    /// What the task is doing, such as "retrying in 8m". Nil for a task that only awaits approval.
+    /// The task's current activity, such as "retrying in 8m". Nil for a task that only awaits approval.
     public var activity: String?
 
     public init(_ kind: Kind, id: TaskID? = nil, name: String? = nil) {
@@ -95,7 +95,7 @@ extension Explanation {
 }
 
 extension Limits {
-    /// Blockers in one explanation. Each costs a lookup.
+    /// The maximum number of blockers in one explanation. Each blocker costs a task lookup.
     public static let blockers = 10
     fileprivate static let blockersNamedInDetail = 3
 }

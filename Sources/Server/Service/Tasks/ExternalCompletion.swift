@@ -2,38 +2,41 @@ public import ApusPrimitives
 public import ApusTaskLedger
 import Foundation
 
-/// What a client says of a task that waits for it.
+/// The result or failure with which a client completes a task that has no handler, such as an approval or a signal.
 public enum ExternalCompletionRequest: Sendable, Hashable {
-    /// JSON of at most `Limits.resultBytes`.
+    /// The result, as JSON of at most `Limits.resultBytes`.
     case value([UInt8])
     case failure(TaskFailure)
 }
 
 public enum ExternalCompletionOutcome: Sendable, Hashable {
-    /// - Parameter isRecorded: by this answer; else it had ended before.
+    /// The task has finished.
+    /// - Parameter isRecorded: true if this request finished the task, false if it had already finished.
     case finished(TaskStatus, isRecorded: Bool)
-    /// A handler completes it, and no client.
+    /// The task is run by a handler, so a client cannot complete it.
     case completedByHandler
-    /// The tasks that it depends on have not ended.
+    /// The task's dependencies have not finished yet.
     case dependenciesUnfinished
-    /// The capacity for signals and files is used up.
+    /// The storage capacity for signals and files is exhausted.
     case storageFull
 }
 
-/// What came of a signal or a file.
+/// The outcome of sending a signal or storing a file.
 public enum StoreValueOutcome: Sendable, Hashable {
-    /// - Parameter isRecorded: false: the signal had its value before.
+    /// The value is stored as the result of this task.
+    /// - Parameter isRecorded: false if the signal already had a value.
     case stored(TaskID, isRecorded: Bool)
     case rejected(SubmissionRejection)
-    /// The capacity for signals and files is used up.
+    /// The storage capacity for signals and files is exhausted.
     case storageFull
 }
 
-/// Signals and files are tasks that a client completes. Two steps make each: the task, then its value.
+/// Signals and files are stored as externally completed tasks. Storing one takes two steps: submit the task, then
+/// complete it with the value.
 extension ClusterService {
-    /// Gives a signal its value, whether or not anybody waits for it yet.
+    /// Sets the value of a signal, whether or not any task is waiting for the signal yet.
     ///
-    /// - Parameter milliseconds: how long the value is kept.
+    /// - Parameter milliseconds: how long the value is retained.
     public func sendSignal(
         _ name: String, value: [UInt8], for milliseconds: UInt64 = Limits.defaultSignalTTLMilliseconds
     ) async
@@ -43,18 +46,21 @@ extension ClusterService {
         spec.resultTTL = milliseconds
         for _ in 0..<2 {
             let outcome = await storeValue(value, in: spec)
-            // Its task has expired, or was cancelled, between the two steps: the next one is new.
+            // If the signal's task expired or was cancelled between the two steps, the next submission creates a new
+            // task.
             guard case .rejected(.late)? = outcome else {
                 if let outcome { return outcome }
                 break
             }
         }
-        // The name is bound to a value that was lost. `start` ignores that binding.
+        // The signal's name is still bound to a task whose value was lost. `start` ignores that binding.
         spec.unique?.until = .start
         return await storeValue(value, in: spec) ?? .rejected(.late)
     }
 
-    /// - Parameter milliseconds: for how long it is kept.
+    /// Stores a file as the result of a new task.
+    ///
+    /// - Parameter milliseconds: how long the file is retained.
     public func storeFile(
         _ file: StoredFile, for milliseconds: UInt64, submittedBy: String? = nil
     ) async -> StoreValueOutcome {
@@ -66,7 +72,9 @@ extension ClusterService {
         return await storeValue(file.json, in: spec) ?? .rejected(.late)
     }
 
-    /// - Returns: nil if the task that was returned for `spec` is not kept any more.
+    /// Submits `spec` and completes the task with `value`.
+    ///
+    /// - Returns: nil if the task that the submission returned no longer exists.
     private func storeValue(_ value: [UInt8], in spec: TaskSpec) async -> StoreValueOutcome? {
         let id: TaskID
         switch await submit([spec]).first {
@@ -99,7 +107,9 @@ extension ClusterService {
         }
     }
 
-    /// - Parameter hasRoom: as for `task`.
+    /// Returns the file that is stored as the result of task `id`.
+    ///
+    /// - Parameter hasCapacity: see `task(_:wait:hasCapacity:)`.
     public func storedFile(_ id: TaskID, hasCapacity: @Sendable (Int) async -> Bool) async throws(TaskLookupError)
         -> StoredFile
     {
@@ -107,7 +117,7 @@ extension ClusterService {
         do throws(TaskLookupError) {
             let task = try await task(id, wait: nil, hasCapacity: hasCapacity).get()
             guard task.status == .completed else { throw .unknown }
-            // It was lost with the disks that kept it.
+            // A completed task has no result only if every disk that stored the result was lost.
             guard task.result != nil else { throw .expired }
             result = task.result
         } catch .archived(let document) {
@@ -119,10 +129,10 @@ extension ClusterService {
 }
 
 extension StoredFile {
-    /// The queue of the tasks that stand for files.
+    /// The queue of the tasks that store files.
     public static let queue = TaskSpec.fileQueue
 
-    /// As the result of its task.
+    /// The file, encoded as the JSON result of its task.
     fileprivate var json: [UInt8] {
         let encodedName = name.map { JSONWriter.bytes(of: $0) } ?? Array("null".utf8)
         var json = Array("{\"name\":".utf8) + encodedName
@@ -133,14 +143,14 @@ extension StoredFile {
         return json + "\"}".utf8
     }
 
-    /// Nil: it is the result of another task.
+    /// Decodes a file from a task result. Returns nil if the result does not describe a file.
     fileprivate init?(json: [UInt8]) {
         func stringField(_ name: Substring) -> String? {
             guard let value = JSONPullParser.value(at: [name], in: json), value.first == UInt8(ascii: "\"") else {
                 return nil
             }
             var parser = JSONPullParser(Array(value))
-            return try? parser.readString()  // Dropped: what is no text is no part of a file.
+            return try? parser.readString()  // Dropped: a field that is not a string counts as missing.
         }
         guard let type = stringField("content_type"), let encoded = JSONPullParser.value(at: ["base64"], in: json),
             encoded.first == UInt8(ascii: "\""), let bytes = Data(base64Encoded: Data(encoded.dropFirst().dropLast()))
@@ -150,6 +160,6 @@ extension StoredFile {
 }
 
 extension Limits {
-    /// Milliseconds after which the task of a file expires that never got its content.
+    /// How long the task of a file waits for the file's content before it expires.
     fileprivate static let uploadTimeoutMilliseconds: UInt64 = 600_000
 }

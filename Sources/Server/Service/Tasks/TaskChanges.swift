@@ -1,22 +1,22 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// What came of a wish.
+/// The outcome of a request to change, retry or purge a task.
 public enum TaskChangeOutcome: Sendable, Hashable {
-    /// The task afterwards; nil: it was purged.
+    /// The task after the change. Nil if the task was purged.
     case applied(TaskSnapshot?)
-    /// Nothing was done, since the task is not in a state for it: 409.
+    /// The task's state does not allow the change, so nothing was changed (HTTP 409).
     case rejected(TaskChangeDecision, TaskSnapshot?)
 }
 
-/// Which dead letters to run again, or to forget.
+/// A request to retry or purge all dead letters that match a filter.
 public struct DeadLetterChange: Sendable, Hashable {
     public var isPurge: Bool
     public var queue: String?
     public var taskType: String?
-    /// Failed at least so long ago.
+    /// Only tasks that failed at least this long ago.
     public var age: Duration?
-    /// The type of the last failure, or a part of its message.
+    /// Only tasks whose last error has this type or contains this text in its message.
     public var error: String?
     public var group: ErrorGroupID?
     /// Only tasks that finished at or after this time.
@@ -37,13 +37,14 @@ public struct DeadLetterChange: Sendable, Hashable {
 
 public struct DeadLetterChangeOutcome: Sendable, Hashable {
     public var changed: Int
-    /// Others that fit, for which there is no room now.
+    /// The number of matching dead letters that were not changed for lack of capacity.
     public var remaining: Int
-    /// Others that fit, and that the rules for a retry or purge reject.
+    /// The number of matching dead letters whose state does not allow the retry or purge.
     public var rejected = 0
-    /// Nodes that did not answer, or whose tasks changed owners meanwhile: some may have been left out.
+    /// Nodes that did not respond, or whose tasks changed owners during the request. Some of their dead letters may
+    /// have been skipped.
     public var missing: [NodeName]
-    /// What to ask for its outcome with; nil: of a purge.
+    /// The ID with which a client can query the outcome of the retry. Nil for a purge.
     public var retry: RetryID?
 
     public init(changed: Int, remaining: Int, missing: [NodeName]) {
@@ -53,15 +54,16 @@ public struct DeadLetterChangeOutcome: Sendable, Hashable {
     }
 }
 
-/// What came of cancelling all open tasks that fit.
+/// The outcome of cancelling all unfinished tasks that match a filter.
 public struct CancelAllOutcome: Sendable, Hashable {
-    /// They will not run.
+    /// The number of tasks that were cancelled and will not run.
     public var cancelled: Int
-    /// They run, and were asked to stop.
+    /// The number of running tasks whose executors were instructed to stop them.
     public var requested: Int
-    /// Older ones may fit as well: to be asked for again from here. Nil: all were looked at.
+    /// The cursor from which to repeat the request, because older tasks may match too. Nil if all tasks were scanned.
     public var next: TaskID?
-    /// Nodes that did not answer, or whose tasks changed owners meanwhile: some may have been left out.
+    /// Nodes that did not respond, or whose tasks changed owners during the request. Some of their tasks may have been
+    /// skipped.
     public var missing: [NodeName]
 
     public init(cancelled: Int, requested: Int, next: TaskID?, missing: [NodeName]) {
@@ -72,12 +74,12 @@ public struct CancelAllOutcome: Sendable, Hashable {
     }
 }
 
-/// What has happened to a task, and why it does not run.
+/// A task's history, and an explanation of why the task is not running.
 public struct TaskDiagnosis: Sendable, Hashable {
     public var task: TaskSnapshot
-    /// In the order in which they happened.
+    /// The task's state transitions, oldest first.
     public var transitions: [TaskTransition]
-    /// Earlier ones that the ledger does not keep: attempts, changes and runs.
+    /// The number of earlier attempts, changes and runs that the ledger no longer retains.
     public var truncatedCount: Int
     public var explanation: Explanation
 
@@ -89,75 +91,76 @@ public struct TaskDiagnosis: Sendable, Hashable {
     }
 }
 
-/// What a task was like at an earlier time.
+/// The result of looking up the state of a task at an earlier time.
 public enum HistoricalLookup: Sendable, Hashable {
-    /// Without an owner, since nobody knows any more who that was.
+    /// The task as it was at that time. The snapshot has no owner, because past owners are not recorded.
     case found(TaskSnapshot)
-    /// It was accepted later.
+    /// The task was accepted after the requested time.
     case notAccepted(at: Timestamp)
-    /// What happened to it then is not kept any more; its history begins at this time.
+    /// The task's history no longer covers the requested time. The retained history starts at `since`.
     case notRetained(since: Timestamp)
 }
 
-/// Why a task does not run, for programs and for people.
+/// The reason why a task is not running, both as a machine-readable code and as a sentence.
 public struct Explanation: Sendable, Hashable {
     public enum Reason: String, Sendable, CaseIterable {
-        /// It has its outcome.
+        /// The task has finished.
         case ended
-        /// It runs.
+        /// The task is running.
         case running
-        /// A node was given it, and has not begun.
+        /// The task is leased to a node that has not started it yet.
         case granted
-        /// A client wants it to start later.
+        /// The client scheduled the task for a later time.
         case notDue = "not_due"
-        /// It rests before its next attempt.
+        /// The task is backing off before its next attempt.
         case retryBackoff = "retry_rest"
-        /// It waits for other tasks.
+        /// The task is waiting for other tasks.
         case dependencies
-        /// Tasks with the same ordering key come before it.
+        /// Earlier tasks with the same ordering key have not finished.
         case order
-        /// Its ledger has just changed owners: until the earlier one cannot start it any more.
+        /// The task's ledger has just changed owners, and the new owner waits until the previous owner can no longer
+        /// start the task.
         case fenced
-        /// Its queue is paused.
+        /// The task's queue is paused.
         case queuePaused = "queue_paused"
-        /// As many of its queue have started as may in this time, in the whole cluster.
+        /// The task's queue has reached its cluster-wide rate limit.
         case rateLimit = "rate_limit"
-        /// As many of its queue run as may, in the whole cluster.
+        /// The task's queue has reached its cluster-wide concurrency limit.
         case concurrency
-        /// The node that counts what its queue starts cannot be asked, or does not know enough yet.
+        /// The home node that enforces the queue's limits is unreachable, or is still counting the running tasks.
         case homeUnreachable = "home_unreachable"
-        /// So many attempts of its type have failed in a row that none begins for a while.
+        /// The circuit breaker of the task's type is open after too many consecutive failures.
         case breakerOpen = "breaker_open"
-        /// As many tasks of its type run as its owner lets.
+        /// The task's type has reached its concurrency limit on the owner.
         case typeLimit = "type_limit"
-        /// Its owner drains, or may not start tasks.
+        /// The task's owner is draining, or is not permitted to start tasks.
         case ownerPaused = "owner_paused"
-        /// It was interrupted so often that it has to run alone on a node.
+        /// The task was interrupted so often that it must run alone on a node.
         case isolated = "solitude"
-        /// Other ready tasks come first.
+        /// Other ready tasks are ahead of this task.
         case behind
-        /// It is the next one.
+        /// The task is next in line.
         case next
-        /// No node that answers has a handler for its type.
+        /// No reachable node has a handler for the task's type.
         case noHandler = "no_handler"
-        /// Its owner cannot be asked.
+        /// The task's owner is unreachable.
         case ownerUnreachable = "owner_unreachable"
     }
 
     public var reason: Reason
-    /// A sentence.
+    /// A human-readable sentence that explains the reason.
     public var detail: String
-    /// Tasks that come before it.
+    /// The number of tasks ahead of this task. Nil if unknown or not applicable.
     public var ahead: Int?
-    /// When that is over, if that is known.
+    /// When the wait ends. Nil if unknown.
     public var until: Timestamp?
-    /// The tasks that it waits for.
+    /// The unfinished tasks that this task depends on.
     public var waitsFor: [TaskID]
-    /// Under which sums count it; nil: it does not wait.
+    /// The wait reason under which statistics count this task. Nil if the task is not waiting.
     public var waiting: WaitReason?
-    /// What keeps the task from running: at most `Limits.blockers`.
+    /// The tasks, signals and limits that keep the task from running, at most `Limits.blockers`.
     public var blockers: [Blocker] = []
-    /// Set if `detail` names other tasks.
+    /// The parts from which `detail` was built. Nil unless `detail` names other tasks.
     var sentence: BlockerSentence?
 
     public init(

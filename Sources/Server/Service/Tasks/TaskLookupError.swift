@@ -1,19 +1,19 @@
-/// Why no owner answers for a task or a workflow.
+/// The reason why no owner could serve a request for a task or workflow.
 public enum TaskLookupError: Error, Hashable {
-    /// Nobody has it, and everybody who could was asked: 404.
+    /// Every node that could have the task was queried, and none has it (HTTP 404).
     case unknown
-    /// It ended, and its result's time is up.
+    /// The task has finished, and its result has expired.
     case expired
-    /// It ended, and only the registry has it: its JSON document, as it was written.
+    /// The task has finished and now exists only in the registry. The payload is the task's stored JSON document.
     case archived([UInt8])
-    /// Somebody who may have it cannot be asked now, and why: 503.
+    /// A node that may have the task cannot be queried now, for the given reason (HTTP 503).
     case unavailable(String)
-    /// The owner did not answer in time, so a change may have been made: 504.
+    /// The owner did not respond in time, so the change may have been applied (HTTP 504).
     case unconfirmed(String)
 }
 
 extension TaskLookup {
-    /// The task, for those who can only go on if a ledger has it.
+    /// Returns the task if a ledger holds it, and throws otherwise.
     public func get() throws(TaskLookupError) -> TaskSnapshot {
         switch self {
         case .found(let task): return task

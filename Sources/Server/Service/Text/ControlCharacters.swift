@@ -1,6 +1,8 @@
-/// Finds the characters that can manipulate a terminal. The command line uses this, and is itself not optimized.
+/// Finds the characters that can manipulate a terminal. Defined here because the CLI module is built without
+/// optimization.
 package enum ControlCharacters {
-    /// C0 and C1 controls, DEL, the bidirectional controls, and the Unicode line and paragraph separators.
+    /// Returns whether `scalar` is a C0 or C1 control, DEL, a bidirectional control, or a Unicode line or paragraph
+    /// separator.
     package static func contains(_ scalar: Unicode.Scalar) -> Bool {
         switch scalar.value {
         case 0...0x1F, 0x7F...0x9F, 0x61C, 0x200E, 0x200F, 0x2028...0x202E, 0x2066...0x2069: true

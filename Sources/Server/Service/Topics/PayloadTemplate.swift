@@ -1,15 +1,16 @@
 import ApusPrimitives
 
-/// A JSON document with places for values of others, in its texts: `{"subject": "Order {{payload.id}}"}`.
+/// A JSON document whose strings contain placeholders, such as `{"subject": "Order {{payload.id}}"}`.
 ///
-/// A text that is nothing but such a place becomes the value itself, of whatever kind. Names of members stay as they are.
+/// A string that consists of a single placeholder is replaced by the value itself, which may have any JSON type. Object
+/// keys are never substituted.
 public struct PayloadTemplate: Sendable {
     private let bytes: [UInt8]
 
-    /// - Parameter bytes: valid JSON.
+    /// Creates a template from `bytes`, which must be valid JSON.
     public init(_ bytes: [UInt8]) { self.bytes = bytes }
 
-    /// The paths of all places: `payload.id`.
+    /// The paths of all placeholders, such as `payload.id`.
     public var placeholderPaths: [String] {
         var placeholderPaths: [String] = []
         _ = rendered(upTo: .max) { path in
@@ -19,10 +20,14 @@ public struct PayloadTemplate: Sendable {
         return placeholderPaths
     }
 
+    /// Returns the document with all placeholders substituted.
+    ///
     /// - Parameters:
-    ///   - limit: in bytes, as a short template can name a long value many times.
-    ///   - value: JSON for a path; nil: there is none, which is null, or nothing inside of a text.
-    /// - Returns: nil: it would be longer than `limit`.
+    ///   - limit: the maximum output size in bytes. A limit is needed because a short template can repeat a long value
+    ///     many times.
+    ///   - value: returns the JSON value for a path. A nil value renders as `null`, or as nothing inside a longer
+    ///     string.
+    /// - Returns: nil if the output would exceed `limit`.
     public func rendered<Failure: Error>(
         upTo limit: Int, _ value: (String) throws(Failure) -> ArraySlice<UInt8>?
     ) throws(Failure) -> [UInt8]? {
@@ -36,7 +41,7 @@ public struct PayloadTemplate: Sendable {
                 continue
             }
             var parser = JSONPullParser(bytes, in: position..<bytes.count)
-            // Dropped: a template was validated when it was accepted.
+            // Dropped: the template was validated when it was accepted, so this cannot fail.
             guard let end = try? parser.skipValue().upperBound else { return nil }
             parser.skipWhitespace()
             let isName = bytes[parser.position...].first == UInt8(ascii: ":")
@@ -75,7 +80,7 @@ public struct PayloadTemplate: Sendable {
                         if byte == UInt8(ascii: "\"") || byte == UInt8(ascii: "\\") {
                             output.append(UInt8(ascii: "\\"))
                         }
-                        // A value may be spelled over several lines, and a text may not.
+                        // A JSON value may span several lines, but a JSON string may not contain control characters.
                         output.append(max(byte, UInt8(ascii: " ")))
                     }
                 }
@@ -85,7 +90,7 @@ public struct PayloadTemplate: Sendable {
         return output + remainder + [UInt8(ascii: "\"")]
     }
 
-    /// The first position at which `brace` stands twice.
+    /// Returns the first index at which `brace` occurs twice in a row.
     private static func indexOfDoubled(_ brace: Unicode.Scalar, in text: ArraySlice<UInt8>) -> Int? {
         text.indices.dropLast().first { text[$0] == UInt8(ascii: brace) && text[$0 + 1] == UInt8(ascii: brace) }
     }

@@ -2,12 +2,12 @@ public import ApusPrimitives
 public import ApusTaskLedger
 public import ApusViews
 
-/// What is published on a topic, for all who have subscribed to it.
+/// A message that is published to all subscribers of a topic.
 public struct TopicMessage: Sendable, Hashable {
     public var topic: String
-    /// JSON: that of each of its tasks.
+    /// The JSON payload that is passed to each subscription's task.
     public var payload: [UInt8]
-    /// Instead of that of each subscription's task.
+    /// Overrides the priority of each subscription's task.
     public var priority: Priority?
     public var idempotency: TaskSpec.Idempotency?
 
@@ -22,35 +22,35 @@ public struct TopicMessage: Sendable, Hashable {
     }
 }
 
-/// What came of a message.
+/// The outcome of publishing a message.
 public enum PublishOutcome: Sendable, Hashable {
-    /// The message, then the tasks of its subscriptions, in the order of the draft's steps.
+    /// The message's workflow, followed by the subscriptions' tasks in the order of the draft's steps.
     case accepted([AcceptedTask], of: WorkflowDraft)
-    /// It was published before, by the same request under the same idempotency key.
+    /// An identical request with the same idempotency key has already published the message.
     case repeated(TaskID)
-    /// Nobody has subscribed to its topic, and nobody will ask what has become of it.
+    /// The topic has no subscribers and the message has no idempotency key, so nothing was stored.
     case noSubscribers
-    /// The task of this subscription is none that this node understands.
+    /// This node cannot decode the task of this subscription.
     case unreadable(subscription: String)
-    /// The message makes the payload of this subscription larger than one may be.
+    /// The rendered payload of this subscription exceeds the payload size limit.
     case payloadTooLarge(subscription: String)
-    /// So many tasks would take so many bytes.
+    /// The message's tasks together exceed the size limit of a workflow.
     case tooLarge(tasks: Int, bytes: Int)
     case rejected(SubmissionRejection)
     /// No node has a handler for these types, which these subscriptions need.
     case unknownTaskTypes([String], subscriptions: [String])
-    /// The node that was asked is a member of no cluster, or cannot know which subscriptions there are now.
+    /// The node is not a member of a cluster, or cannot confirm that its subscriptions are current.
     case unavailable
 }
 
 extension ClusterService {
-    /// Publishes a message: a task for each subscription whose pattern fits its topic, all or none.
+    /// Publishes a message by atomically submitting one task for each subscription whose pattern matches the topic.
     ///
-    /// The message is a workflow whose steps are these tasks, none of which minds what becomes of the others. Under a key it is
-    /// one even if nobody has subscribed: the key stands for it, so a client that sends it again is told the same, though
-    /// somebody has subscribed since, or has ended a subscription.
+    /// The message is stored as a workflow whose steps are independent of each other. A message with an idempotency key
+    /// is stored even if there are no subscribers, so that a repeated request gets the same response although the
+    /// subscriptions have changed.
     ///
-    /// - Parameter read: the task of a subscription as this node understands it; nil: it does not.
+    /// - Parameter read: decodes the task of a subscription, and returns nil if this node cannot decode it.
     public func publish(
         _ message: TopicMessage, reading read: @Sendable (Subscription, ClusterSettings) -> TaskSpec?
     ) async -> PublishOutcome {
@@ -83,28 +83,29 @@ extension ClusterService {
 }
 
 extension TopicMessage {
-    /// The metadata under which a task of a message names the topic, and the subscription.
+    /// The metadata keys under which a message's tasks record their topic and subscription.
     public static let topicLabel = TaskSpec.topicLabel
     public static let subscriptionLabel = TaskSpec.subscriptionLabel
 
     private static let null = Array("null".utf8)
-    /// What the payload of a subscription may name: members of the message, as `payload.order.id`, and its topic.
+    /// The values that placeholders in a subscription's payload may refer to: the message's payload, as in
+    /// `payload.order.id`, and its topic.
     public static let placeholderRoots = ["payload", "topic"]
 
-    /// The payload of a subscription's own; nil: it is larger than one may be.
+    /// Renders a subscription's payload template. Returns nil if the result exceeds the payload size limit.
     private func renderedPayload(from template: [UInt8]) -> [UInt8]? {
         PayloadTemplate(template).rendered(upTo: Limits.payloadBytes) { path in
             let steps = path.split(separator: ".")
             switch steps.first {
             case "payload": return JSONPullParser.value(at: steps.dropFirst(), in: payload)
-            // A topic has no character that JSON would write otherwise.
+            // A topic name contains no characters that need JSON escaping.
             case "topic" where steps.count == 1: return Array("\"\(topic)\"".utf8)[...]
             default: return nil
             }
         }
     }
 
-    /// Its task for one subscription; nil: the payload is larger than one may be.
+    /// Returns the message's workflow step for one subscription, or nil if the payload exceeds the size limit.
     fileprivate func step(for subscription: Subscription, _ task: TaskSpec) -> WorkflowDraft.Step? {
         guard let payload = task.payload == Self.null ? payload : renderedPayload(from: task.payload) else {
             return nil

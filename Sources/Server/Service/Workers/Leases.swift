@@ -2,22 +2,23 @@ public import ApusPrimitives
 public import ApusTaskLedger
 public import ApusViews
 
-/// What a worker asks for: tasks, and to keep those that it has.
+/// A worker's request to lease new tasks and to renew the leases that it holds.
 public struct LeaseRequest: Sendable, Hashable {
     public var worker: NodeName
     public var taskTypes: [String]
-    /// None: all.
+    /// The queues that the worker serves. Empty means all queues.
     public var queues: [String]
-    /// How many tasks it may have, those of `holding` included; 0: it only keeps these.
+    /// The maximum number of leases that the worker may hold, including `heldLeases`. Zero only renews the held leases.
     public var limit: Int
-    /// How long the answer may take if there is nothing.
+    /// How long to wait for a task if none is ready.
     public var wait: Duration
-    /// How long nobody may hear of it before it is given up.
+    /// How long the leases remain valid without contact from the worker.
     public var leaseDuration: Duration
-    /// Nil: it does not say what it has.
+    /// The leases that the worker currently holds. Nil if the worker does not report them.
     public var heldLeases: [WorkerLease]?
     public var info = WorkerInfo()
-    /// A node asks for what it posts to endpoints. It does so all the time, so only a task that it gets shows that a type is served.
+    /// Whether a node is requesting the tasks that it posts to HTTP endpoints. Nodes poll for these continuously, so
+    /// the type counts as served only when a task is actually leased.
     public var isForEndpoints = false
 
     public init(
@@ -34,17 +35,17 @@ public struct LeaseRequest: Sendable, Hashable {
     }
 }
 
-/// A task for a worker.
+/// A task that is leased to a worker.
 public struct LeasedTask: Sendable, Hashable {
     public var lease: WorkerLease
     public var spec: TaskSpec
-    /// How the tasks ended that it depends on, in their order.
+    /// The outcomes of the task's dependencies, in the same order.
     public var parents: [ParentOutcome?]
-    /// What an earlier attempt has left for this one: JSON; empty: nothing.
+    /// The checkpoint that an earlier attempt saved, as JSON. Empty if there is none.
     public var checkpoint: [UInt8]
-    /// What earlier attempts of its run have waited for.
+    /// The tasks and signals that earlier attempts of this run have waited for.
     public var awaited: [Awaited]
-    /// A failure of this attempt is not retried.
+    /// Whether this is the last attempt, so that a failure is not retried.
     public var isLastAttempt: Bool
 
     public init(
@@ -62,46 +63,49 @@ public struct LeasedTask: Sendable, Hashable {
 
 public enum LeaseResponse: Sendable, Hashable {
     case tasks([LeasedTask], stopped: [StoppedLease])
-    /// Workers serve as many types of tasks as may be.
+    /// The cluster has reached its limit on the number of task types that workers serve.
     case tooManyTypes
-    /// This node can give nothing now, and why: another one may.
+    /// This node cannot lease tasks now, for the given reason. Another node may be able to.
     case unavailable(String)
 }
 
-/// How a worker's attempt ended.
+/// The outcome of a worker's attempt.
 public enum LeaseOutcome: Sendable, Hashable {
-    /// JSON.
+    /// The attempt succeeded with this JSON result.
     case completed([UInt8])
     case failed(TaskFailure)
-    /// It was not begun, or another one may begin it anew.
+    /// The worker returns the task, which either never started or may be restarted from the beginning.
     case released
-    /// Another attempt is to go on later.
+    /// The attempt suspends the task, and a later attempt resumes it.
     indirect case suspended(Suspension)
 }
 
 public enum LeaseVerdict: Sendable, Hashable {
+    /// The owner has processed the outcome.
     /// - Parameters:
-    ///   - isRecorded: it counts; not if the task had another outcome before, or somebody else had the lease by then.
-    ///   - status: of the task; nil: it is not kept any more.
+    ///   - isRecorded: whether the outcome was recorded. False if the task already had an outcome, or the lease had
+    ///     passed to another holder.
+    ///   - status: the task's status, or nil if the task is no longer retained.
     ///   - next: when the next attempt is due.
     case settled(isRecorded: Bool, status: TaskStatus?, next: Timestamp?)
-    /// Its owner cannot be asked, and why: the worker keeps the outcome, and sends it again.
+    /// The task's owner is unreachable, for the given reason. The worker must keep the outcome and resend it.
     case unavailable(String)
 }
 
-/// A type of tasks that the cluster takes.
+/// The settings and statistics of a task type that the cluster accepts.
 public struct TaskTypeReport: Sendable {
     public var name: String
-    /// Nodes that run it themselves, ascending.
+    /// The nodes that run this type in their own slots, sorted by name.
     public var nodes: [NodeName]
-    /// When a worker has served it, to the hour; nil: none has.
+    /// When a worker last served this type, accurate to an hour. Nil if no worker has.
     public var lastServedAt: Timestamp?
-    /// When a client has said that it is declared in code; nil: it has not, or a worker has served it since.
+    /// When a client declared this type. Nil if the type was never declared, or a worker has served it since.
     public var declaredAt: Timestamp?
     public var settings: TypeSettings
-    /// Nodes whose circuit breaker for it is not closed, and when it will be half-open; nil: it is.
+    /// The nodes whose circuit breaker for this type is not closed, each with the time at which it becomes half-open.
+    /// The time is nil if the breaker is already half-open.
     public var breakers: [(node: NodeName, until: Timestamp?)] = []
-    /// Of all owners that answer. Nil: its tasks were not in use lately.
+    /// Statistics summed over all owners that responded. Nil if the type has had no recent tasks.
     public var stats: TypeStats?
 
     public init(name: String, nodes: [NodeName] = [], lastServedAt: Timestamp? = nil, settings: TypeSettings? = nil) {
@@ -113,15 +117,15 @@ public struct TaskTypeReport: Sendable {
 }
 
 extension Limits {
-    /// How long nobody may hear of a worker that does not say, and the bounds of what it may say.
+    /// The default lease duration, followed by the range of durations that a worker may request.
     public static let leaseSeconds = 30
     public static let leaseSecondsRange = 5...3600
-    /// Tasks that one worker may have.
+    /// The maximum number of leases that one worker may hold.
     public static let leasesPerWorker = 1000
-    /// Types of tasks that all workers of a cluster serve.
+    /// The maximum number of distinct task types that the workers of a cluster may serve.
     public static let workerTypes = 1000
-    /// One that no worker has served for so long, and no open task has, is forgotten.
+    /// A task type is deleted once no worker has served it for this long and it has no unfinished tasks.
     public static let workerTypeRetention = Duration.seconds(30 * 86_400)
-    /// Queues that one worker may name.
+    /// The maximum number of queues that a worker may list in a request.
     public static let queuesPerWorker = 100
 }

@@ -1,10 +1,10 @@
 public import ApusPrimitives
 
-/// Who runs tasks: the slots of the nodes, and the workers of users.
+/// Everything that runs tasks: the nodes' own slots and the external workers.
 public struct WorkerList: Sendable, Hashable {
-    /// Ascending by name.
+    /// The slots of each node, sorted by node name.
     public var nodes: [NodeSlots]
-    /// The same.
+    /// The external workers, sorted by name.
     public var workers: [WorkerSummary]
 
     public init(nodes: [NodeSlots], workers: [WorkerSummary] = []) {
@@ -13,13 +13,13 @@ public struct WorkerList: Sendable, Hashable {
     }
 }
 
-/// A program of a user that asks nodes for tasks.
+/// The state of an external worker process that leases tasks from the nodes.
 public struct WorkerSummary: Sendable, Hashable {
     public enum State: String, Sendable {
         case alive
-        /// It takes nothing new, and finishes what it has.
+        /// The worker is finishing its tasks and requests no new ones.
         case stopping
-        /// Nobody has heard of it for some seconds.
+        /// No node has had contact with the worker for several seconds.
         case unresponsive = "silent"
     }
 
@@ -37,25 +37,25 @@ public struct WorkerSummary: Sendable, Hashable {
 
     public var name: NodeName
     public var state: State
-    /// Empty: it does not say.
+    /// The metadata that the worker reports about itself. Empty if the worker reports none.
     public var info: WorkerInfo
     public var taskTypes: [String]
-    /// None: all.
+    /// The queues that the worker serves. Empty means all queues.
     public var queues: [String]
-    /// Of very many only some are listed.
+    /// Whether `taskTypes` was truncated. `hasMoreQueues` is the same for `queues`.
     public var hasMoreTypes = false
     public var hasMoreQueues = false
-    /// Tasks that it runs at a time; nil: not known.
+    /// The number of tasks that the worker can run concurrently. Nil if unknown.
     public var slots: Int?
-    /// Tasks that it has.
+    /// The number of tasks that are leased to the worker.
     public var busy = 0
-    /// Of these some, those that it has had for longest first.
+    /// A limited number of the leased tasks, longest-running first.
     public var runningTasks: [RunningTask] = []
-    /// Where it asked last; nil: only owners of its tasks know it.
+    /// The node that the worker polled last. Nil if the worker is known only from its leases.
     public var node: NodeName?
-    /// How long ago it was heard of; nil: not known.
+    /// The time since the worker's last request. Nil if unknown.
     public var timeSinceContact: Duration?
-    /// Several processes ask under its name.
+    /// Whether several processes are using this worker name.
     public var isNameShared = false
 
     public init(

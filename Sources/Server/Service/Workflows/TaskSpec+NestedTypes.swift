@@ -2,7 +2,7 @@ import ApusPrimitives
 public import ApusTaskLedger
 
 extension TaskSpec {
-    /// The names under which JSON gives the type of a task.
+    /// The JSON field names that may specify a task's type.
     public static let typeFieldNames = ["task_type", "name", "type"]
 
     /// The task's own type and, for `apus.workflow`, every type that its workflow names.

@@ -1,13 +1,13 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// A workflow as a client asks for it: its tasks are not accepted yet, so they name each other by their place.
+/// A workflow as submitted by a client. Its steps have no task IDs yet, so they refer to each other by index.
 public struct WorkflowDraft: Sendable, Hashable {
     public struct Step: Sendable, Hashable {
         public var ref: String
-        /// Its dependencies name tasks outside of the workflow, which exist already.
+        /// The step's task. The dependencies in the spec refer to existing tasks outside the workflow.
         public var spec: TaskSpec
-        /// Steps before it, by their place in `steps`.
+        /// The steps that this step depends on, as indices into `steps`.
         public var parents: [Int]
         public var compensation: FollowUp?
 
@@ -21,13 +21,13 @@ public struct WorkflowDraft: Sendable, Hashable {
 
     public var name: String?
     public var plan: WorkflowPlan
-    /// 1...`Limits.workflowTasks`; no cycles.
+    /// Between 1 and `Limits.workflowTasks` steps, without dependency cycles.
     public var steps: [Step]
-    /// Its key stands for the workflow and all its tasks.
+    /// The idempotency key, which covers the workflow and all its tasks.
     public var idempotency: TaskSpec.Idempotency?
-    /// Whom to tell when all of it has ended.
+    /// The URL that receives a webhook when the whole workflow has finished.
     public var callbackURL: String?
-    /// For added steps: no further part follows.
+    /// Whether this is the last batch of steps. Used only when steps are added to an existing workflow.
     public var isLastPart = false
 
     public init(
@@ -43,18 +43,18 @@ public struct WorkflowDraft: Sendable, Hashable {
 
     /// The task type of workflows, which no node serves.
     public static let taskType = "workflow"
-    /// The metadata under which a workflow has its name.
+    /// The metadata key under which a workflow's name is stored.
     public static let nameLabel = "name"
 
     public static let sizeLimitMessage =
         "a workflow can have at most \(Limits.workflowTasks) ungrouped steps, and at most \(Limits.workflowGroups) groups with \(Limits.groupedSteps) steps in total"
 
-    /// The workflow and its tasks, under these ids.
+    /// Returns the specs of the workflow's root task and of its steps, using `ids` in that order.
     public func specs(ids: [TaskID]) -> [TaskSpec] {
         [rootSpec(id: ids[0])] + specs(of: ids[0], ids: Array(ids.dropFirst()))
     }
 
-    /// The tasks alone, in a workflow that exists.
+    /// Returns the specs of the steps only, for an existing workflow.
     public func specs(of workflow: TaskID, ids: [TaskID]) -> [TaskSpec] {
         let hasCompensations = steps.contains { $0.compensation != nil }
         return steps.map { step in
@@ -77,13 +77,13 @@ public struct WorkflowDraft: Sendable, Hashable {
         return root
     }
 
-    /// About how many bytes it takes.
+    /// The approximate size of the workflow in bytes.
     public var cost: Int {
         steps.reduce(0) { $0 + $1.spec.cost + ($1.compensation?.payload.count ?? 0) + 128 }
             + plan.callbacks.reduce(0) { $0 + $1.followUp.payload.count + 128 }
     }
 
-    /// Why no ledger takes it as it is; nil: one does.
+    /// Describes the size limit that the workflow exceeds. Nil if a ledger can accept the workflow.
     public var limitViolation: String? {
         guard steps.count <= Limits.workflowTasks else {
             return "a workflow can have at most \(Limits.workflowTasks) tasks, got \(steps.count)"
@@ -99,16 +99,16 @@ public struct WorkflowDraft: Sendable, Hashable {
         return nil
     }
 
-    /// Whether anybody is to be told of the end of any of it.
+    /// Whether the workflow or any of its steps has a callback URL.
     public var hasCallbacks: Bool { callbackURL != nil || steps.contains { $0.spec.callbackURL != nil } }
 
-    /// Whether every member has to be newer than Apus 1.1 for it.
+    /// Whether the workflow uses a feature that requires every member to be newer than Apus 1.1.
     public var needsNewFeatureLevel: Bool {
         plan.pausesOnFailure || steps.contains(where: \.spec.needsNewFeatureLevel)
             || taskTypes.contains(TaskSpec.nestedType)
     }
 
-    /// Every task type that it needs.
+    /// All task types that the workflow uses.
     public var taskTypes: Set<String> {
         let followUps = steps.compactMap(\.compensation) + plan.callbacks.map(\.followUp)
         return Set(
@@ -118,22 +118,22 @@ public struct WorkflowDraft: Sendable, Hashable {
 }
 
 public enum WorkflowSubmissionOutcome: Sendable, Hashable {
-    /// The workflow, then its tasks in the order of the steps.
+    /// The workflow's root task, followed by its tasks in the order of the steps.
     case accepted([AcceptedTask])
-    /// It was accepted before, for the same request under the same idempotency key.
+    /// An identical request with the same idempotency key was already accepted as this workflow.
     case repeated(TaskID)
-    /// Nothing was accepted. `step`: by whose fault, if it is that of one.
+    /// No task was accepted. `step` is the index of the step that caused the rejection, if a single step did.
     case rejected(SubmissionRejection, step: Int?)
-    /// No node of the cluster has handlers for these types: the nearest known name of the first.
+    /// No node has handlers for these types. `nearest` is the known type that is most similar to the first of them.
     case unknownTaskTypes([String], nearest: String?)
 }
 
 /// A workflow and all its tasks.
 public struct WorkflowSnapshot: Sendable, Hashable {
     public var root: TaskSnapshot
-    /// In the order in which they were accepted.
+    /// The workflow's tasks, in the order in which they were accepted.
     public var tasks: [TaskSnapshot]
-    /// The step by which it fails, once that is decided.
+    /// The step that caused the workflow to fail. Nil until that is decided.
     public var failedBy: TaskID?
 
     public init(root: TaskSnapshot, tasks: [TaskSnapshot], failedBy: TaskID?) {
@@ -142,29 +142,29 @@ public struct WorkflowSnapshot: Sendable, Hashable {
         self.failedBy = failedBy
     }
 
-    /// The ids of its steps, by their refs.
+    /// The task IDs of the workflow's steps, by ref.
     public var refs: [String: TaskID] {
         let steps = tasks.filter { $0.spec.workflow?.isStep == true }
         return Dictionary(steps.map { ($0.spec.workflow?.ref ?? "", $0.id) }, uniquingKeysWith: { first, _ in first })
     }
 }
 
-/// What came of more tasks for a workflow.
+/// The outcome of adding tasks to a workflow.
 public enum WorkflowExtensionOutcome: Sendable, Hashable {
-    /// In the order of the steps.
+    /// The IDs of the new tasks, in the order of the steps.
     case accepted([TaskID])
     case rejected(SubmissionRejection, step: Int?)
     case unknownTaskTypes([String], nearest: String?)
-    /// It takes no more tasks: 409.
+    /// The workflow no longer accepts tasks (HTTP 409).
     case closed
-    /// Another one is called so since: 409.
+    /// Another request has added a step with one of these refs in the meantime (HTTP 409).
     case refConflict
-    /// It would have too many steps or groups: 422.
+    /// The workflow would exceed its limit on steps or groups (HTTP 422).
     case tooLarge
 }
 
 extension ClusterService {
-    /// The ids of a workflow's steps by their refs: all outside of groups, and those of `refs` that are in one.
+    /// Returns task IDs by ref for all ungrouped steps of a workflow, and for those grouped steps that `refs` names.
     public func stepIDs(_ refs: [String], of id: TaskID) async throws(TaskLookupError) -> [String: TaskID] {
         let workflow = try await workflow(id)
         let known = workflow.refs

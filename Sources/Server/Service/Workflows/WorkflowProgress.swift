@@ -1,11 +1,12 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// How far a workflow is, and what holds it up: what a list tells of it, without its tasks.
+/// A workflow's step counts and blocking tasks, which workflow lists show instead of all tasks.
 public struct WorkflowProgress: Sendable, Hashable {
     public var id: TaskID
     public var steps: StepCounts
-    /// What may hold it up, the worst first. Only who knows all workers can tell whether a task that is free to run is served.
+    /// The tasks that may be blocking the workflow, most serious first. The owner does not know all workers, so the
+    /// node that serves the request determines whether a ready task is unserved.
     public var blockers: [WorkflowBlocker]
 
     public init(id: TaskID, steps: StepCounts, blockers: [WorkflowBlocker]) {
@@ -15,12 +16,12 @@ public struct WorkflowProgress: Sendable, Hashable {
     }
 }
 
-/// Steps by what has become of them.
+/// The number of workflow steps in each state.
 public struct StepCounts: Sendable, Hashable {
     public var completed = 0
     public var running = 0
     public var waiting = 0
-    /// Failed or expired.
+    /// The number of steps that failed or expired.
     public var failed = 0
     public var cancelled = 0
 
@@ -36,7 +37,7 @@ public struct StepCounts: Sendable, Hashable {
         cancelled += group.cancelled
     }
 
-    /// All have ended, and not all with success.
+    /// Whether all steps have finished, and at least one failed or was cancelled.
     public var isStuck: Bool { running + waiting == 0 && failed + cancelled > 0 }
 
     public mutating func addStep(withStatus status: TaskStatus) {
@@ -50,9 +51,10 @@ public struct StepCounts: Sendable, Hashable {
     }
 }
 
-/// A task of a workflow, and why the workflow does not get past it.
+/// A task that keeps its workflow from progressing, and the reason why.
 public struct WorkflowBlocker: Sendable, Hashable {
-    /// The worst first. Nodes tell each other these numbers; clients are told the names.
+    /// The reasons, most serious first. The raw values are part of the peer protocol, and the case names are part of
+    /// the HTTP API.
     public enum Reason: UInt8, Sendable, CaseIterable {
         case failed = 1
         case retrying, unserved, paused, breaker, limit, moving, running, free, delayed, others
@@ -60,11 +62,11 @@ public struct WorkflowBlocker: Sendable, Hashable {
 
     public var reason: Reason
     public var task: TaskID
-    /// What its workflow calls it.
+    /// The task's name within its workflow.
     public var name: String
     public var taskType: String
     public var queue: String
-    /// For people: one line of at most `Limits.holdBytes`.
+    /// A human-readable line of at most `Limits.workflowBlockerBytes`.
     public var text: String
 
     public init(_ reason: Reason, task: TaskID, name: String, taskType: String, queue: String, text: String) {
@@ -76,7 +78,7 @@ public struct WorkflowBlocker: Sendable, Hashable {
         self.text = text.truncatedPrefix(maxBytes: Limits.workflowBlockerBytes)
     }
 
-    /// `failed, PaymentError: card expired`
+    /// Formats a state and its last error, such as `failed, PaymentError: card expired`.
     public static func text(_ state: String, after failure: TaskFailure?) -> String {
         guard let failure else { return state }
         let cause = ErrorCause(of: failure).cause
