@@ -2,10 +2,10 @@ import ApusEventLoop
 import ApusPrimitives
 
 extension Connection {
-    /// Sweeps are no closer together, and deadlines no more exact.
+    /// The minimum interval between deadline checks, which limits the precision of request timeouts.
     static var deadlineResolution: Duration { .milliseconds(5) }
 
-    // MARK: The dialler's side
+    // MARK: Outbound requests
 
     func request(_ frame: Frame, deadline: Instant, _ caller: RequestCaller) {
         let now = links.scheduler.now
@@ -23,7 +23,7 @@ extension Connection {
         waitingBytes += frame.queuedBytes
     }
 
-    /// The link has opened: what has been waiting for it leaves, except requests whose time ran out.
+    /// Sends the frames that were queued before the link opened, except requests that have timed out.
     func sendWaiting() {
         let now = links.scheduler.now
         for (number, frame) in waiting {
@@ -61,8 +61,8 @@ extension Connection {
 
     // MARK: Deadlines
 
-    /// One timer for all requests of the link, due at the earliest deadline: most requests are answered before theirs,
-    /// so it seldom fires.
+    /// Ensures that deadlines are checked by `deadline`. All requests share one timer, which rarely fires because most
+    /// responses arrive in time.
     private func scheduleDeadlineCheck(by deadline: Instant, now: Instant) {
         let at = max(deadline, now + Self.deadlineResolution)
         if let deadlineTimer {
@@ -89,11 +89,11 @@ extension Connection {
         if let next { scheduleDeadlineCheck(by: next, now: now) }
     }
 
-    // MARK: The acceptor's side
+    // MARK: Inbound requests
 
-    /// A second answer to one request goes nowhere, and so does one that nobody waits for any more.
+    /// Sends the response to an inbound request. A duplicate response, or a response to an expired request, is dropped.
     ///
-    /// - Parameter place: what `askedCount` was with the request.
+    /// - Parameter sequence: The value of `inboundRequestCount` when the request arrived.
     func sendResponse(_ frame: Frame, number: UInt32, sequence: UInt64) {
         guard isOpen, pendingInboundRequests.value(of: number, at: links.scheduler.now) == sequence else { return }
         pendingInboundRequests.remove(number)

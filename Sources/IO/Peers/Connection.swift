@@ -1,27 +1,27 @@
 import ApusEventLoop
 import ApusPrimitives
 
-/// Who is told what becomes of a connection.
+/// Receives the lifecycle events and inbound frames of a connection.
 protocol ConnectionOwner: AnyObject {
-    /// Hellos were exchanged and accepted.
+    /// Called when both sides have exchanged and accepted their hellos.
     func connectionOpened(_ connection: Connection, version: UInt16)
-    /// A request or a message; only on connections that were accepted.
+    /// Called for each request or message. Only accepted connections receive them.
     func handleFrame(_ envelope: Envelope, on connection: Connection)
-    /// Last call, exactly once, also if it never opened.
+    /// Called last and exactly once, even if the connection never opened.
     func connectionEnded(_ connection: Connection, _ end: LinkEnd)
 }
 
-/// One connection between two nodes, from either side's view.
+/// One end of a connection between two nodes. Its states are:
 ///
-/// - connecting: there is no connection yet. Requests wait. Can transition to: greeting, ended.
-/// - greeting: connected; the dialler has said hello and waits for one, the acceptor waits for one and answers it, even
-///   if it refuses. Can transition to: open, ended.
-/// - open: the dialler sends requests and messages, the acceptor responses; either may say goodbye.
-///   Can transition to: ended.
-/// - ended: the owner and all askers have been told. What is still to be written (a goodbye, a hello that refuses) is
-///   given `LinkTuning.goodbye` to leave; what is still read is dropped.
+/// - `connecting`: The socket is not connected yet, and requests are queued. Next state: `handshaking` or `ended`.
+/// - `handshaking`: The dialer has sent its hello and waits for one. The acceptor waits for a hello and replies with
+///   its own, even if it rejects the peer. Next state: `open` or `ended`.
+/// - `open`: The dialer sends requests and messages, and the acceptor sends responses. Either side may send a goodbye.
+///   Next state: `ended`.
+/// - `ended`: The owner and all callers have been notified. A final goodbye or hello has `LinkTuning.goodbyeTimeout` to
+///   be written. Further input is dropped.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class Connection: ByteStreamDelegate, @unchecked Sendable {
     enum Role {
         case dialled(expecting: NodeID?)
@@ -29,7 +29,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     }
     private enum State { case connecting, handshaking, open, ended }
 
-    /// Frames that are taken in one go: then it is somebody else's turn, and nothing more is read until these are done.
+    /// The number of frames processed before yielding to the event loop. Reading pauses until processing resumes.
     private static let framesPerTurn = 64
 
     let number: UInt64
@@ -40,26 +40,27 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     private(set) var stream: (any ByteStream)?
     private var parser = FrameParser()
     private var timer: (any ScheduledAction)?
-    /// What `links` has counted of the parser's bytes.
+    /// The parser's buffered bytes that are included in the total of `links`.
     private var countedBytes = 0
 
-    /// What the other side has said about itself; nil before it did.
+    /// The peer's hello, or nil until it has arrived.
     private(set) var peer: Hello?
-    /// Where it is, for logs.
+    /// The peer's address, for logging.
     private(set) var remote: Address?
 
-    /// Frames that the next flush writes.
+    /// The encoded frames that the next flush writes.
     private var outgoing: [UInt8] = []
     private var isFlushDue = false
 
     var requests = RequestTable()
-    /// Requests (by number) and messages (0) that wait for the link to open, in order.
+    /// The requests and messages that wait for the link to open, in order. Messages have the number 0.
     var waiting: [(number: UInt32, Frame)] = []
     var waitingBytes = 0
     var deadlineTimer: (timer: any ScheduledAction, at: Instant)?
     var silence = SilenceDetector()
-    /// Requests of the other side that we have not answered, and the how manieth each is: numbers come again after 2^32 requests. Some
-    /// are never answered, and nobody waits for them any more when they are too old.
+    /// Inbound requests that have no response yet. Maps each request number to its arrival sequence, because numbers
+    /// wrap around after 2^32 requests. Some requests never get a response, so entries expire once no caller can still
+    /// be waiting.
     var pendingInboundRequests = Table<UInt32, UInt64>(
         "link_requests", limit: Limits.requestsInFlight, age: Limits.requestTimeout, whenFull: .reject)
     private(set) var inboundRequestCount: UInt64 = 0
@@ -74,11 +75,11 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     var isOpen: Bool { state == .open }
     var isHandshaking: Bool { state == .handshaking }
     var isAccepted: Bool { if case .accepted = role { true } else { false } }
-    /// Whether it is open, or was.
+    /// Whether the connection has ever been open.
     private(set) var isEstablished = false
     var isEnded: Bool { state == .ended }
 
-    // MARK: Life
+    // MARK: Lifecycle
 
     func dial(_ address: Address, on network: any StreamNetwork) {
         remote = address
@@ -126,9 +127,10 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         links.runDeliveries()
     }
 
-    /// Ends it. A peer to which the link was open hears a goodbye if this is our wish and not its fault.
+    /// Closes the connection. An open link sends a goodbye first if this node chose to close it, rather than reacting
+    /// to a protocol error.
     func close(_ end: LinkEnd) {
-        // If we refuse, the other side is to read our hello, which tells it why.
+        // A rejected peer must still receive this node's hello, from which it derives the reason.
         let isRefused = if case .refused = end { true } else { false }
         let sendsGoodbye = state == .open && (end == .closed || end == .silent || isRefused)
         let isConnected = state != .connecting
@@ -137,7 +139,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         if sendsGoodbye { outgoing.write(.goodbye, number: 0, Frame(0, [])) }
         guard isConnected, sendsGoodbye || isRefused else { return closeSocket() }
         flush()
-        // The other side closes it then, or the time is up.
+        // The socket is closed when the peer closes its side or the timeout passes.
         stream?.finishWriting()
         setTimer(links.tuning.goodbyeTimeout) { $0.closeSocket() }
     }
@@ -151,7 +153,8 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         links.handleSocketClosed()
     }
 
-    /// We have learnt which cluster is ours: a link that began in ignorance may lead to another one.
+    /// Checks the peer's hello again after this node has learned its cluster ID, because the link may lead to another
+    /// cluster.
     func revalidatePeer() {
         guard isOpen, let peer, case .failure(let rejection) = links.hello(expecting: peer.node).negotiate(with: peer)
         else {
@@ -189,10 +192,11 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         links.adjustIncompleteFrameBytes(by: change)
     }
 
-    /// Of a frame that has not come whole.
+    /// Whether this inbound connection has buffered part of a frame.
     var hasIncompleteFrame: Bool { countedBytes > 0 }
 
-    /// What a frame may have. A stranger may have become a peer since he said hello.
+    /// Sets the maximum frame size. It is reevaluated on each read, because an unknown node may have become a peer
+    /// since its hello.
     private func setFrameLimit() {
         guard state == .open, parser.limit < Limits.frameBytes, let peer else { return }
         parser.limit = !isAccepted || links.isPeer(peer.node.name) ? Limits.frameBytes : Limits.unknownPeerFrameBytes
@@ -269,7 +273,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
 
     // MARK: Writing
 
-    /// Not taken by the system yet.
+    /// The bytes that the kernel has not accepted yet.
     var queuedBytes: Int { waitingBytes + outgoing.count + (stream?.queuedBytes ?? 0) }
 
     private func sendHello(_ hello: Hello) {
@@ -277,7 +281,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         flush()
     }
 
-    /// Written with everything else that this turn of the loop says.
+    /// Queues a frame. All frames of one event loop turn are written together.
     func enqueue(_ kind: FrameKind, number: UInt32, _ frame: Frame) {
         outgoing.write(kind, number: number, frame)
         guard !isFlushDue else { return }

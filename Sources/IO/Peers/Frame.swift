@@ -1,4 +1,4 @@
-/// What is carried between nodes: a tag that says which message it is, and the message's bytes. Both are opaque here.
+/// A message between nodes: a tag that identifies its type, and its encoded body. The transport treats both as opaque.
 public struct Frame: Hashable, Sendable {
     public var tag: UInt16
     public var body: [UInt8]

@@ -1,28 +1,28 @@
 import ApusPrimitives
 
-/// What a frame is for.
+/// The role of a frame in the link protocol.
 public enum FrameKind: UInt8, Hashable, Sendable, CaseIterable {
     /// The first frame in both directions.
     case hello = 1
-    /// The sender is about to close the link, and is well.
+    /// The sender is closing the link deliberately and has not crashed.
     case goodbye = 2
-    /// From the dialler: answer with a response of the same number.
+    /// Sent by the dialer, which expects a response with the same number.
     case request = 3
     case response = 4
-    /// From the dialler: no answer.
+    /// Sent by the dialer, which expects no response.
     case message = 5
 }
 
-/// A frame with its envelope:
+/// A frame with its wire header:
 ///
 ///     u32 length of what follows · u8 kind · u16 tag · u32 number · body
 ///
-/// The number ties a response to its request; it is 0 otherwise, as is the tag of hello and goodbye.
+/// The number matches a response to its request, and is 0 for other kinds. The tag is 0 for hello and goodbye frames.
 struct Envelope: Hashable, Sendable {
     static let lengthBytes = 4
-    /// Kind, tag and number.
+    /// The size of the kind, tag and number fields.
     static let headerBytes = 7
-    /// What a frame adds to its body.
+    /// The bytes that a frame needs in addition to its body.
     static let overheadBytes = lengthBytes + headerBytes
     static let maxBodyBytes = Limits.frameBytes - headerBytes
 
@@ -32,7 +32,7 @@ struct Envelope: Hashable, Sendable {
 }
 
 extension Frame {
-    /// What the frame takes on the wire.
+    /// The frame's size on the wire.
     var queuedBytes: Int { Envelope.overheadBytes + body.count }
 }
 
@@ -52,19 +52,20 @@ extension [UInt8] {
     }
 }
 
-/// Cuts a stream of bytes into frames. Input is untrusted: a length is judged before anything is kept for it, and a
-/// frame occupies memory only as its bytes arrive.
+/// Splits a byte stream into frames. The input is untrusted, so a length is validated before any memory is reserved,
+/// and a frame uses memory only as its bytes arrive.
 struct FrameParser {
-    /// More than this is given back when it is empty: a long frame may have been the only one for hours.
+    /// The buffer capacity that is kept when the buffer is empty. A larger buffer is freed, because large frames can be
+    /// hours apart.
     private static let retainedCapacity = 64 << 10
 
-    /// Frames may be this long until the other side has said who it is.
+    /// The maximum frame length. It stays small until the peer has identified itself.
     var limit = Limits.helloBytes
     private var buffer: [UInt8] = []
-    /// Before it everything is taken.
+    /// The offset of the first unparsed byte in `buffer`.
     private var start = 0
 
-    /// Bytes that wait for the rest of their frame.
+    /// The bytes that have been received but not yet returned as frames.
     var bufferedBytes: Int { buffer.count - start }
 
     mutating func append(_ bytes: UnsafeRawBufferPointer) {
@@ -75,7 +76,7 @@ struct FrameParser {
         buffer.append(contentsOf: bytes)
     }
 
-    /// The next whole frame, or nil if more bytes are needed. After an error the stream cannot be read on.
+    /// Returns the next complete frame, or nil if more bytes are needed. After an error, the stream is unusable.
     mutating func next() throws(Violation) -> Envelope? {
         guard bufferedBytes >= Envelope.lengthBytes else { return nil }
         let length = integer(at: start)

@@ -1,12 +1,12 @@
 import ApusPrimitives
 import ApusWire
 
-/// The versions of the protocol that a node speaks.
+/// The range of protocol versions that a node supports.
 public struct VersionRange: Hashable, Sendable, CustomStringConvertible {
     public let lowest: UInt16
     public let highest: UInt16
 
-    /// Nil if `lowest` is above `highest`.
+    /// Creates a range, or returns nil if `lowest` is above `highest`.
     public init?(_ lowest: UInt16, _ highest: UInt16) {
         guard lowest <= highest else { return nil }
         self.lowest = lowest
@@ -18,10 +18,10 @@ public struct VersionRange: Hashable, Sendable, CustomStringConvertible {
         highest = version
     }
 
-    /// What this build speaks.
+    /// The versions that this build supports.
     public static let current = VersionRange(only: Format.current)
 
-    /// The highest version that both speak, or nil.
+    /// Returns the highest version in both ranges, or nil if they do not overlap.
     func highestCommonVersion(with other: VersionRange) -> UInt16? {
         let version = min(highest, other.highest)
         return version >= max(lowest, other.lowest) ? version : nil
@@ -30,22 +30,22 @@ public struct VersionRange: Hashable, Sendable, CustomStringConvertible {
     public var description: String { lowest == highest ? "\(lowest)" : "\(lowest)-\(highest)" }
 }
 
-/// The first frame in both directions: who speaks, and whom it means to speak to.
+/// The first frame in both directions, which identifies the sender and the intended receiver.
 ///
-/// Its layout is outside the version that it negotiates: later versions may append fields and change nothing else, so a
-/// reader ignores what follows the last field that it knows.
+/// The layout is independent of the version that it negotiates. Later versions may only append fields, so a reader
+/// ignores anything after the last field that it knows.
 ///
-///     u32 magic "APUS" · u16 lowest · u16 highest · string cluster name · optional 16 bytes of cluster id
-///     · node id of the sender · optional node id of the receiver
+///     u32 magic "APUS" · u16 lowest · u16 highest · string cluster name · optional 16-byte cluster ID
+///     · node ID of the sender · optional node ID of the receiver
 struct Hello: Hashable, Sendable {
     static let magic: UInt32 = 0x4150_5553
 
     var versions: VersionRange
     var clusterName: String
-    /// Nil until the node has learnt it.
+    /// The sender's cluster ID, or nil until it has joined a cluster.
     var cluster: ClusterID?
     var node: NodeID
-    /// Nil if the dialler only knows an address.
+    /// The intended receiver, or nil if the dialer knows only an address.
     var expected: NodeID?
 
     func encoded() -> [UInt8] {
@@ -81,7 +81,7 @@ struct Hello: Hashable, Sendable {
         expected = try reader.readOptional { reader throws(WireError) in try reader.readNodeID() }
     }
 
-    /// Whether the sender of this hello talks to the sender of `theirs`, and in which version.
+    /// Returns the protocol version to use with the sender of `theirs`, or the reason to reject that node.
     func negotiate(with theirs: Hello) -> Result<UInt16, HandshakeRejection> {
         guard theirs.clusterName == clusterName else { return .failure(.clusterName(theirs.clusterName)) }
         if let cluster, let other = theirs.cluster, other != cluster { return .failure(.cluster(other)) }

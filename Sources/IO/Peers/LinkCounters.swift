@@ -1,18 +1,18 @@
-/// How often what happened since the start. For metrics.
+/// Counts of link events since the transport started, for metrics.
 public struct LinkCounters: Hashable, Sendable {
-    /// Links that others dialled.
+    /// Inbound links that were established.
     public internal(set) var accepted = 0
-    /// Hellos that were refused.
+    /// Hellos that were rejected.
     public internal(set) var rejected = 0
     /// Connections that were closed because the other side broke the protocol.
     public internal(set) var violations = 0
-    /// Connections on which no hello came.
+    /// Connections that ended before a hello arrived.
     public internal(set) var withoutHello = 0
-    /// Connections that were one too many.
+    /// Connections that were closed because a connection limit was reached.
     public internal(set) var overCapacity = 0
-    /// Answers that came after the deadline.
+    /// Responses that arrived after their request's deadline.
     public internal(set) var lateResponses = 0
-    /// Messages that met a link that had gone down.
+    /// Messages that were dropped because their link was down.
     public internal(set) var droppedMessages = 0
 
     mutating func count(_ end: LinkEnd, established: Bool) {

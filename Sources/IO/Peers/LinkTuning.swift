@@ -1,27 +1,27 @@
 import ApusPrimitives
 
-/// The times and bounds of links. The defaults are for a data centre; tests shorten them.
+/// The timeouts and limits of peer links. The defaults suit a data center; tests shorten them.
 public struct LinkTuning: Sendable {
-    /// From the first packet to an established connection.
+    /// The time allowed for establishing a connection.
     public var connectTimeout: Duration = .seconds(1)
-    /// From an established connection to the other side's hello.
+    /// The time allowed between establishing a connection and receiving the peer's hello.
     public var helloTimeout: Duration = .seconds(2)
-    /// A link over which answers are due but nothing has come for so long is dialled anew: it may be half open.
+    /// How long a link with overdue responses may receive nothing before it is redialed, because it may be half-open.
     public var silenceTimeout: Duration = .seconds(3)
-    /// How long after a lost link a refused connection proves that the process has ended. Later the address may belong
-    /// to somebody else.
+    /// How long after a lost link a closed port proves that the peer's process has exited. Later, the address may
+    /// belong to another host.
     public var exitProofWindow: Duration = .seconds(1)
-    /// How long a link that was closed with a goodbye may take to empty itself.
+    /// How long a closing link may take to send its goodbye and any remaining data.
     public var goodbyeTimeout: Duration = .milliseconds(500)
-    /// Bytes queued for one peer, in one direction.
+    /// The maximum bytes queued for one peer in one direction.
     public var queueBytes = Limits.linkQueueBytes
-    /// Connections that others have opened.
+    /// The maximum number of inbound connections.
     public var inboundLinks = Limits.inboundLinks
-    /// Those of them from nodes that are not among our peers.
+    /// The maximum number of inbound connections from nodes that are not peers.
     public var foreignLinks = Limits.unknownPeerLinks
-    /// Frames that have not come whole, all together.
+    /// The maximum bytes buffered for incomplete frames, across all inbound connections.
     public var incompleteFrameBytes = Limits.linkQueueBytes
-    /// Links for one request each, to addresses.
+    /// The maximum number of temporary connections, each of which carries one request to an address.
     public var temporaryLinks = 64
 
     public init() {}

@@ -1,17 +1,17 @@
 import ApusEventLoop
 import ApusPrimitives
 
-/// The link that we keep to one peer: dials, dials again, and finds out whether a lost peer's process has ended.
+/// The outbound link to one peer. Dials, redials, and detects whether a lost peer's process has exited. Its states are:
 ///
-/// - connected: there is a `Connection`, open or on its way. Frames go to it; it keeps them until it opens.
-/// - waiting: between two dials. Frames fail at once, with the reason of the last failure.
-/// - ended: wanted no more.
+/// - `connected`: A `Connection` exists, and queues frames until it is open.
+/// - `waiting`: The link is between two dials. Frames fail immediately, with the reason of the last failure.
+/// - `ended`: The link is no longer needed.
 ///
-/// Proof that the process has ended: an open connection was lost (reset or closed without a goodbye), and a dial within
-/// `LinkTuning.proof` of that is refused. A process listens as long as it lives, and says goodbye when it ends in
-/// order, so only a killed one shows both.
+/// An exit is proven if an open connection is reset or closed without a goodbye, and a dial within
+/// `LinkTuning.exitProofWindow` finds the port closed. A process listens for as long as it runs, and sends a goodbye
+/// when it shuts down cleanly, so only a killed process shows both signs.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class OutboundLink: ConnectionOwner, @unchecked Sendable {
     private enum State {
         case connected(Connection)
@@ -23,7 +23,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
     private let links: PeerLinks
     private var state = State.ended
     private var redial: RedialBackoff
-    /// When the link opened; nil if it is not open.
+    /// The time at which the link opened, or nil if it is not open.
     private var openedAt: Instant?
     private var exitProofDeadline: Instant?
     private var reportedFailure: LinkEnd?
@@ -32,7 +32,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
         self.peer = peer
         self.links = links
         redial = RedialBackoff(seed: seed)
-        // The first dial of the series is now.
+        // The first dial happens immediately, and counts as the first step of the backoff.
         _ = redial.nextDelay()
         dial()
     }
@@ -48,7 +48,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
         }
     }
 
-    /// - Returns: false if it certainly will not arrive.
+    /// Queues a message, and returns false if it certainly will not arrive.
     func send(_ frame: Frame) -> Bool {
         guard case .connected(let connection) = state else { return false }
         connection.send(frame)
@@ -61,10 +61,10 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
         links.dial(connection, peer.address)
     }
 
-    /// Our identity has changed: the peer has to hear the new one.
+    /// Closes the connection so that it is redialed, and the peer receives this node's new identity.
     func reconnect() { connection?.close(.closed) }
 
-    /// We have learnt our cluster's id.
+    /// Checks the peer again after this node has learned its cluster ID.
     func revalidatePeer() { connection?.revalidatePeer() }
 
     func close() {
@@ -89,7 +89,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
         links.enqueueDelivery { [peer] in $0?.linkUp(peer.id, version: version) }
     }
 
-    /// Diallers are asked nothing: `Connection` treats it as a violation.
+    /// Never called, because `Connection` treats a request on a dialed connection as a protocol violation.
     func handleFrame(_ envelope: Envelope, on connection: Connection) {}
 
     func connectionEnded(_ connection: Connection, _ end: LinkEnd) {
@@ -102,7 +102,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
             links.enqueueDelivery { [peer] in $0?.linkDown(peer.id, end) }
         }
         evaluateLinkEnd(end, wasOpen: wasOpen, now: now)
-        // Never from here: the connection is still ending.
+        // Never redial synchronously, because the old connection is still shutting down.
         let timer = links.scheduler.schedule(after: redial.nextDelay()) { [self] in
             guard case .waiting = state else { return }
             dial()

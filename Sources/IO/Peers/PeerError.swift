@@ -1,27 +1,27 @@
 public import ApusPrimitives
 
-/// Why a request has no answer.
+/// The reason why a request to a peer failed.
 public enum PeerError: Error, Hashable, Sendable {
-    /// Not one of those that `setPeers` named last.
+    /// The node is not in the list that was last passed to `setPeers`.
     case unknownPeer
-    /// There is no link, for this reason; the last dial failed or has not succeeded in time.
+    /// There is no link, because the last dial failed or did not succeed in time.
     case unreachable(LinkEnd)
-    /// Too many bytes or requests are under way to this peer already. Try later, or elsewhere.
+    /// Too many bytes or requests are already in flight to this peer. Retry later or at another node.
     case overloaded
-    /// The body is longer than a frame may be.
+    /// The body exceeds the maximum frame size.
     case tooLarge(bytes: Int)
-    /// No answer in time. `sent`: it may have arrived, and may yet be carried out.
+    /// No response arrived in time. If `sent` is true, the peer may have received the request and may still execute it.
     case timedOut(sent: Bool)
-    /// The link ended while the request was under way.
+    /// The link ended while the request was in flight.
     case linkLost(LinkEnd)
-    /// The peer has answered why it does not answer.
+    /// The peer sent an error response.
     case refused(RemoteError)
     /// The transport was shut down, or not started.
     case shutDown
-    /// The address to listen on could not be taken.
+    /// The listening address could not be bound.
     case cannotListen(Address, String)
 
-    /// Whether the peer may have seen the request. If not, it can be sent elsewhere without being carried out twice.
+    /// Whether the peer may have executed the request. If not, the request can be sent elsewhere without running twice.
     public var mayHaveArrived: Bool {
         switch self {
         case .timedOut(let sent): sent
@@ -32,70 +32,72 @@ public enum PeerError: Error, Hashable, Sendable {
     }
 }
 
-/// Why a link ended, or never came to be.
+/// The reason why a link ended or could not be established.
 public enum LinkEnd: Hashable, Sendable {
-    /// We closed it: the peer is wanted no more, our identity changed, or the transport is shut down.
+    /// This node closed the link, because the peer was removed, this node's identity changed, or the transport shut
+    /// down.
     case closed
-    /// The peer closed it and said so.
+    /// The peer closed the link with a goodbye.
     case goodbye
-    /// The peer, or something on the way, closed it without a goodbye.
+    /// The peer or a middlebox closed the link without a goodbye.
     case lost
-    /// Nothing came for longer than `LinkTuning.silence` while answers were due.
+    /// No data arrived for longer than `LinkTuning.silenceTimeout` while responses were overdue.
     case silent
-    /// Nobody listens at the address.
+    /// No process listens at the address.
     case connectionRefused
-    /// The connection could not be made, for a reason in the system's words.
+    /// The connection failed with the given system error.
     case unreachable(String)
-    /// No hello within `LinkTuning.helloTimeout`.
+    /// No hello arrived within `LinkTuning.helloTimeout`.
     case noHello
-    /// One of the two sides does not want to talk to the other.
+    /// One side rejected the other's hello.
     case refused(HandshakeRejection)
-    /// The peer broke the protocol.
+    /// The peer violated the protocol.
     case violation(Violation)
-    /// Too many connections are open (`LinkTuning.inboundLinks`), or too many of strangers (`strangerLinks`).
+    /// A connection limit was reached: `LinkTuning.inboundLinks` or `LinkTuning.foreignLinks`.
     case overCapacity
 }
 
-/// Why a hello is not accepted. Both sides judge by the same rule, so each knows the reason without being told.
+/// The reason why a hello was rejected. Both sides apply the same rules, so each derives the reason itself.
 public enum HandshakeRejection: Error, Hashable, Sendable {
-    /// No version is common. Upgrade the older side, one minor version at a time.
+    /// The nodes have no protocol version in common. Upgrade the older node, one minor version at a time.
     case versions(theirs: VersionRange)
-    /// The cluster has another name: a setting differs, or the address belongs to somebody else.
+    /// The peer has a different cluster name. Either a setting differs, or the address belongs to another cluster.
     case clusterName(String)
-    /// The same name, but another cluster: it was founded separately.
+    /// The peer belongs to a separately bootstrapped cluster with the same name.
     case cluster(ClusterID)
-    /// The node that was meant is not the one that is there. Of the same name: it lives under another generation.
+    /// The node at the address is not the intended node. If the name matches, the generation differs.
     case wrongNode(actual: NodeID)
-    /// It is this node itself.
+    /// The address leads back to this node.
     case itself
 }
 
-/// How a peer broke the protocol. The connection is closed; nothing else is harmed.
+/// A protocol violation by a peer. Only the affected connection is closed.
 public enum Violation: Error, Hashable, Sendable {
-    /// A length below a header's, or over the limit.
+    /// The frame length is shorter than a header or exceeds the limit.
     case frameLength(UInt32)
     case unknownKind(UInt8)
-    /// A frame that has no place there: anything before the hello, a second hello, a request on a link that we dialled.
+    /// The frame is invalid in the current state, such as any frame before the hello, a second hello, or a request on
+    /// an outbound link.
     case unexpected(FrameKind)
     case malformedHello(String)
-    /// More requests are unanswered than `Limits.requestsInFlight`, or two of them have one number.
+    /// More than `Limits.requestsInFlight` requests are pending, or two pending requests have the same number.
     case tooManyRequests
-    /// The peer asks faster than it takes the answers.
+    /// The peer sends requests faster than it reads the responses.
     case responsesNotRead
-    /// Too much was held of frames that do not come whole, and of this one nothing came for the longest time.
+    /// Incomplete frames exceeded their memory limit, and this connection had been idle the longest.
     case unfinishedFrame
 }
 
-/// For logs and counters: what happened on links that is not the node's business otherwise.
+/// A link event that is reported for logging and counters.
 public enum PeerEvent: Hashable, Sendable {
-    /// A dial failed. Reported when the reason changes, not at each attempt.
+    /// A dial failed. Reported only when the reason changes, not for each attempt.
     case dialFailed(Peer, LinkEnd)
-    /// A peer has dialled us.
+    /// A peer established an inbound link.
     case accepted(NodeID)
-    /// A link that a peer had dialled is gone.
+    /// An inbound link ended.
     case acceptedEnded(NodeID, LinkEnd)
-    /// A connection ended before it became a link.
+    /// An inbound connection ended before its handshake succeeded.
     case rejected(from: String, LinkEnd)
-    /// The system could not accept connections for a moment.
+    /// The listener temporarily failed to accept connections.
     case acceptFailed(String)
 }

@@ -1,26 +1,25 @@
 public import ApusEventLoop
 public import ApusPrimitives
 
-/// The links of a node, on its loop: over TCP, or over a simulated network, by the same rules.
+/// Manages a node's links to its peers, over TCP or a simulated network.
 ///
-/// Of two nodes each dials the other: what A asks travels on the link that A dialled, and the answers come back on it.
-/// That is one socket more per pair than needed, and for it there is never a question which of two simultaneous dials
-/// wins.
+/// Each node of a pair dials the other. A node sends its requests on the link that it dialed, and receives the
+/// responses on the same link. This costs one extra socket per pair, but avoids having to resolve simultaneous dials.
 ///
-/// What one turn of the loop says leaves together: a write for each link, after the jobs that the loop already has.
+/// All frames of one event loop turn are sent in a single write per link, after the loop's queued jobs.
 ///
-/// `@unchecked`: only touched on the loop, but for `init`.
+/// `@unchecked`: accessed only on the event loop, except in `init`.
 public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendable {
     public struct Settings: Sendable {
-        /// Port 0: any that is free.
+        /// The listening address. Port 0 selects any free port.
         public var address: Address
         public var clusterName: String
         public var node: NodeID
-        /// Nil until the node has learnt it.
+        /// The cluster ID, or nil until the node has joined a cluster.
         public var cluster: ClusterID?
         public var versions = VersionRange.current
         public var tuning = LinkTuning()
-        /// For the jitter of redials.
+        /// The seed for the redial jitter.
         public var seed: UInt64
 
         public init(address: Address, clusterName: String, node: NodeID, cluster: ClusterID?, seed: UInt64) {
@@ -49,16 +48,16 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     private var listener: (any StreamListener)?
     private var delegate: (any PeerDelegate)?
     private var desiredPeers: [Peer] = []
-    private var desiredNames: Set<NodeName> = []  // Bound: members.
-    private var outbound: [NodeID: OutboundLink] = [:]  // Bound: members.
-    /// Those that others have dialled, and those for one request.
+    private var desiredNames: Set<NodeName> = []  // Bound: one entry per member.
+    private var outbound: [NodeID: OutboundLink] = [:]  // Bound: one entry per member.
+    /// Inbound connections and temporary single-request connections, by connection number.
     private var otherConnections: [UInt64: Connection] = [:]  // Bound: `LinkTuning.inboundLinks` and `temporaryLinks`.
     private var acceptedCount = 0
-    /// Of frames on links of others that have not come whole.
+    /// Bytes buffered for incomplete frames on inbound connections.
     private var incompleteFrameBytes = 0
     private var temporaryCount = 0
     private var lastNumber: UInt64 = 0
-    /// Connections whose socket is open, also those whose link has ended.
+    /// The number of open sockets, including those whose link has already ended.
     private var openSockets = 0
     private var onAllClosed: (() -> Void)?
     private var flushes: [Connection] = []
@@ -82,7 +81,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         Hello(versions: versions, clusterName: clusterName, cluster: cluster, node: node, expected: peer)
     }
 
-    // MARK: Life
+    // MARK: Lifecycle
 
     public func start(delegate: any PeerDelegate) async throws(PeerError) -> Address {
         let result = await onLoop { links in Result { () throws(PeerError) in try links.listen(delegate) } }
@@ -111,7 +110,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         await withCheckedContinuation { continuation in
             scheduler.execute { [self] in
                 closeAllLinks()
-                // A goodbye is given `tuning.goodbye` to leave.
+                // Sockets stay open for up to `tuning.goodbyeTimeout` to send their goodbyes.
                 guard openSockets > 0 else { return finishShutdown { continuation.resume() } }
                 let before = onAllClosed
                 onAllClosed = { [self] in
@@ -122,7 +121,8 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         }
     }
 
-    /// Last of all: a peer that finds nobody listening has heard the goodbye.
+    /// Closes the listener. This comes last, so that a peer that finds the port closed has already received the
+    /// goodbye.
     private func finishShutdown(_ done: @escaping @Sendable () -> Void) {
         listener?.close()
         listener = nil
@@ -132,7 +132,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         }
     }
 
-    /// Ends every link; whatever is asked for fails, from now on at once.
+    /// Closes every link. Pending requests fail, and later requests fail immediately.
     package func closeAllLinks() {
         guard phase != .closed else { return }
         phase = .closed
@@ -156,7 +156,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         self.node = node
         self.cluster = cluster
         dialDesiredPeers()
-        // A node that has only learnt its cluster's id stays who it was to those it talks to.
+        // Links stay open if the node has only learned its cluster ID, because its identity is unchanged.
         for id in outbound.keys.sorted() { isRenamed ? outbound[id]?.reconnect() : outbound[id]?.revalidatePeer() }
         for number in otherConnections.keys.sorted() {
             isRenamed ? otherConnections[number]?.close(.closed) : otherConnections[number]?.revalidatePeer()
@@ -223,17 +223,18 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         scheduler.now + min(max(limit, .zero), Limits.requestTimeout)
     }
 
-    /// What happened since the start; nothing before it and after the end.
+    /// Returns the link counters, which are all zero unless the transport is running.
     public func counters() async -> LinkCounters {
         await onLoop { links in links.phase == .running ? links.linkCounters : LinkCounters() }
     }
 
     // MARK: Connections
 
-    /// Links to peers, and all other connections.
+    /// The number of outbound links plus all other connections.
     public var count: Int { outbound.count + otherConnections.count }
 
-    /// Ends connections with a goodbye, so that nobody takes it for the end of a process. Links to peers are dialled again.
+    /// Closes up to `count` matching connections with a goodbye, so that no peer mistakes it for a crash. Outbound
+    /// links are redialed.
     public func close(atMost count: Int = .max, where isUnwanted: (any ByteStream) -> Bool) {
         let all = outbound.values.compactMap(\.connection) + otherConnections.values
         let unwanted = all.filter { !$0.isEnded && $0.stream.map(isUnwanted) == true }
@@ -247,7 +248,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 
     func dial(_ connection: Connection, _ address: Address) { connection.dial(address, on: network) }
 
-    /// Somebody has connected.
+    /// Accepts an inbound connection, and enforces the connection limit.
     private func accept(_ stream: any ByteStream, from remote: Address?) {
         guard phase == .running else { return stream.close() }
         let connection = makeConnection(.accepted, owner: self)
@@ -255,18 +256,19 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         otherConnections[connection.number] = connection
         connection.adoptStream(stream, from: remote)
         guard acceptedCount > tuning.inboundLinks else { return }
-        // Nodes say hello at once. So the oldest gives way that has said nothing, which may be this one.
+        // Real nodes send a hello immediately, so evict the oldest connection that has not, which may be the new one.
         let silent = otherConnections.values.filter { $0.isHandshaking && $0.isAccepted }.min { $0.number < $1.number }
         (silent ?? connection).close(.overCapacity)
     }
 
-    // MARK: Strangers
+    // MARK: Limits for unknown nodes
 
-    /// Whether this node keeps a link to a process of that name, too. Which generation it is does not matter: a peer may have just
-    /// started again.
+    /// Returns whether this node also maintains a link to a process with that name. The generation is ignored, because
+    /// a peer may have just restarted.
     func isPeer(_ name: NodeName) -> Bool { desiredNames.contains(name) }
 
-    /// Whether one who says hello may stay: peers may, and of the others a few.
+    /// Returns whether to admit an inbound link. Peers are always admitted, and other nodes up to
+    /// `LinkTuning.foreignLinks`.
     func hasCapacity(for name: NodeName) -> Bool {
         isPeer(name)
             || otherConnections.values.count { $0.isOpen && $0.isAccepted && !isPeer($0) } < tuning.foreignLinks
@@ -274,7 +276,8 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 
     private func isPeer(_ connection: Connection) -> Bool { connection.peer.map { isPeer($0.node.name) } ?? false }
 
-    /// What a peer sends comes whole soon. So of too many halves that one is given up of which nothing came for the longest time.
+    /// Updates the bytes buffered for incomplete frames. Real peers complete their frames quickly, so above the limit,
+    /// the connection that has been idle the longest is closed.
     func adjustIncompleteFrameBytes(by change: Int) {
         incompleteFrameBytes += change
         guard change > 0, incompleteFrameBytes > tuning.incompleteFrameBytes else { return }
@@ -298,7 +301,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         case .peer(let completion): enqueueDelivery { _ in completion(result) }
         case .address(let completion):
             let response = result.flatMap { frame -> Result<IdentifiedResponse, PeerError> in
-                // It has answered, so it has said hello.
+                // A node that has responded has always sent a hello.
                 guard let peer = connection.peer else { return .failure(.unreachable(.noHello)) }
                 return .success(IdentifiedResponse(peer: peer.node, cluster: peer.cluster, frame: frame))
             }
@@ -307,7 +310,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         }
     }
 
-    // MARK: ConnectionOwner, for those that others dialled and those for one request
+    // MARK: ConnectionOwner, for inbound and temporary connections
 
     func connectionOpened(_ connection: Connection, version: UInt16) {
         guard case .accepted = connection.role, let peer = connection.peer else { return }
@@ -341,7 +344,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         linkCounters.count(end, established: connection.isEstablished)
     }
 
-    // MARK: Turns
+    // MARK: Flushing and delivery
 
     func flushLater(_ connection: Connection) {
         flushes.append(connection)
@@ -355,15 +358,15 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         for connection in due { connection.flush() }
     }
 
-    /// Tells the delegate, or one that asked, but never from within a call of theirs: at the end of the event of a
-    /// connection that it belongs to (`deliver`), or after the loop's other jobs.
+    /// Queues a callback to the delegate or a caller, so that it never runs inside their own call. It runs at the end
+    /// of the current connection event (`runDeliveries`), or after the event loop's other jobs.
     func enqueueDelivery(_ delivery: @escaping ((any PeerDelegate)?) -> Void) {
         deliveries.append(delivery)
         guard deliveries.count == 1, !isDelivering else { return }
         scheduler.execute { [self] in runDeliveries() }
     }
 
-    /// Only as the last thing that an event of the loop does.
+    /// Runs the queued callbacks. Must be the last action of an event handler.
     func runDeliveries() {
         guard !isDelivering, !deliveries.isEmpty else { return }
         isDelivering = true
@@ -377,7 +380,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 }
 
 extension LinkEnd {
-    /// Why a connection could not be made.
+    /// Classifies the error of a failed connection attempt.
     init(connecting error: SystemError) {
         self = error.isConnectionRefused ? .connectionRefused : .unreachable("\(error)")
     }

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// A node to keep a link to, and where it is.
+/// The identity and address of a node to maintain a link to.
 public struct Peer: Hashable, Sendable {
     public let id: NodeID
     public let address: Address
@@ -11,13 +11,15 @@ public struct Peer: Hashable, Sendable {
     }
 }
 
-/// Called on the loop, exactly once, never before the call that it belongs to has returned.
+/// Receives the result of a request. Called exactly once on the event loop, and never before the requesting call has
+/// returned.
 public typealias PeerCompletion = @Sendable (Result<Frame, PeerError>) -> Void
 
-/// Answers one request. Only the first call counts; dropping it leaves the asker to its deadline. On the loop.
+/// Sends the response to one request, on the event loop. Only the first call has an effect. Without a call, the request
+/// times out.
 public typealias PeerReply = @Sendable (Frame) -> Void
 
-/// What somebody answered whose name was not known beforehand.
+/// The response to a request that was sent to an address, with the identity of the responding node.
 public struct IdentifiedResponse: Hashable, Sendable {
     public let peer: NodeID
     public let cluster: ClusterID?
@@ -30,67 +32,71 @@ public struct IdentifiedResponse: Hashable, Sendable {
     }
 }
 
-/// The links of a node to its peers (`PeerLinks`).
+/// The interface to a node's peer links, implemented by `PeerLinks`.
 ///
-/// Every function is called on the loop and returns at once. Requests and messages to one peer arrive in the order of
-/// the calls; answers come in any order. What is said while a link is being dialled waits for it; between two dials it
-/// fails at once, so that a caller learns of a dead peer sooner than by its deadline.
+/// Every function is called on the event loop and returns immediately. Requests and messages to one peer arrive in
+/// order, but responses may arrive in any order. Frames are queued while a link is being dialed. Between two dials they
+/// fail immediately, so that a caller learns of a dead peer before its timeout.
 public protocol PeerTransport: AnyObject, Sendable {
-    /// Starts to listen, and to call `delegate`, which is retained until `shutdown` returns. Once. Peers and an
-    /// identity may be set before; requests fail until then.
-    /// - Returns: where it listens (the port that was given, if 0 was asked for).
+    /// Starts listening and calling `delegate`, which is retained until `shutdown` returns. Call this only once. Peers
+    /// and the identity may be set earlier, but requests fail until then.
+    ///
+    /// - Returns: The listening address, with the assigned port if port 0 was requested.
     func start(delegate: any PeerDelegate) async throws(PeerError) -> Address
 
-    /// Says goodbye on every link and stops. Requests in flight fail. Has to be called also if `start` failed or never
-    /// was called; the loop has to run until it returns.
+    /// Sends a goodbye on every link and stops. Requests in flight fail. Must be called even if `start` failed or was
+    /// never called, and the event loop must run until it returns.
     func shutdown() async
 
-    /// Who this node is from now on. Under a new id every link is closed with a goodbye and dialled again; a cluster
-    /// that the node has learnt ends only those links that turn out to lead to another one.
+    /// Sets this node's identity. A new node ID closes every link with a goodbye and redials it. A new cluster ID
+    /// closes only the links that lead to another cluster.
     func setIdentity(_ node: NodeID, cluster: ClusterID?)
 
-    /// Keeps a link to each of these and to nobody else; this node itself is left out. Idempotent. A link whose peer is
-    /// listed no more is closed with a goodbye; its requests fail.
+    /// Maintains links to exactly these peers, ignoring this node itself. Idempotent. The link to a removed peer is
+    /// closed with a goodbye, and its requests fail.
     func setPeers(_ peers: [Peer])
 
-    /// Asks `peer`, which has to be one of `setPeers`.
+    /// Sends a request to `peer`, which must have been passed to `setPeers`.
     func request(_ frame: Frame, to peer: NodeID, within limit: Duration, _ completion: @escaping PeerCompletion)
 
-    /// Asks the process that listens at `address`, over a link of its own that ends with the answer. For joining by seeds, for
-    /// fetching a view, and for those whose generation is not known or does not matter.
+    /// Sends a request to the process at `address`, over a temporary connection that closes after the response. Used to
+    /// join through seeds, to fetch a view, and whenever the peer's generation is unknown or irrelevant.
     func request(
         _ frame: Frame, at address: Address, within limit: Duration,
         _ completion: @escaping @Sendable (Result<IdentifiedResponse, PeerError>) -> Void)
 
-    /// Tells `peer` something. Best effort.
-    /// - Returns: false if it certainly will not arrive: no such peer, no link, or too much is queued already.
+    /// Sends a one-way message to `peer`, on a best-effort basis.
+    ///
+    /// - Returns: False if the message certainly will not arrive, because the peer is unknown, has no link, or has too
+    ///   much data queued.
     @discardableResult
     func send(_ frame: Frame, to peer: NodeID) -> Bool
 
-    /// Hands what was asked and told in this turn to the kernel now, and not at its end: it arrives then, even if this process ends
-    /// in a moment. On the loop.
+    /// Writes this turn's frames to the kernel now instead of at the end of the turn, so that they are delivered even
+    /// if this process crashes right afterward.
     func flush()
 
-    /// Bytes of requests and messages that the kernel has not taken yet.
+    /// Returns the bytes of requests and messages for `peer` that the kernel has not accepted yet.
     func queuedBytes(to peer: NodeID) -> Int
 }
 
-/// What a transport tells its node. Every call is made on the loop, in the order of events of each link.
+/// Receives the events of a transport. All calls are made on the event loop, in order for each link.
 public protocol PeerDelegate: AnyObject, Sendable {
     func received(request: Frame, from peer: NodeID, reply: @escaping PeerReply)
     func received(message: Frame, from peer: NodeID)
 
-    /// Requests to `peer` are sent from now on, in this version of the protocol.
+    /// Called when the link to `peer` opens, with the negotiated protocol version.
     func linkUp(_ peer: NodeID, version: UInt16)
 
-    /// An established link is gone; its requests have failed. It is being dialled again if still wanted.
+    /// Called when an established link has ended and its requests have failed. The link is redialed if it is still
+    /// needed.
     func linkDown(_ peer: NodeID, _ reason: LinkEnd)
 
-    /// The process of this generation has ended: it closed an established link without a goodbye, and right afterwards
-    /// its host refused a connection to its port. Follows `linkDown`, within milliseconds of a `kill -9`. A middlebox
-    /// that forges both can deceive one observer: have a second one confirm it where there is one (rule R3).
+    /// Called when the peer's process has exited: it closed an established link without a goodbye, and its port was
+    /// closed right afterward. Follows `linkDown`, within milliseconds of a `kill -9`. A middlebox can fake both signs
+    /// for one observer, so a second member must confirm the exit if there is one (rule R3).
     func processGone(_ peer: NodeID)
 
-    /// For logs. Strangers can cause some of them as often as they connect: limit what is written.
+    /// Called with events to log. Unknown nodes can trigger some events on every connection, so rate-limit the log.
     func peerEvent(_ event: PeerEvent)
 }

@@ -1,15 +1,15 @@
 import ApusPrimitives
 
-/// When to dial again: at once, after 1 ms and 4 ms, then after 20 ms doubling up to 1 s, with jitter.
+/// The delays between dials: 0, 1 ms and 4 ms, then 20 ms doubling up to 1 s, with jitter.
 ///
-/// The quick ones are for proof: a process that is being killed may still accept a connection that the next moment
-/// resets. A link that held on for a while starts anew; one that did not goes on where it was, so that a peer which
-/// accepts and drops cannot make us spin.
+/// The quick redials serve to prove an exit, because a dying process may still accept a connection and reset it a
+/// moment later. The sequence restarts only after a link has been stable, so that a peer that accepts and drops
+/// connections cannot cause a busy loop.
 struct RedialBackoff {
     static let quickDelays: [Duration] = [.zero, .milliseconds(1), .milliseconds(4)]
     static let initialDelay: Duration = .milliseconds(20)
     static let maxDelay: Duration = .seconds(1)
-    /// A link that was up for so long counts as good.
+    /// The uptime after which a link counts as stable and resets the backoff.
     static let stableUptime: Duration = .milliseconds(100)
 
     private(set) var attempts = 0
@@ -17,7 +17,7 @@ struct RedialBackoff {
 
     init(seed: UInt64) { random = SeededGenerator(seed: seed) }
 
-    /// How long to wait before the next dial, which this counts.
+    /// Returns the delay before the next dial, and advances the backoff.
     mutating func nextDelay() -> Duration {
         defer { attempts += 1 }
         if attempts < Self.quickDelays.count { return Self.quickDelays[attempts] }

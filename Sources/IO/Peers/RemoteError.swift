@@ -1,10 +1,10 @@
-/// What a node answers instead of what it was asked for: why it cannot.
+/// An error response, which explains why a node cannot return the requested value.
 ///
-/// Nodes of Apus 1.1 do not know it. For them it is an answer that makes no sense, whatever they have asked: none of their readers
-/// takes a body that begins with so many bytes 0xFF.
+/// Apus 1.1 does not know this type, and treats it as a malformed response to any request: none of its decoders accepts
+/// a body that starts with so many 0xFF bytes.
 public struct RemoteError: Hashable, Sendable {
     public var reason: String
-    /// The request was carried out: only its answer is missing.
+    /// Whether the request was executed, and only its response could not be sent.
     public var wasExecuted: Bool
 
     public init(_ reason: String, wasExecuted: Bool) {
@@ -12,7 +12,7 @@ public struct RemoteError: Hashable, Sendable {
         self.wasExecuted = wasExecuted
     }
 
-    /// No message has this tag.
+    /// A tag that no message uses.
     private static let tag: UInt16 = 0
     private static let marker = [UInt8](repeating: 0xFF, count: 32)
 
@@ -20,7 +20,7 @@ public struct RemoteError: Hashable, Sendable {
         Frame(Self.tag, Self.marker + [wasExecuted ? 1 : 0] + reason.utf8.prefix(1000))
     }
 
-    /// Nil: the answer is another one.
+    /// Decodes an error response, or returns nil if the frame is a regular response.
     public init?(_ frame: Frame) {
         guard frame.tag == Self.tag, frame.body.count > Self.marker.count, frame.body.starts(with: Self.marker) else {
             return nil

@@ -1,32 +1,32 @@
 import ApusPrimitives
 
-/// Who waits for an answer.
+/// The completion handler of a pending request.
 enum RequestCaller {
     case peer(PeerCompletion)
     case address(@Sendable (Result<IdentifiedResponse, PeerError>) -> Void)
 }
 
-/// The requests of one connection that have no answer yet.
+/// The outbound requests of one connection that have no response yet.
 ///
-/// A request leaves the table exactly once: with its answer (`take`), at its deadline (`expire`), or with the
-/// connection (`removeAll`). The one that removes it calls the asker.
+/// A request leaves the table exactly once: when its response arrives (`take`), at its deadline (`expire`), or when the
+/// connection ends (`removeAll`). The code that removes a request must call its completion handler.
 struct RequestTable {
     struct Entry {
         let number: UInt32
         let caller: RequestCaller
         let deadline: Instant
-        /// When the frame was handed to the connection; nil while it waits for the link.
+        /// The time at which the frame was sent, or nil while it waits for the link to open.
         var sentAt: Instant?
     }
 
     private var entries: [UInt32: Entry] = [:]  // Bound: `Limits.requestsInFlight`.
     private var lastNumber: UInt32 = 0
-    /// No entry is due earlier. Not exact: an answered request may leave it behind.
+    /// A lower bound on the deadlines of all entries. It may belong to a request that has already completed.
     private(set) var earliestDeadline: Instant?
 
     var count: Int { entries.count }
 
-    /// - Returns: the number of the request, or nil if too many are under way.
+    /// Adds a request and returns its number, or nil if too many requests are in flight.
     mutating func add(_ caller: RequestCaller, deadline: Instant, sentAt: Instant?) -> UInt32? {
         guard entries.count < Limits.requestsInFlight else { return nil }
         repeat { lastNumber &+= 1 } while lastNumber == 0 || entries[lastNumber] != nil
@@ -35,7 +35,7 @@ struct RequestTable {
         return lastNumber
     }
 
-    /// - Returns: false if the request is not waited for any more.
+    /// Records when a request was sent. Returns false if the request is no longer pending.
     mutating func markSent(_ number: UInt32, at now: Instant) -> Bool {
         guard entries[number] != nil else { return false }
         entries[number]?.sentAt = now
@@ -44,7 +44,7 @@ struct RequestTable {
 
     mutating func take(_ number: UInt32) -> Entry? { entries.removeValue(forKey: number) }
 
-    /// Removes what is due, oldest first, and makes `earliestDeadline` exact.
+    /// Removes and returns the expired requests in deadline order, and recomputes `earliestDeadline`.
     mutating func expire(at now: Instant) -> [Entry] {
         var due: [Entry] = []
         var earliest: Instant?

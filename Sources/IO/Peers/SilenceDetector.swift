@@ -1,11 +1,11 @@
 import ApusPrimitives
 
-/// Tells a peer that is slow with one answer from a link over which nothing comes at all.
+/// Distinguishes a peer that is slow with one response from a link that receives nothing at all.
 ///
-/// Silence begins when a request was sent that found its deadline without anything having been received since, and ends
-/// with the next bytes, whatever they are.
+/// If a request times out and nothing has been received since it was sent, silence starts at its send time. Any
+/// received bytes end the silence.
 struct SilenceDetector {
-    /// When the oldest such request was sent; nil if there is no silence.
+    /// The start of the silence, or nil if the link is not silent.
     private(set) var since: Instant?
     private(set) var receivedAt: Instant?
 
@@ -14,7 +14,7 @@ struct SilenceDetector {
         receivedAt = now
     }
 
-    /// A request that was sent at `sentAt` has had no answer in time.
+    /// Records the timeout of a request that was sent at `sentAt`.
     mutating func recordTimeout(sentAt: Instant) {
         if let receivedAt, receivedAt >= sentAt { return }
         since = min(since ?? sentAt, sentAt)

@@ -1,7 +1,7 @@
 import ApusPrimitives
 import FoundationEssentials
 
-/// A member's entry in the store: JSON, so that people can read it there.
+/// A member's entry in Redis, stored as JSON so that operators can read it.
 struct MemberEntry: Codable {
     var cluster: String?
     var name: String
@@ -23,7 +23,7 @@ struct MemberEntry: Codable {
         }
     }
 
-    /// `cluster` is written as null, not left out.
+    /// Encodes a nil `cluster` as null instead of omitting it.
     func encode(to encoder: any Encoder) throws {
         var container = encoder.container(keyedBy: CodingKeys.self)
         try container.encode(cluster, forKey: .cluster)
@@ -34,7 +34,7 @@ struct MemberEntry: Codable {
         try container.encode(http, forKey: .http)
     }
 
-    /// Nil for anything that is no entry of the member named `name`.
+    /// Decodes an entry. Returns nil if it is malformed or belongs to a member other than `name`.
     static func decode(_ bytes: [UInt8], name: NodeName) -> RegisteredMember? {
         guard bytes.count <= Limits.registryMemberBytes else { return nil }
         // Dropped: the entry is counted as malformed.

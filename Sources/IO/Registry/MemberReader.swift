@@ -1,11 +1,11 @@
 import ApusPrimitives
 
-/// One listing of members: their names from one key, then their entries in pages. Nothing of it grows with what else is in
-/// Redis.
+/// Lists the registered members once: reads their names from an index key, and then their entries in pages. The cost is
+/// independent of the other keys in Redis.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class MemberReader: @unchecked Sendable {
-    /// Entries that are read at a time.
+    /// The number of entries read with one command.
     private static let pageSize = 256
 
     private let client: RedisClient
@@ -14,13 +14,15 @@ final class MemberReader: @unchecked Sendable {
     private let cluster: ClusterID?
     private let completion: RegistryCompletion<MemberListing>
     private var names: [NodeName] = []
-    /// Named, and not there: their time is up.
+    /// Names in the index whose entries have expired.
     private var expiredNames: [NodeName] = []
     private var listing = MemberListing(members: [])
 
+    /// Creates a reader.
+    ///
     /// - Parameters:
-    ///   - prefix: of the keys of entries.
-    ///   - index: the key that has their names.
+    ///   - prefix: The key prefix of the member entries.
+    ///   - index: The key of the set of member names.
     init(
         _ client: RedisClient, prefix: String, index: String, cluster: ClusterID?,
         _ completion: @escaping RegistryCompletion<MemberListing>
@@ -61,7 +63,8 @@ final class MemberReader: @unchecked Sendable {
         readPage(at: 0)
     }
 
-    /// A member that is there says so again soon: to forget one too many does no harm.
+    /// Removes the expired names from the index, and completes the listing. Removing a live member's name is harmless,
+    /// because it soon registers again.
     private func pruneAndFinish() {
         guard !expiredNames.isEmpty else { return completion(.success(listing)) }
         client.send(["SREM", .text(index)] + expiredNames.map { .text($0.rawValue) }) { [self] result in
@@ -99,7 +102,7 @@ final class MemberReader: @unchecked Sendable {
             guard let member = MemberEntry.decode(bytes, name: name) else { return listing.malformed += 1 }
             if let cluster, let theirs = member.cluster, theirs != cluster { return listing.foreign += 1 }
             listing.members.append(member)
-        // A list or a number at that key, which MGET shows as nothing, or an entry that has just expired.
+        // The entry has expired, or the key holds another data type, which MGET also returns as nil.
         case .null: expiredNames.append(name)
         case .integer, .error, .array: listing.malformed += 1
         }

@@ -1,15 +1,15 @@
 import ApusPrimitives
 
 extension RedisClient {
-    /// What a person should know of the memory of a Redis that is there.
+    /// Returns a warning if Redis evicts keys or is nearly out of memory.
     ///
-    /// - Parameter memory: its answer to `INFO memory`. Some hosts keep it from their customers.
+    /// - Parameter memory: The reply to `INFO memory`. Some hosting providers deny this command.
     static func memoryWarning(about memory: RedisValue?, at address: Address) -> String? {
         func number(_ name: String) -> UInt64? {
             field(name, of: memory).flatMap { UInt64(String(decoding: $0, as: UTF8.self)) }
         }
         let maxMemory = number("maxmemory") ?? 0
-        // One that makes room by itself drops results, and what two voters decide by.
+        // Eviction can drop results and the tiebreaker keys of a two-voter cluster.
         if maxMemory > 0, let policy = field("maxmemory_policy", of: memory), policy != Array("noeviction".utf8) {
             return "Redis at \(address) evicts keys when its memory is full (maxmemory-policy "
                 + "\(String(decoding: policy, as: UTF8.self))), so results may be lost before their result_ttl "
@@ -26,8 +26,8 @@ extension RedisClient {
 }
 
 extension Limits {
-    /// Percent of Redis's memory from which on people are warned.
+    /// The percentage of Redis's memory limit at which a warning is raised.
     static let redisMemoryWarningPercent: UInt64 = 80
-    /// How often Redis is asked for it.
+    /// The interval at which Redis's memory usage is checked.
     static let redisMemoryCheckInterval = Duration.seconds(10)
 }

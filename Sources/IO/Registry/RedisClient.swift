@@ -2,29 +2,30 @@ import ApusEventLoop
 import ApusPrimitives
 import ApusSecurity
 
-/// Keeps a connection to Redis: looks the host up, connects, introduces itself, and begins again when that is lost.
+/// Maintains a connection to Redis: resolves the host, connects, performs a handshake, and reconnects after a failure.
 ///
-///     idle -> resolving -> connecting -> greeting -> open
-///               ^  any of these, on failure -> resting -> resolving
-///     any -> stopped
+///     idle -> resolving -> connecting -> handshaking -> open
+///     any of these, on failure -> backingOff -> resolving
+///     any state -> stopped
 ///
-/// The rest doubles from `Settings.firstRest` to `Settings.longestRest`, times a random factor in 1/2 ... 1, and begins
-/// anew once a greeting has succeeded.
+/// The backoff doubles from `Settings.initialBackoff` to `Settings.maxBackoff`, is multiplied by a random factor
+/// between 0.5 and 1, and resets after a successful handshake.
 ///
-/// The greeting tells whether this is the store of before: its run id is the same, and the sentinel key holds what it
-/// did. The sentinel is a random number that the first who misses it writes, so those who come later see that it is
-/// another one. While the link is open it is probed every `Settings.probeEvery`, which also finds a Redis that stands
-/// still.
+/// The handshake detects whether Redis has lost its data, by comparing the server's run ID and the sentinel key with
+/// their previous values. The first client that finds the sentinel missing writes a new random value, so later clients
+/// see that it changed. While the link is open, the sentinel is probed every `Settings.probeInterval`, which also
+/// detects a hung server.
 ///
-/// A Redis in cluster mode spreads keys over its shards. There the cluster's name is a hash tag, so that one shard has all of them; the
-/// greeting finds out which. The client remembers the other servers, and tries them in turn with the configured one after a failure.
-/// `ASK` is not followed: while the slot migrates, calls fail and their callers retry.
+/// Redis Cluster spreads keys over shards. In that mode, the cluster name is a hash tag so that one shard holds all
+/// keys, and the handshake finds that shard. The client remembers the other servers, and after a failure tries them in
+/// turn with the configured one. `ASK` redirects are not followed: while the slot migrates, calls fail and their
+/// callers retry.
 ///
-/// With TLS the files that the address names are read for each attempt, so a renewed certificate needs no restart.
+/// With TLS, the certificate files are read for each connection attempt, so a renewed certificate needs no restart.
 ///
-/// The loop holds a client from its start until it stops, or the loop does.
+/// The event loop retains a started client until either of them stops.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class RedisClient: @unchecked Sendable {
     typealias Settings = RedisRegistry.Settings
 
@@ -45,7 +46,7 @@ final class RedisClient: @unchecked Sendable {
     private var random: SeededGenerator
     private var observer: @Sendable (RegistryEvent) -> Void = { _ in }
     private var state = State.idle
-    /// Counts attempts, so that what belongs to an earlier one is ignored.
+    /// Identifies the current connection attempt, so that callbacks from earlier attempts are ignored.
     private var attempt: UInt64 = 0
     private var failures = 0
     private var lastError = RegistryError.unavailable("no connection to Redis has been attempted yet")
@@ -53,23 +54,25 @@ final class RedisClient: @unchecked Sendable {
     private var probeDue = Instant.zero
     private var shutdownHook = 0
 
-    /// What is known of the store.
+    /// The server's run ID at the last handshake.
     private var runID: [UInt8]?
     private var hasConnectedBefore = false
     private var sentinel: [UInt8]?
-    private var digests: [RedisScript: [UInt8]] = [:]  // Bound: scripts.
-    /// See `Registry.caution`.
+    private var digests: [RedisScript: [UInt8]] = [:]  // Bound: one entry per script.
+    /// See `Registry.warning`.
     private(set) var warning: String?
     private var memoryDue = Instant.zero
     private var isSharded = false
     /// The servers of a Redis Cluster, as last reported by one of them.
     private var knownServers: [Address] = []
-    /// Another shard has been asked since the host was looked up.
+    /// Whether a `MOVED` redirect has been followed in the current connection attempt.
     private var hasFollowedRedirect = false
-    /// Nil: without TLS, or not read yet.
+    /// The TLS configuration. Nil without TLS, or until the files have been read.
     private var trust: ClientTrust?
 
-    /// - Parameter cluster: its name, a part of every key.
+    /// Creates a client without connecting.
+    ///
+    /// - Parameter cluster: The cluster name, which is part of every key.
     init(on loop: EventLoop, url: RedisURL, cluster: String, settings: Settings, seed: UInt64) {
         self.loop = loop
         self.url = url
@@ -79,13 +82,13 @@ final class RedisClient: @unchecked Sendable {
     }
 
     var isConnected: Bool { if case .open = state { true } else { false } }
-    /// Of every key.
+    /// The prefix of every key.
     var prefix: String { isSharded ? taggedPrefix : plainPrefix }
     private var plainPrefix: String { "apus:\(cluster):" }
     private var taggedPrefix: String { "apus:{\(cluster)}:" }
 
     private var configuredServer: Address { Address(host: url.host, port: url.port) }
-    /// Connection attempts cycle through these.
+    /// The servers that connection attempts cycle through.
     private var candidates: [Address] { [configuredServer] + knownServers.filter { $0 != configuredServer } }
     private var candidate: Address { candidates[failures % candidates.count] }
 
@@ -110,7 +113,7 @@ final class RedisClient: @unchecked Sendable {
         link?.close(.stopped)
     }
 
-    /// Sends a command, or refuses it.
+    /// Sends a command. Fails without sending if the client is disconnected or overloaded.
     func send(_ command: [RedisPart], _ completion: @escaping RegistryCompletion<RedisValue>) {
         switch admit([command]) {
         case .success(let link): link.send(command, completion)
@@ -118,8 +121,8 @@ final class RedisClient: @unchecked Sendable {
         }
     }
 
-    /// Sends commands in one go, or refuses all of them. The answers arrive together, when the last is there, or the
-    /// first failure of the connection.
+    /// Sends all of the commands as a pipeline, or none of them. `completion` receives all replies together, or the
+    /// first connection error.
     func send(_ commands: [[RedisPart]], _ completion: @escaping RegistryCompletion<[RedisValue]>) {
         switch admit(commands) {
         case .success(let link): pipeline(commands, on: link, completion)
@@ -127,7 +130,7 @@ final class RedisClient: @unchecked Sendable {
         }
     }
 
-    /// Runs a script, by its digest if Redis has it.
+    /// Runs a script, by its digest if Redis has cached it.
     func run(
         _ script: RedisScript, keys: [String], arguments: [RedisPart],
         _ completion: @escaping RegistryCompletion<RedisValue>
@@ -143,7 +146,7 @@ final class RedisClient: @unchecked Sendable {
         }
     }
 
-    /// The link that takes the commands, or why there is none.
+    /// Returns the link if it is open and has capacity for the commands, or else the error.
     private func admit(_ commands: [[RedisPart]]) -> Result<RedisLink, RegistryError> {
         switch state {
         case .open(let link):
@@ -200,12 +203,12 @@ final class RedisClient: @unchecked Sendable {
     }
 
     private func connect(to server: Address) {
-        // A shard that is told by its number mostly has the certificate of the whole cluster.
+        // A shard that is addressed by IP usually presents the certificate of the whole cluster.
         let name = Self.isNumeric(server.host) && !Self.isNumeric(url.host) ? url.host : server.host
         loop.resolve(server.host) { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
             switch result {
-            // A host of several addresses is tried at the next one in each cycle.
+            // If a host has several addresses, each cycle tries the next one.
             case .success(let hosts):
                 dial(
                     Address(host: hosts[failures / candidates.count % hosts.count], port: server.port), serverName: name
@@ -246,7 +249,7 @@ final class RedisClient: @unchecked Sendable {
         }
     }
 
-    // MARK: - Greeting
+    // MARK: - Handshake
 
     private func startHandshake() {
         guard case .connecting(let link) = state else { return }
@@ -280,7 +283,8 @@ final class RedisClient: @unchecked Sendable {
         }
         let serverInfo = remaining.popFirst()
         let runID = Self.field("run_id", of: serverInfo)
-        // An ACL may deny INFO, and compatible servers may omit the run ID. Every connection then counts as one to another store.
+        // An ACL may deny INFO, and compatible servers may omit the run ID. Every reconnection then counts as a data
+        // loss.
         switch serverInfo {
         case .error?: break
         case .bytes(let info)? where info.contains(UInt8(ascii: ":")): break
@@ -307,7 +311,7 @@ final class RedisClient: @unchecked Sendable {
         if !isSharded { knownServers = [] }
         digests = [:]
         for (script, reply) in zip(RedisScript.allCases, remaining) {
-            // Without a digest the script is sent each time, and an error of Redis comes to light there.
+            // Without a digest, the script's source is sent each time, and any error surfaces then.
             if case .bytes(let digest) = reply, digest.count == 40 { digests[script] = digest }
         }
         let isOtherRun = hasConnectedBefore && (runID == nil || self.runID != runID)
@@ -323,7 +327,7 @@ final class RedisClient: @unchecked Sendable {
         }
     }
 
-    /// Keeps the previous list if the ACL denies the command.
+    /// Refreshes the list of Redis Cluster servers. Keeps the previous list if the ACL denies the command.
     private func refreshKnownServers(on link: RedisLink) {
         guard isSharded else { return }
         pipeline([["CLUSTER", "SLOTS"]], on: link) { [weak self, attempt] result in
@@ -333,7 +337,7 @@ final class RedisClient: @unchecked Sendable {
         }
     }
 
-    /// A line of an answer to INFO.
+    /// Returns the value of a field in an INFO reply, or nil if it is missing or invalid.
     static func field(_ name: String, of reply: RedisValue?) -> [UInt8]? {
         guard case .bytes(let info)? = reply else { return nil }
         let start = Array((name + ":").utf8)
@@ -344,7 +348,8 @@ final class RedisClient: @unchecked Sendable {
         return nil
     }
 
-    /// Tells whether the store has lost the sentinel, which is there afterwards. Not called back if the link breaks.
+    /// Ensures that the sentinel key exists, and calls `completion` with whether Redis had lost it. `completion` is not
+    /// called if the link breaks.
     private func checkSentinel(on link: RedisLink, _ completion: @escaping @Sendable (Bool) -> Void) {
         let value = String(random.next() | 1 << 63, radix: 16)
         let key = RedisPart.text(prefix + "sentinel")
@@ -359,7 +364,7 @@ final class RedisClient: @unchecked Sendable {
                     let shard = RedisSharding.redirect(in: text, from: link.address)
                 {
                     hasFollowedRedirect = true
-                    // What the link to the first shard still says is of no interest.
+                    // Ignore any further callbacks from the link to the first shard.
                     attempt += 1
                     link.close(.stopped)
                     state = .resolving
@@ -367,7 +372,7 @@ final class RedisClient: @unchecked Sendable {
                 }
                 link.close(.refused("Redis at \(link.address) is rejecting commands: \(text)"))
             } else {
-                // Somebody's garbage is in the way; whatever else was here, may be gone.
+                // The key holds foreign data, so other keys may have been lost as well.
                 pipeline([["SET", key, .text(value)]], on: link) { [weak self] result in
                     guard let self, case .success(let values) = result else { return }
                     guard values[0].isOK else {
@@ -385,7 +390,7 @@ final class RedisClient: @unchecked Sendable {
         host.contains(":") || host.allSatisfy { $0.isNumber || $0 == "." }
     }
 
-    // MARK: - Sweeping
+    // MARK: - Health checks
 
     private func scheduleHealthCheck() {
         timer = loop.schedule(after: settings.timeout / 8) { [weak self] in
@@ -414,7 +419,7 @@ final class RedisClient: @unchecked Sendable {
     }
 }
 
-/// Collects the answers to a pipeline. Only touched on the loop.
+/// Collects the replies to a pipeline. Accessed only on the event loop.
 private final class PipelineReplies: @unchecked Sendable {
     private let count: Int
     private var values: [RedisValue] = []

@@ -6,20 +6,20 @@ import Glibc
 
 /// One connection to Redis, over any `ByteStream`.
 ///
-/// connecting -> open -> closed; connecting -> closed. A closed link stays closed.
+/// A link goes from `connecting` to `open` to `closed`, or directly to `closed`. A closed link never reopens.
 ///
-/// Of hiredis it uses only the reader. Its asynchronous interface ends the process when Redis sends a reply that nobody has asked
-/// for. It also has no timeouts and no TLS, and reads a reply of any size.
-/// The calls are queued here, in the order of the commands, as Redis answers in that order.
+/// Only the reply parser of hiredis is used. Its asynchronous API aborts the process on an unsolicited reply, has no
+/// timeouts or TLS, and reads replies of any size. Pending calls are queued here in command order, because Redis
+/// replies in that order.
 ///
-/// Commands of one turn are written together at its end. All functions only on the loop. Completions and `onClose`
-/// never run within a call of this type.
+/// The commands of one turn are written together at its end. Completions and `onClose` never run inside the caller's
+/// own call.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     typealias ReplyHandler = @Sendable (Result<RedisValue, RegistryError>) -> Void
 
-    /// Long enough for the loop to read what has come.
+    /// The delay before a timeout is confirmed, which lets the event loop read replies that have already arrived.
     private static let recheckDelay = Duration.milliseconds(10)
 
     private struct Call {
@@ -35,7 +35,7 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     }
 
     let address: Address
-    /// Bytes of the commands that wait for their answers.
+    /// The total size of the commands that wait for their replies.
     private(set) var waitingBytes = 0
     var waitingCalls: Int { calls.count - completedCount }
 
@@ -47,17 +47,18 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     private var state: State
     private var stream: (any ByteStream)?
     private let reader = redisReaderCreate()
-    /// Commands that the end of this turn writes.
+    /// The encoded commands to write at the end of this turn.
     private var outgoing: [UInt8] = []
-    /// In the order of the commands; the first `answered` are gone.
+    /// The calls in command order. The first `completedCount` elements are nil.
     private var calls: [Call?] = []
     private var completedCount = 0
     private var hasReceivedReply = false
-    /// The error that is all that has come: a Redis that does not want a client says why, and hangs up.
+    /// The error text, if an error is the only reply so far. Redis rejects a client by sending the reason and closing
+    /// the connection.
     private var soleErrorReply: String?
 
-    /// Begins to connect. `onOpen` runs once it is done; `onClose` once, when the link is closed, after the last
-    /// answer.
+    /// Starts connecting. `onOpen` runs once the connection is established. `onClose` runs once when the link closes,
+    /// after the last completion.
     init(
         on loop: EventLoop, to address: Address, by network: any StreamNetwork, timeout: Duration,
         onOpen: @escaping @Sendable () -> Void,
@@ -80,7 +81,7 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
 
     deinit { if let reader { redisReaderFree(reader) } }
 
-    /// Sends a command. The link has to be open.
+    /// Sends a command. The link must be open.
     func send(_ command: [RedisPart], _ completion: @escaping ReplyHandler) {
         guard case .open = state else {
             return loop.execute { completion(.failure(.unavailable("not connected to Redis"))) }
@@ -93,17 +94,17 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         loop.execute(in: .send) { [self] in stream?.write(exchange(&outgoing, with: [])) }
     }
 
-    /// Gives the connection up if it has been silent for too long.
+    /// Closes the link if connecting or the oldest call has timed out.
     func checkTimeout() {
         guard overdueAction != nil else { return }
-        // If it was this process that stood still, then the answers are here.
+        // Check again after a delay. If this process was paused, the replies may be waiting in the socket.
         _ = loop.schedule(after: Self.recheckDelay) { [self] in
             if let overdueAction { close(.timedOut("Redis at \(address) did not \(overdueAction) within \(timeout)")) }
         }
     }
 
-    /// Closes the link. Calls that wait fail: those whose time is up with `reason`, the others as disconnected, unless
-    /// the reason concerns all.
+    /// Closes the link and fails all pending calls with `reason`. After a timeout, calls that are not yet overdue fail
+    /// as disconnected instead.
     func close(_ reason: RegistryError) {
         if case .closed = state { return }
         state = .closed
@@ -129,7 +130,7 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         }
     }
 
-    /// What Redis should have done by now.
+    /// The action that Redis failed to perform in time, for the error message. Nil if nothing is overdue.
     private var overdueAction: String? {
         switch state {
         case .closed: return nil
@@ -162,7 +163,7 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
 
     func didReceive(_ bytes: UnsafeRawBufferPointer) {
         guard let reader else { return }
-        // A reader that has no memory says so when it is asked for a reply.
+        // If the reader runs out of memory, it reports that when the next reply is requested.
         redisReaderFeed(reader, bytes.baseAddress?.assumingMemoryBound(to: CChar.self), bytes.count)
         dispatchReplies()
         guard reader.pointee.len - reader.pointee.pos > Limits.registryReplyBytes else { return }
@@ -179,7 +180,7 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         close(.unavailable("cannot reach Redis: \(error)"))
     }
 
-    /// Answers the calls whose replies are whole.
+    /// Completes the calls whose replies have fully arrived.
     private func dispatchReplies() {
         while case .open = state {
             var pointer: UnsafeMutableRawPointer?
@@ -195,11 +196,11 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
             soleErrorReply = if case .error(let text) = value, !hasReceivedReply { text } else { nil }
             hasReceivedReply = true
             call.completion(.success(value))
-            // What comes after it is only that Redis hangs up.
+            // Redis closes the connection after this error.
             if case .error(let text) = value, text.contains("max number of clients") {
                 return close(.refused("Redis at \(address) has reached its client limit: \(text)"))
             }
-            // It has become a replica: the next address may have what takes its place.
+            // The server has become a replica. The next address may be the new primary.
             if case .error(let text) = value, text.contains("READONLY") {
                 return close(.refused("Redis at \(address) is a read-only replica: \(text)"))
             }
@@ -236,19 +237,19 @@ private enum ReplyBounds {
         reader.pointee.fn = functions
     }
 
-    /// The nesting level of the value that is being parsed: 1 for the reply itself.
+    /// Returns the nesting level of the value that is being parsed, which is 1 for the reply itself.
     private static func depth(of task: UnsafePointer<redisReadTask>?) -> Int {
         task.map { 1 + depth(of: $0.pointee.parent) } ?? 0
     }
 
-    /// hiredis's own functions, which only a reader tells.
+    /// The default object functions of hiredis, which are accessible only through a reader.
     private static let standard: redisReplyObjectFunctions? = {
         guard let reader = redisReaderCreate() else { return nil }
         defer { redisReaderFree(reader) }
         return reader.pointee.fn.pointee
     }()
 
-    /// Never changed nor freed once made, so that readers may share it.
+    /// The bounded object functions. They are never modified or freed, so readers can share them.
     private nonisolated(unsafe) static let functions: UnsafeMutablePointer<redisReplyObjectFunctions>? = {
         guard var bounded = standard else { return nil }
         bounded.createArray = { task, count in

@@ -1,34 +1,34 @@
 public import ApusEventLoop
 public import ApusPrimitives
 
-/// The registry in Redis.
+/// The Redis implementation of `Registry`.
 ///
-/// | key | value |
+/// | Key | Value |
 /// | --- | --- |
-/// | `apus:{cluster}:member:{name}` | a member's entry, JSON, with a TTL |
-/// | `apus:{cluster}:members` | the names of those, as a set; some may be gone |
-/// | `apus:{cluster}:uuid` | the cluster's id |
-/// | `apus:{cluster}:founder` | the id of who may found, with a TTL |
-/// | `apus:{cluster}:view:{number}` | who has won this number, with a TTL |
-/// | `apus:{cluster}:result:{task}` | the document of a result, as it was given, with its TTL |
-/// | `apus:{cluster}:token:{task}` | the token of that result, with the same TTL |
-/// | `apus:{cluster}:sentinel` | a random number: another one means another store |
+/// | `apus:{cluster}:member:{name}` | a member's JSON entry, with a TTL |
+/// | `apus:{cluster}:members` | the set of member names, some of which may have expired |
+/// | `apus:{cluster}:uuid` | the cluster ID |
+/// | `apus:{cluster}:founder` | the cluster ID proposed by the node that may bootstrap, with a TTL |
+/// | `apus:{cluster}:view:{number}` | the node that won the tiebreak for this view number, with a TTL |
+/// | `apus:{cluster}:result:{task}` | a task's result document, unmodified, with its TTL |
+/// | `apus:{cluster}:token:{task}` | the fencing token of that result, with the same TTL |
+/// | `apus:{cluster}:sentinel` | a random number that changes when Redis loses its data |
 ///
-/// Where Redis is in cluster mode, `{cluster}` stands in braces there as well: see `RedisClient`.
+/// In Redis Cluster, the braces around the cluster name are part of the key; see `RedisClient`.
 ///
-/// The token is a key of its own, so that `GET` of a result shows plain JSON and the script that compares tokens does
-/// not parse documents. It is written in decimal digits of fixed width, as Lua's numbers have 53 bits: strings of that
-/// form are in the order of the tokens.
+/// The token has its own key, so that `GET` returns a result as plain JSON and the script that compares tokens need not
+/// parse documents. Lua numbers have only 53 bits, so a token is stored as fixed-width decimal digits, which sort in
+/// token order.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 public final class RedisRegistry: Registry, @unchecked Sendable {
     public struct Settings: Hashable, Sendable {
-        /// For a connection, and for each answer. When one is missing the connection is given up.
+        /// The timeout for connecting and for each reply. A timeout closes the connection.
         public var timeout: Duration
-        /// How often an open connection is tried, and the store looked at.
+        /// The interval at which an open connection is probed and checked for data loss.
         public var probeInterval: Duration
-        /// Before the first attempt to reconnect; doubles from one to the next. The longest one is short: a Redis that comes
-        /// back empty has to hear of a cluster before somebody founds another one.
+        /// The delay before the first reconnection attempt, which doubles up to `maxBackoff`. The maximum is short,
+        /// because a cluster must register again in an emptied Redis before a new node bootstraps another cluster.
         public var initialBackoff: Duration
         public var maxBackoff: Duration
 
@@ -48,13 +48,15 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     let loop: EventLoop
     let client: RedisClient
     var prefix: String { client.prefix }
-    /// The one that was confirmed: other clusters' entries are refused.
+    /// The confirmed cluster ID. Member entries of other clusters are ignored.
     var cluster: ClusterID?
     private var registered: (id: NodeID, entry: [UInt8])?
 
+    /// Creates a registry without connecting.
+    ///
     /// - Parameters:
-    ///   - cluster: the cluster's name, a part of every key.
-    ///   - seed: of what is drawn at random: rests and the sentinel.
+    ///   - name: The cluster name, which is part of every key.
+    ///   - seed: The seed for the backoff jitter and the sentinel value.
     public init(
         on loop: EventLoop, url: RedisURL, cluster name: String, settings: Settings = Settings(),
         seed: UInt64 = .random(in: 0...UInt64.max)
@@ -106,15 +108,15 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
             .start()
     }
 
-    // MARK: - The cluster's id
+    // MARK: - Cluster ID
 
     public func claimFounder(
         _ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>
     ) {
         let founder = RedisPart.text(prefix + "founder")
         let claim: [RedisPart] = ["SET", founder, .text(candidate.description), "NX", "PX", Self.milliseconds(ttl)]
-        // The permanent id is read last: if the claim of who wrote it had ended, so that this one could succeed, then
-        // it is there by now.
+        // Read the permanent ID last. If this claim succeeded because the previous founder's claim expired, that
+        // founder's ID is visible by now.
         client.send([claim, ["GET", founder], ["GET", .text(prefix + "uuid")]]) { result in
             completion(
                 result.flatMap { replies in
@@ -206,9 +208,9 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         }
     }
 
-    // MARK: - Forms
+    // MARK: - Encoding and decoding
 
-    /// 10, 20 and 10 digits: the order of these strings is the order of tokens.
+    /// Formats a token as fields of 10, 20 and 10 digits, so that the strings sort in token order.
     static func sortableString(_ token: FencingToken) -> String {
         func padded(_ number: some FixedWidthInteger, _ width: Int) -> String {
             let digits = String(number)
@@ -217,7 +219,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         return padded(token.run, 10) + "." + padded(token.term.rawValue, 20) + "." + padded(token.attempt, 10)
     }
 
-    /// Redis refuses 0, and what overflows its clock.
+    /// Returns the TTL in milliseconds, clamped because Redis rejects 0 and values that overflow its clock.
     private static func milliseconds(_ ttl: Duration) -> RedisPart {
         .text(String(min(max(1, ttl.milliseconds), Int64(Limits.horizonSeconds) * 1000)))
     }

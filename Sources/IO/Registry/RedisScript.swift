@@ -1,8 +1,9 @@
-/// What Redis runs as one step.
+/// The Lua scripts that Redis runs atomically.
 enum RedisScript: CaseIterable, Sendable {
-    /// KEYS: result, token. ARGV: token, document, milliseconds. Answers 1 written, 2 present, 0 superseded.
+    /// Writes a result unless one with the same or a greater token exists. KEYS: result, token. ARGV: token, document,
+    /// TTL in milliseconds. Returns 1 if written, 2 if already present, and 0 if superseded.
     case writeResult
-    /// Deletes a key if it holds a value. KEYS: key. ARGV: value. Answers how many were deleted.
+    /// Deletes a key if it holds the given value. KEYS: key. ARGV: value. Returns the number of deleted keys.
     case deleteIfEqual
 
     var source: String {

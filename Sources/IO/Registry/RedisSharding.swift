@@ -2,15 +2,17 @@ import ApusPrimitives
 
 /// Detects a sharded Redis, and reads the addresses of its servers from replies.
 enum RedisSharding {
-    /// A script that does nothing, and names keys in different hash slots.
+    /// Returns a no-op script command that names keys in different hash slots.
     ///
-    /// The reply shows whether hash tags are needed. `INFO` does not always: its fields differ between vendors, an ACL may deny it,
-    /// and a sharding proxy may report a standalone server.
+    /// The reply shows whether hash tags are needed. `INFO` is not reliable for this: its fields differ between
+    /// vendors, an ACL may deny it, and a sharding proxy may report a standalone server.
     static func probe(prefix: String) -> [RedisPart] {
         ["EVAL", "return 0", "3"] + ["sentinel", "uuid", "members"].map { RedisPart.text(prefix + $0) }
     }
 
-    /// - Parameter mode: the server's mode according to `INFO`; nil if that is denied or lacks the field.
+    /// Returns whether Redis is sharded, so that all keys need a hash tag.
+    ///
+    /// - Parameter mode: The server's mode according to `INFO`. Nil if the command is denied or the field is missing.
     static func needsHashTags(probeReply: RedisValue?, mode: [UInt8]?) -> Bool {
         guard mode != Array("cluster".utf8) else { return true }
         guard case .error(let text)? = probeReply else { return false }
@@ -20,16 +22,17 @@ enum RedisSharding {
             || mode == nil && codes.contains("NOPERM") && text.split(separator: " ").contains { $0.hasPrefix("key") }
     }
 
-    /// The address in `MOVED 3999 10.0.0.7:6381`. An IPv6 host has no brackets there.
+    /// Returns the address in an error such as `MOVED 3999 10.0.0.7:6381`, where an IPv6 host has no brackets.
     ///
-    /// - Parameter sender: the server that sent the error.
+    /// - Parameter sender: The server that sent the error.
     static func redirect(in error: String, from sender: Address) -> Address? {
         let words = error.split(separator: " ")
         guard words.count == 3, words[0] == "MOVED", let colon = words[2].lastIndex(of: ":") else { return nil }
         return address(host: words[2][..<colon], port: Int64(words[2][colon...].dropFirst()), from: sender)
     }
 
-    /// The primaries and replicas in a reply to `CLUSTER SLOTS`, up to `Limits.registryServers`. Empty for any other reply.
+    /// Returns up to `Limits.registryServers` primaries and replicas from a reply to `CLUSTER SLOTS`. Returns an empty
+    /// list for any other reply.
     static func servers(in reply: RedisValue?, from sender: Address) -> [Address] {
         guard case .array(let ranges)? = reply else { return [] }
         var servers: [Address] = []
@@ -45,7 +48,8 @@ enum RedisSharding {
         return servers
     }
 
-    /// An empty host means the sender's host, and `?` means that the sender does not know it.
+    /// Builds a server's address. An empty host means the sender's host, and `?` means that the sender does not know
+    /// the host.
     private static func address(host: Substring, port: Int64?, from sender: Address) -> Address? {
         guard let port = port.flatMap({ UInt16(exactly: $0) }), port > 0, host != "?",
             host.utf8.count <= Limits.hostBytes

@@ -2,24 +2,24 @@ import ApusEventLoop
 import ApusSecurity
 import Glibc
 
-/// What a `rediss://` address says about TLS: names of files in PEM.
+/// The paths of the PEM files that a `rediss://` URL specifies.
 public struct RedisTLS: Hashable, Sendable {
-    /// The authorities to believe; nil: those of the system.
+    /// The file of trusted certificate authorities, or nil for the system's trust store.
     public let authorities: String?
-    /// What is shown to a Redis that asks for a certificate, as it does unless it is told `tls-auth-clients no`.
+    /// The client certificate file. Redis requires one unless it is configured with `tls-auth-clients no`.
     public let certificate: String?
-    /// Nil: it is in the file of the certificate.
+    /// The private key file, or nil if the key is in the certificate file.
     public let key: String?
 
-    /// Bundles of authorities have some hundred KB.
+    /// The size limit for a PEM file. CA bundles have a few hundred KB.
     private static let fileBytes = 1 << 20
 
-    /// By their names in the address.
+    /// The configured files, with their query parameter names.
     public var files: [(name: String, path: String)] {
         [("ca", authorities), ("cert", certificate), ("key", key)].compactMap { name, path in path.map { (name, $0) } }
     }
 
-    /// Reads the files: not on a loop.
+    /// Reads the files and builds the TLS configuration. Blocks, so it must not run on an event loop.
     func loadTrust() throws(SystemError) -> ClientTrust {
         let trusted = try authorities.map(Self.read)
         var own: (chain: [UInt8], key: [UInt8])?

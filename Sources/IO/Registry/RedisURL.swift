@@ -1,9 +1,9 @@
 import ApusPrimitives
 
-/// Where Redis is and how to enter: `redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]`.
+/// The address and credentials of a Redis server: `redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]`.
 ///
-/// `rediss://` speaks TLS, and may end with `?ca=FILE&cert=FILE&key=FILE`. User, password and files may be percent-encoded.
-/// Printing it shows no password.
+/// A `rediss://` URL uses TLS, and may end with `?ca=FILE&cert=FILE&key=FILE`. The user, password and file paths may be
+/// percent-encoded. `description` hides the password.
 public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
     public static let defaultPort: UInt16 = 6379
 
@@ -12,10 +12,10 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
     public let user: String?
     public let password: String?
     public let database: Int
-    /// Nil: plain.
+    /// The TLS settings, or nil for an unencrypted connection.
     public let tls: RedisTLS?
 
-    /// Why a text is no URL of Redis.
+    /// An error that describes why a string is not a valid Redis URL.
     public struct Invalid: Error, Hashable, Sendable, CustomStringConvertible {
         public let reason: String
 
@@ -81,7 +81,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
             + (query.isEmpty ? "" : "?" + query)
     }
 
-    /// No message quotes the query: it may be the rest of a password.
+    /// Parses the TLS query parameters. Error messages never quote the query, because it may be part of a password.
     private static func parseTLSFiles(_ query: Substring) throws(Invalid) -> RedisTLS {
         var files: [Substring: String] = [:]
         for part in query.split(separator: "&") {
@@ -127,7 +127,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
         return (String(host), port)
     }
 
-    /// Digits only: no sign, at most 9.
+    /// Parses an unsigned decimal number of at most 9 digits.
     private static func parseNumber(_ text: Substring) -> Int? {
         guard !text.isEmpty, text.utf8.count <= 9, text.utf8.allSatisfy({ (0x30...0x39).contains($0) }) else {
             return nil

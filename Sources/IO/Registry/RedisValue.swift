@@ -1,16 +1,16 @@
 import ApusCHiredis
 import ApusPrimitives
 
-/// What Redis answered.
+/// A reply from Redis.
 enum RedisValue: Hashable, Sendable {
     case null
     case integer(Int64)
-    /// A status (`OK`) or a string.
+    /// A status reply, such as `OK`, or a bulk string.
     case bytes([UInt8])
     case error(String)
     case array([RedisValue])
 
-    /// Nil for a type that this version of hiredis does not have.
+    /// Converts a hiredis reply, or returns nil if its type is unsupported.
     init?(_ reply: redisReply) {
         switch reply.type {
         case REDIS_REPLY_NIL: self = .null
@@ -36,7 +36,7 @@ enum RedisValue: Hashable, Sendable {
 
     var isOK: Bool { self == .bytes(Array("OK".utf8)) }
 
-    /// For messages: of what kind the value is, without its content.
+    /// A description of the value's type for error messages. Only an error reply includes its contents.
     var kind: String {
         switch self {
         case .null: "nothing"
@@ -48,7 +48,7 @@ enum RedisValue: Hashable, Sendable {
     }
 }
 
-/// One string of a command.
+/// One argument of a Redis command.
 enum RedisPart: ExpressibleByStringLiteral, Sendable {
     case text(String)
     case bytes([UInt8])
@@ -63,7 +63,7 @@ enum RedisPart: ExpressibleByStringLiteral, Sendable {
     }
 }
 
-/// Commands in the protocol of Redis: lists of strings.
+/// Encodes commands in the Redis protocol (RESP), as arrays of bulk strings.
 enum RedisCommand {
     static func encode(_ parts: [RedisPart]) -> [UInt8] {
         var bytes: [UInt8] = []

@@ -1,59 +1,60 @@
 public import ApusPrimitives
 
-/// The broker-free cluster's notice board: who is there, who founds, and the results for people who look in Redis.
+/// An optional shared store for node discovery, bootstrap claims, tiebreaks and task results.
 ///
-/// Nothing here is needed for a cluster to run. A registry that is away fails calls at once; it never queues them. So
-/// who owns something (a registration, results) writes it when told `connected`, and again when told that the store is
-/// fresh.
+/// A cluster can run without a registry. While the registry is unreachable, calls fail immediately and are never
+/// queued. The owner of a registration or a result therefore writes it on the `connected` event, and again whenever the
+/// store has lost its data.
 ///
-/// All functions are called on the loop. A completion runs on the loop, exactly once, and never before the call that it
-/// belongs to returns. A call that ends in `timedOut` or `disconnected` may have had its effect: every call here can be
-/// repeated.
+/// All functions are called on the event loop. A completion runs exactly once on the event loop, and never before its
+/// call has returned. A call that fails with `timedOut` or `disconnected` may have taken effect, so every call is safe
+/// to repeat.
 public protocol Registry: AnyObject, Sendable {
-    /// False for a registry that only reads a list: results stay in the ledger then.
+    /// Whether the registry stores results. If false, results stay in the ledger.
     var storesResults: Bool { get }
 
-    /// Whether calls have a chance now.
+    /// Whether the registry is connected, so that calls can succeed.
     var isConnected: Bool { get }
 
-    /// What is wrong with a store that is there, for people; nil: nothing is known to be.
+    /// A warning for operators about a reachable store, or nil if no problem is known.
     var warning: String? { get }
 
-    /// Connects, and reconnects until `stop`. Once.
+    /// Connects, and keeps reconnecting until `stop`. Call this only once.
     func start(_ observer: @escaping @Sendable (RegistryEvent) -> Void)
 
-    /// Every call that waits fails with `stopped`, and so do later ones. No event comes after this. Harmless when
-    /// repeated.
+    /// Stops the registry. Pending and later calls fail with `stopped`, and no further events are delivered.
+    /// Idempotent.
     func stop()
 
-    /// Says that a node is there, for `ttl`. Repeated well before that.
+    /// Registers a node for `ttl`. The caller must renew the registration well before it expires.
     func register(_ member: RegisteredMember, ttl: Duration, _ completion: @escaping RegistryCompletion<Void>)
 
-    /// Takes the node's registration back, if it is still that of its generation.
+    /// Removes the node's registration, unless another generation has replaced it.
     func unregister(_ node: NodeID, _ completion: @escaping RegistryCompletion<Void>)
 
-    /// Who has said to be there. Entries of another cluster than the confirmed one are left out and counted.
+    /// Lists the registered members. Entries of clusters other than the confirmed one are omitted and counted.
     func members(_ completion: @escaping RegistryCompletion<MemberListing>)
 
-    /// Proposes an id for a cluster that has none. The id in force, maybe another's: of all who call this within `ttl`
-    /// one founds. An id that is confirmed already is in force.
+    /// Proposes an ID for a new cluster, and returns the winning ID, which may be another node's. Of all nodes that
+    /// call this within `ttl`, exactly one wins. An ID that is already confirmed always wins.
     func claimFounder(_ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>)
 
-    /// Makes the id permanent, unless another one is. The id in force: a caller that gets another one back is in the
-    /// wrong cluster. From now on other clusters' entries are refused. Repeated when the store is fresh.
+    /// Makes the cluster ID permanent unless another ID already is, and returns the permanent ID. A caller that
+    /// receives a different ID is in the wrong cluster. Afterward, entries of other clusters are ignored. Must be
+    /// repeated after the store loses its data.
     func confirmCluster(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>)
 
-    /// The permanent id, if there is one.
+    /// Returns the permanent cluster ID, or nil if there is none.
     func clusterID(_ completion: @escaping RegistryCompletion<ClusterID?>)
 
-    /// Breaks a tie of two voters: the first to claim the number of a view gets it. Who has it.
+    /// Breaks a tie between two voters, and returns the winner: the first node to claim the view number.
     func claimView(
         _ number: UInt64, by node: NodeName, ttl: Duration, _ completion: @escaping RegistryCompletion<NodeName>)
 
-    /// Stores the outcome of a task for `ttl`, unless one with a higher token is there.
+    /// Stores a task's outcome for its TTL, unless an outcome with a greater token exists.
     func writeResult(_ result: StoredResult, _ completion: @escaping RegistryCompletion<WriteOutcome>)
 
-    /// The document that was written; nil if there is none, or its time is up.
+    /// Returns a task's stored document, or nil if it does not exist or has expired.
     func readResult(_ id: TaskID, _ completion: @escaping RegistryCompletion<[UInt8]?>)
 }
 
@@ -61,10 +62,10 @@ extension Registry {
     public var warning: String? { nil }
 }
 
-/// How a call of a registry ends.
+/// Receives the result of a registry call.
 public typealias RegistryCompletion<Value> = @Sendable (Result<Value, RegistryError>) -> Void
 
-/// What a node says about itself to those that look for a cluster.
+/// The identity and addresses that a node publishes for discovery.
 public struct RegisteredMember: Hashable, Sendable {
     /// Nil while the node belongs to no cluster.
     public var cluster: ClusterID?
@@ -87,13 +88,13 @@ public struct RegisteredMember: Hashable, Sendable {
 }
 
 public struct MemberListing: Hashable, Sendable {
-    /// Ascending by name.
+    /// The members, sorted by name.
     public var members: [RegisteredMember]
-    /// Entries of other clusters.
+    /// The number of entries that belong to other clusters.
     public var foreign: Int
-    /// Entries that are none.
+    /// The number of entries that could not be decoded.
     public var malformed: Int
-    /// Why the names of those that are gone could not be removed; nil: they were, or there are none.
+    /// The error that prevented removing expired names from the index, or nil if there was none.
     public var cleanupError: RegistryError?
 
     public init(members: [RegisteredMember], foreign: Int = 0, malformed: Int = 0) {
@@ -103,12 +104,12 @@ public struct MemberListing: Hashable, Sendable {
     }
 }
 
-/// The outcome of a task, as it is shown to people.
+/// A task's outcome as the registry stores it.
 public struct StoredResult: Hashable, Sendable {
     public var id: TaskID
-    /// Of the attempt that brought the outcome.
+    /// The fencing token of the attempt that produced the outcome.
     public var token: FencingToken
-    /// JSON.
+    /// The task's JSON document.
     public var document: [UInt8]
     public var ttl: Duration
 
@@ -122,35 +123,36 @@ public struct StoredResult: Hashable, Sendable {
 
 public enum WriteOutcome: Hashable, Sendable {
     case written
-    /// The same token is there: the document was written before.
+    /// The stored outcome has the same token, so the document was already written.
     case present
-    /// A higher token is there, and stays.
+    /// The stored outcome has a greater token, and is kept.
     case superseded
 }
 
 public enum RegistryEvent: Hashable, Sendable {
-    /// Calls have a chance. `isFresh`: the store is not the one of before, or new: write again what should be there.
+    /// The connection is established. If `isFresh` is true, the store is new or has lost its data, and must be
+    /// repopulated.
     case connected(isFresh: Bool)
-    /// The store was emptied under a connection that held.
+    /// The store lost its data while the connection stayed open.
     case emptied
-    /// The connection is lost, or an attempt at one failed, and why. Attempts go on.
+    /// The connection was lost, or a connection attempt failed. The registry keeps reconnecting.
     case disconnected(RegistryError)
 }
 
 public enum RegistryError: Error, Hashable, Sendable, CustomStringConvertible {
     /// There is no connection.
     case unavailable(String)
-    /// More waits than may wait. Nothing was sent.
+    /// Too many commands are pending. The command was not sent.
     case overloaded(String)
-    /// No answer in time. The connection is given up.
+    /// No reply arrived in time. The connection is closed.
     case timedOut(String)
-    /// The connection broke while the call waited.
+    /// The connection broke while the call was pending.
     case disconnected(String)
-    /// Redis answered with an error.
+    /// Redis replied with an error.
     case refused(String)
-    /// Redis answered with something else than expected, or a value is none of ours.
+    /// Redis sent an unexpected reply, or a stored value is invalid.
     case malformed(String)
-    /// This registry cannot do that.
+    /// This registry does not support the operation.
     case unsupported(String)
     case stopped
 
@@ -164,10 +166,11 @@ public enum RegistryError: Error, Hashable, Sendable, CustomStringConvertible {
     }
 }
 
-/// The id of the cluster that there is, or that somebody may found.
+/// The ID of the existing cluster, or of the cluster that a node may bootstrap.
 public struct FounderClaim: Hashable, Sendable {
     public let id: ClusterID
-    /// There is such a cluster. Otherwise its founder may have ended before there was one: then the claim ends.
+    /// Whether the cluster exists. If false, the founder may still exit before bootstrapping, and the claim then
+    /// expires.
     public let isConfirmed: Bool
 
     public init(id: ClusterID, isConfirmed: Bool) {

@@ -1,26 +1,26 @@
 import ApusPrimitives
 
 extension Limits {
-    /// Commands that wait for Redis's answer.
+    /// The maximum number of commands that wait for a reply from Redis.
     static let registryCommands = 8192
-    /// Bytes of these commands.
+    /// The maximum total size of the commands that wait for a reply.
     static let registryBytes = 64 << 20
-    /// One reply of Redis: a result's document with all that belongs to it, and room.
+    /// The size limit for one Redis reply: the largest result document, plus headroom.
     static let registryReplyBytes = 24 << 20
-    /// An error: in some of them Redis explains at length what to do.
+    /// The size limit for an error text. Some Redis errors include lengthy advice.
     static let registryErrorBytes = 800
-    /// Elements of one array in a reply.
+    /// The maximum number of elements of one array in a reply.
     static let registryReplyElements = 16_384
-    /// Arrays nested in one reply. hiredis 0.14 has this limit itself; hiredis 1.x has none.
+    /// The maximum nesting depth of arrays in a reply. hiredis 0.14 has this limit itself; hiredis 1.x has none.
     static let registryReplyDepth = 7
-    /// One member's entry.
+    /// The size limit for one member's entry.
     static let registryMemberBytes = 4096
-    /// Names of members, the dead of the last moments included.
+    /// The maximum number of names in the member index, including recently expired members.
     static let registryMemberKeys = 4096
-    /// One result's document: the result and the error, escaped, with what surrounds them.
+    /// The size limit for one result document, including the escaped result, the error and the other task fields.
     package static let registryDocumentBytes = 20 << 20
-    /// Servers of a Redis Cluster that a client remembers for failover.
+    /// The maximum number of Redis Cluster servers that a client remembers for failover.
     static let registryServers = 16
-    /// Databases of a Redis.
+    /// The highest Redis database number that a URL may specify.
     static let redisDatabase = 1_000_000
 }

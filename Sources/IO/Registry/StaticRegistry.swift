@@ -1,10 +1,10 @@
 public import ApusEventLoop
 public import ApusPrimitives
 
-/// No registry: nodes find each other by the seeds that they are given, results stay in the ledger, and a cluster is
-/// founded by the node that is told to. Everything that needs a store says so.
+/// The `Registry` of a node without Redis. Nodes find each other through their seeds, results stay in the ledger, and
+/// the first seed bootstraps the cluster. Every operation that needs a store fails with `unsupported`.
 ///
-/// `@unchecked`: only touched on the scheduler.
+/// `@unchecked`: accessed only on the event loop.
 public final class StaticRegistry: Registry, @unchecked Sendable {
     private let scheduler: any Scheduler
     private var isStopped = false

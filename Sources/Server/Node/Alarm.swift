@@ -1,17 +1,20 @@
 import ApusEventLoop
 
-/// A timer for the nearest deadline of a machine, by any clock.
+/// A timer for the earliest deadline of a state machine, on any clock.
 ///
-/// It only moves to earlier times. One that comes too early looks and is set again: that is cheaper than a new timer for each event.
+/// A pending alarm only moves to earlier times. If it fires too early, its owner checks the deadline and sets it again,
+/// which is cheaper than creating a timer for each event.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class Alarm<Time: Comparable & Sendable>: @unchecked Sendable {
     private let scheduler: any Scheduler
     private var pending: (due: Time, timer: any ScheduledAction)?
 
     init(on scheduler: any Scheduler) { self.scheduler = scheduler }
 
-    /// - Parameter wait: how far away `due` is.
+    /// Schedules `action` for `due`, unless the alarm is already set for that time or earlier.
+    ///
+    /// - Parameter wait: The time from now until `due`.
     func set(for due: Time, after wait: @autoclosure () -> Duration, _ action: @escaping @Sendable () -> Void) {
         if let pending, pending.due <= due { return }
         cancel()

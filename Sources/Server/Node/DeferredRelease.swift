@@ -1,7 +1,7 @@
-/// Something large that is to be freed beside the loop, since that takes long. Another holder of a reference would free
-/// it instead, so it is moved here from its last place.
+/// Holds a large value so that it can be deallocated off the event loop. The value must be moved in from its last
+/// reference, or another holder would end up deallocating it.
 ///
-/// `@unchecked`: after `init` only touched by the one who frees it.
+/// `@unchecked`: after `init`, accessed only by the thread that releases the value.
 package final class DeferredRelease: @unchecked Sendable {
     private var value: (any Sendable)?
 

@@ -11,26 +11,27 @@ import Foundation
 import Glibc
 public import Logging
 
-/// A node on real parts: a libuv loop of its own, UDP, TCP, Redis, and a folder on a disk.
+/// A production node, with its own libuv event loop, UDP and TCP sockets, Redis client and data directory.
 ///
-/// `start` listens, and joins or founds; `leave` hands over what the node owns and says goodbye; `stop` ends everything at
-/// once. A node that cannot go on (its disk fails, its name is taken) says why in `failure`.
+/// `start` listens and then joins or bootstraps a cluster. `leave` hands over the node's ledgers and leaves gracefully.
+/// `stop` shuts down immediately. `waitForStopReason` returns when the node cannot continue, for example after a disk
+/// failure or a name conflict.
 public final class Node: Sendable {
     private let loop: EventLoop
     private let lock: DirectoryLock
     private let core: NodeCore
     private let spareMemory: MemoryTrimmer
     private let workFiles: WorkFiles
-    /// For what serves the node's clients.
+    /// The network on which the HTTP server accepts clients.
     public let clientNetwork: any StreamNetwork
 
-    /// Takes the data folder, reads what is in it, and writes down the generation of this start.
+    /// Locks and reads the data directory, and persists the generation of this start.
     ///
     /// - Parameters:
-    ///   - registry: the address of a Redis; nil: seeds only.
-    ///   - handlers: what the node can run.
-    ///   - lock: of the data folder, if the caller has it.
-    /// - Throws: what is wrong with the data folder, or with the loop.
+    ///   - url: The Redis address, or nil to use only the seeds.
+    ///   - handlers: The task handlers that the node runs.
+    ///   - held: The lock on the data directory, if the caller already holds it.
+    /// - Throws: An error if the data directory is unusable or the event loop cannot be created.
     public init(
         _ configuration: NodeConfiguration, registry url: RedisURL?, handlers: [any TaskHandler],
         lock held: DirectoryLock? = nil, logger: Logger
@@ -40,7 +41,8 @@ public final class Node: Sendable {
         self.loop = loop
         let files = FileManager.default
         try files.createDirectory(atPath: configuration.dataDirectory, withIntermediateDirectories: true)
-        // It holds mails and other task data. An existing directory keeps the mode that the operator gave it.
+        // The work directory holds emails and other task data, so it is private. An existing directory keeps the mode
+        // that the operator set.
         if !files.fileExists(atPath: configuration.workDirectory) {
             try files.createDirectory(
                 atPath: configuration.workDirectory, withIntermediateDirectories: true,
@@ -54,9 +56,11 @@ public final class Node: Sendable {
                 metadata: ["folder": "\(configuration.dataDirectory)", "kind": "\(kind)"])
         }
         let stored = try StoredNode(configuration, volume: volume, on: loop, seed: random.next(), logger: logger)
-        // A new node has nothing to go on with, and would wait for room where nobody sees it.
+        // Fail early if a new node has no disk space, because it would otherwise wait for space without any visible
+        // error.
         if stored.journal.isNew { try volume.checkFreeSpace(configuration.journalSegmentBytes) }
-        // Links and clients of hosts that vanished would fill the limits of both; half a minute and three probes end them.
+        // Connections to vanished hosts would exhaust the link and client limits. Keep-alive closes them after 30 s and
+        // three probes.
         let network = TCPNetwork(
             on: loop, keepAlive: TCPNetwork.KeepAlive(idle: .seconds(30), interval: .seconds(10), probes: 3))
         let authenticator = try PeerAuthenticator(configuration, view: stored.record.view, scheduler: loop)
@@ -82,7 +86,7 @@ public final class Node: Sendable {
             openGossip: { received, unreachable in
                 try UDPSocket(
                     on: loop, bind: configuration.gossip, onReceive: { received($0, $1) },
-                    // Only a refused port says something about the process: a pulled cable says nothing.
+                    // Only a closed port is evidence that the process exited. A network failure is not.
                     onUnreachable: { address, error in if error.code == ECONNREFUSED { unreachable(address) } })
             }, observePauses: { threshold, report in loop.observePauses(longerThan: threshold, report) },
             lastTurn: { loop.lastTurn.monotonic }, turns: { loop.turnStats },
@@ -96,11 +100,13 @@ public final class Node: Sendable {
     public var service: any ClusterService { core.service }
     public var name: NodeName { core.name }
 
-    /// Where the node's actors run; what serves its clients saves the way between threads there.
+    /// The event loop on which the node's actors run. Running the HTTP server on it avoids thread switches.
     public var scheduler: any Scheduler { loop }
 
-    /// Listens to peers and gossip, and begins to join. Returns before the node is a member: `service.unreadiness` tells.
-    /// - Parameter before: runs first, on a loop that runs; nobody hears of a node for which it throws.
+    /// Starts listening for peers and gossip, and begins to join. Returns before the node is a member; see
+    /// `service.notReadyReason`.
+    ///
+    /// - Parameter prepare: Runs first, once the event loop is running. If it throws, the node never contacts a peer.
     public func start(prepare: () async throws -> Void = {}) async throws {
         loop.start()
         do {
@@ -113,18 +119,19 @@ public final class Node: Sendable {
         }
     }
 
-    /// Takes no new work, hands its ledgers over, finishes what runs here, and leaves. Gives up waiting after `limit`: what
-    /// is left is taken over like that of a node that died.
+    /// Stops accepting work, hands over the node's ledgers, finishes running tasks and leaves the cluster. After
+    /// `limit`, any remaining work fails over as if the node had died.
     ///
-    /// - Parameter beforeFarewell: runs while the node is still a member, and can therefore still forward requests.
+    /// - Parameter beforeLeaving: Runs while the node is still a member and can still forward requests.
     public func leave(within limit: Duration, beforeLeaving: () async -> Void = {}) async {
         await core.leave(within: limit, beforeLeaving: beforeLeaving)
     }
 
-    /// The name service says now where the seeds are: they are asked.
+    /// Replaces the seeds with newly resolved addresses and contacts them.
     public func setSeeds(_ seeds: [Seed]) { core.setSeeds(seeds) }
 
-    /// The file of the cluster keys was read again. If it is bad, the node keeps what it has, and says so.
+    /// Applies a reloaded cluster key file. If the file is invalid, the node keeps its current keys and raises a
+    /// warning.
     public func setKeys(_ keys: Result<KeyRing, KeyRing.Invalid>) { loop.execute { [core] in core.setKeys(keys) } }
 
     public func stop() async {
@@ -133,13 +140,14 @@ public final class Node: Sendable {
         lock.release()
     }
 
-    /// Why the node cannot even hand over what it has; nil as long as it can, also when a client has asked it to leave.
+    /// The failure that prevents even a graceful handover. Nil if there is none, including when a client requested a
+    /// shutdown.
     public var fatalFailure: String? { core.fatalFailure }
 
-    /// `failure` returns: nobody needs to know any more.
+    /// Makes `waitForStopReason` return, because the node is about to shut down anyway.
     public func cancelStopWait() { core.cancelStopWait() }
 
-    /// Returns when the node cannot go on, and why.
+    /// Waits until the node must stop, and returns the reason.
     public func waitForStopReason() async -> String { await core.waitForStopReason() }
 }
 

@@ -1,8 +1,10 @@
 import ApusEventLoop
 
-/// The parts of a node: five actors that face the outside, and the classes behind them, which are only touched on the loop.
+/// The components of a node: the five actors, and the classes that support them. The classes are accessed only on the
+/// event loop.
 ///
-/// A class, since it is looked at with every call from one to another: a value would have all its references counted.
+/// This type is a class because every call between components reads it, and copying a struct would retain each
+/// reference.
 final class NodeComponents: Sendable {
     let membership: GossipActor
     let views: ViewDriver
@@ -40,7 +42,7 @@ final class NodeComponents: Sendable {
     }
 }
 
-// The classes are called directly. Debug builds check the thread.
+// The classes are called directly, without an actor hop. Debug builds assert that the caller is on the event loop.
 extension NodeContext {
     var views: ViewDriver { componentsOnLoop.views }
     var fence: PermitManager { componentsOnLoop.fence }
@@ -59,7 +61,7 @@ extension NodeContext {
     }
 }
 
-/// The way of a task to the loop, for what is no actor. It has no state.
+/// A stateless actor that lets async code run on the event loop, in order to call components that are not actors.
 actor NodeLoop {
     nonisolated let unownedExecutor: UnownedSerialExecutor
 
@@ -69,7 +71,7 @@ actor NodeLoop {
 }
 
 extension Actor {
-    /// Calls an actor of the same loop, at once and in place. Traps off the loop.
+    /// Calls an actor on the same event loop synchronously. Traps if the caller is not on the event loop.
     @inline(__always)
     nonisolated func onLoop<Value: Sendable>(_ body: (isolated Self) -> Value) -> Value { assumeIsolated(body) }
 }

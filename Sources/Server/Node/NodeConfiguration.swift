@@ -4,86 +4,92 @@ public import ApusSecurity
 public import ApusService
 public import ApusTaskLedger
 
-/// What a node is told before it starts. All of it has been checked.
+/// The validated startup settings of a node.
 public struct NodeConfiguration: Sendable {
     public var name: NodeName
-    /// Name of the cluster: nodes of another one are refused.
+    /// The cluster name. Nodes with a different cluster name are rejected.
     public var cluster: String
-    /// Listens for clients; port 0 is not allowed here, since others are told the address.
+    /// The address of the HTTP API. Port 0 is not allowed, because the address is advertised to peers.
     public var http: Address
     public var peer: Address
     public var gossip: Address
-    /// The host that others reach this node at.
+    /// The host at which peers reach this node.
     public var advertise: String
-    /// What must survive a restart: the identity of the disk, the generation, the promises about views.
+    /// The directory for state that must survive a restart, such as the disk ID, the generation and Paxos promises.
     public var dataDirectory: String
-    /// Where handlers read and write files.
+    /// The directory in which handlers read and write files.
     public var workDirectory: String
-    /// Whom to ask for the cluster. The first one founds it, if there is no registry.
+    /// The nodes to contact when joining. Without a registry, the first seed bootstraps the cluster.
     public var seeds: [Seed]
     public var slots: Int
-    /// The slots run tasks of these queues only, `Limits.queuesOfWorker` at most; none: of all.
+    /// The queues whose tasks this node's slots run, at most `Limits.queuesPerWorker`. Empty means all queues.
     public var queues: [String] = []
     public var maxQueued: Int
     public var maxQueuedBytes: Int
-    /// How many nodes hold each task; of the node that founds the cluster.
+    /// The number of replicas of each task. Only the value of the node that bootstraps the cluster applies.
     public var copies: UInt8
     /// The node rejects submissions that fewer nodes than this would hold.
     public var minCopies = 1
-    /// When an entry of the journal counts as durable.
+    /// The point at which a journal entry counts as durable.
     public var sync: SyncPolicy
-    /// What a node does that has lost the other half of a cluster of two, and knows of no tie-breaker.
+    /// The behavior of a node that loses the other node of a two-node cluster and has no tiebreaker.
     public var onPartition: PartitionPolicy
-    /// The cluster keys at the start; nil: it has none. A cluster that is founded with a key lets nobody else in.
+    /// The cluster keys at startup, or nil if there are none. A cluster that is bootstrapped with a key rejects nodes
+    /// without it.
     public var keys: KeyRing?
-    /// Somebody has said that the network is trusted: the node does not warn that it is open, and joins without a key.
+    /// Whether the operator declared the network trusted. The node then joins without a key and does not warn about
+    /// unauthenticated ports.
     public var isTrustedNetwork = false
-    /// The second address for clients, which refuses changes.
+    /// A second HTTP address that rejects modifying requests.
     public var readOnlyHTTP: Address?
     /// This node requires tokens regardless of the cluster's setting.
     public var alwaysRequiresTokens = false
-    /// A larger result is kept by some nodes as a file, and not in the ledger; at most `Limits.inlineResultBytes`.
+    /// Results above this size are stored as files on several nodes instead of in the ledger. At most
+    /// `Limits.inlineResultBytes`.
     public var inlineResultBytes = Limits.inlineResultBytes
-    /// Large results are compared with their checksums once in so long.
+    /// The interval at which large results are verified against their checksums.
     public var scrubInterval = Limits.scrubInterval
-    /// It can sign what is told of the ends of tasks: else it takes none with a callback.
+    /// Whether the node can sign callbacks. If not, it rejects tasks that have a callback.
     public var signsCallbacks = false
-    /// Queues that have metrics of their own: the first ones that the node meets.
+    /// The maximum number of queues with their own metric labels, assigned in order of first use.
     public var metricsQueues = 50
-    /// What the register of ended tasks may take on the disk; 0: there is none.
+    /// The disk space limit for the archive of finished tasks. Zero disables the archive.
     public var archiveBytes = 256 << 20
-    /// Where plots link to: a URL with `{type}`, `{queue}`, `{from}` and `{to}` in it.
+    /// The URL template that dashboard charts link to, with `{type}`, `{queue}`, `{from}` and `{to}` placeholders.
     public var grafana: String?
     /// Whether the journal writes through io_uring where the kernel allows it.
     public var usesIOUring = true
-    /// When the next segment of the journal begins.
+    /// The size at which the journal starts a new segment.
     public var journalSegmentBytes = 64 << 20
-    /// What one step of the loop may go through: fewer where a few tasks are to be as much work as a million.
+    /// The maximum number of tasks processed in one event loop step. Tests lower it so that a few tasks behave like a
+    /// million.
     public var tasksPerStep = Limits.tasksPerStep
-    /// Each record and message is read as soon as it is written, and the node ends if it cannot be: in debug builds and in the
-    /// simulator. Others would find out when they need it.
+    /// Whether each record and message is decoded right after it is encoded. The node stops if decoding fails, which
+    /// exposes the bug before a reader needs the data. Enabled in debug builds and in the simulator.
     public var verifiesEncoding = Self.isDebugBuild
-    /// About how many bytes the idempotency keys of a ledger may take; nil: as follows from `maxQueuedBytes`.
+    /// The approximate size limit for one ledger's idempotency keys. Nil derives the limit from `maxQueuedBytes`.
     public var maxKeyBytes: Int?
-    /// Ledgers of nodes that have gone, beyond which new nodes go on with the oldest.
+    /// The number of ledgers of departed nodes above which new nodes take over the oldest one instead of creating a
+    /// ledger.
     public var spareLedgers = Limits.spareLedgers
-    /// How much a ledger keeps of what has ended.
+    /// The limits on the finished tasks that a ledger retains.
     public var retention = Retention()
-    /// Images and mails that tasks have left in the work folder are removed after so long; nil: never.
+    /// The age at which images and emails are deleted from the work directory. Nil keeps them forever.
     public var fileRetention: Duration?
-    /// A type that no worker has served for so long is forgotten.
+    /// How long a task type is remembered after the last worker served it.
     public var typeRetention = Limits.workerTypeRetention
-    /// Milliseconds for which the firing of a schedule is known by its key.
+    /// How long the idempotency key of a schedule firing is retained, in milliseconds.
     public var firingKeyRetention = Limits.firingKeyMilliseconds
-    /// Nodes that have gone are forgotten after so long.
+    /// How long departed nodes are remembered.
     public var memberRetention = Duration.seconds(86_400)
-    /// Of all its loggers. Nil: the program that the node is in has loggers of its own.
+    /// The log level shared by all of the node's loggers. Nil if the host program supplies its own loggers.
     public var logLevel: SharedLogLevel?
-    /// What is lost of the log; nil: it is not this program's.
+    /// Returns the statistics of dropped log lines. Nil if the host program owns the log.
     public var logLoss: (@Sendable () -> DroppedLogLines)?
-    /// Of HTTPS; nil: clients speak plainly. On the loop.
+    /// Returns the state of the HTTPS certificate. Nil for plain HTTP. Called on the event loop.
     public var certificate: (@Sendable () -> CertificateState)?
-    /// Told of every end of a task that this node owns, once it is committed, and of some again after a takeover. On the loop.
+    /// Called on the event loop when the outcome of an owned task is committed. May be called again for the same task
+    /// after a failover.
     public var onTaskFinished: (@Sendable (TaskRecord, _ now: Timestamp) -> Void)?
 
     private static var isDebugBuild: Bool {
@@ -95,9 +101,9 @@ public struct NodeConfiguration: Sendable {
     }
 
     public enum PartitionPolicy: String, Sendable, CaseIterable {
-        /// Goes on alone if the other process is proven to be gone.
+        /// Continue alone if the other process has provably exited.
         case survive
-        /// Waits for the other in any case.
+        /// Always wait for the other node.
         case stop
     }
 

@@ -8,7 +8,7 @@ import ApusViews
 import Logging
 import Synchronization
 
-/// What the actors of a node share. All of them run on `scheduler`.
+/// The configuration, services and state shared by a node's components, all of which run on `scheduler`.
 final class NodeContext: Sendable {
     let configuration: NodeConfiguration
     let scheduler: any Scheduler
@@ -17,18 +17,19 @@ final class NodeContext: Sendable {
     let authenticator: PeerAuthenticator
     let registry: any Registry
     let volume: any Volume
-    /// For large results.
+    /// The volume that stores large results.
     let resultFiles: any Volume
-    /// When the loop last turned. From any thread.
+    /// Returns the time of the event loop's last turn. Callable from any thread.
     let lastTurn: @Sendable () -> Instant
-    /// On the loop.
+    /// Returns statistics about the event loop's turns. Must be called on the event loop.
     let turns: @Sendable () -> LoopTurnStats
     let discard: @Sendable (DeferredRelease) -> Void
-    /// The addresses of this machine; nil: every machine's word counts as that of this one. See `Membership.Settings`.
+    /// The addresses of this machine. If nil, exit evidence from any machine counts as local. See
+    /// `GossipProtocol.Settings`.
     let ownHosts: Set<String>?
-    /// Where handlers run; nil: Swift's global pool.
+    /// The executor for handlers, or nil for Swift's global pool.
     let handlerExecutor: (any TaskExecutor)?
-    /// What may end a process; nil: nobody looks.
+    /// Tracks tasks and messages that may crash the process. Nil disables crash isolation.
     let suspects: CrashSuspects?
     let workFiles: WorkFiles?
     let logger: Logger
@@ -38,7 +39,7 @@ final class NodeContext: Sendable {
     let missingLinks = MissingLinks()
     let workerPresence = WorkerPresence()
     let tokenless = UnauthenticatedHosts()
-    /// Open while this node has a permit, also when it drains.
+    /// Open while this node holds a permit, even while it drains.
     let permit = PermitWindow()
     let unauthenticatedPeers = UnauthenticatedPeerLog()
     let startupReadiness = StartupReadiness()
@@ -48,24 +49,26 @@ final class NodeContext: Sendable {
 
     private struct Shared {
         var identity: NodeID
-        var links: [NodeName: NodeID] = [:]  // Bound: members.
+        var links: [NodeName: NodeID] = [:]  // Bound: one entry per member.
         var linkChanges: UInt64 = 0
-        /// Nodes may have a new name each time that they start; only the last moments are asked for.
+        /// The time at which each link was last lost. Entries expire, because nodes may use a new name on each start
+        /// and only recent losses matter.
         var lostLinks = Table<NodeName, Instant>(
             "lost_links", limit: Limits.members, age: .seconds(3600), whenFull: .dropOldest)
-        /// Somebody has said of these dead processes that they will not come back.
+        /// Dead processes that an operator has declared permanently gone.
         var dismissed = Table<NodeID, Void>(
             "dismissed_nodes", limit: Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
-        /// Processes that are to be linked, and are not: since when.
-        var unlinked: [NodeID: Instant] = [:]  // Bound: members.
+        /// Peers that should be linked but are not, with the time since which the link has been missing.
+        var unlinked: [NodeID: Instant] = [:]  // Bound: one entry per member.
         var relayCount: UInt64 = 0
-        var peers: [NodeName: NodeID] = [:]  // Bound: members.
-        var stores: [NodeName: StoreID] = [:]  // Bound: members.
-        /// A node that is away for less than a day is expected back, and its tasks are taken.
+        var peers: [NodeName: NodeID] = [:]  // Bound: one entry per member.
+        var stores: [NodeName: StoreID] = [:]  // Bound: one entry per member.
+        /// The task types and queues that each peer runs. A peer that has been down for less than a day is expected
+        /// back, so tasks of its types are still accepted.
         var taskTypes = Table<NodeName, (process: NodeID, types: Set<String>, queues: [String])>(
             "task_types_of_nodes", limit: 4 * Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
-        /// Of all of them.
-        var typesOfOthers: Set<String> = []  // Bound: `taskTypes`.
+        /// The union of all types in `taskTypes`.
+        var typesOfOthers: Set<String> = []  // Bound: the types in `taskTypes`.
         var typesOfWorkers: Set<String> = []  // Bound: `Limits.workerTypes`.
         var view: View?
         var tokenRules: TokenRules?
@@ -77,8 +80,8 @@ final class NodeContext: Sendable {
         }
     }
     private let shared: Mutex<Shared>
-    /// No lock guards it, since every call between actors reads it: it is set before anything runs, and taken away when
-    /// nothing does any more.
+    /// Not guarded by a lock, because every call between components reads it. It is set before any component runs and
+    /// cleared after all have stopped.
     nonisolated(unsafe) private var storedComponents: NodeComponents?
 
     init(
@@ -112,19 +115,19 @@ final class NodeContext: Sendable {
     var now: Instant { scheduler.now }
     var timestamp: Timestamp { scheduler.timestamp }
 
-    /// This life of the node. It changes when the node finds itself removed and returns.
+    /// The node's name and current generation. Changes when the node is removed from the view and rejoins.
     var identity: NodeID {
         get { shared.withLock { $0.identity } }
         set { shared.withLock { $0.identity = newValue } }
     }
 
-    /// Where to look for the cluster, as the name service says now.
+    /// The seeds, with their most recently resolved addresses.
     var seeds: [Seed] {
         get { shared.withLock { $0.seeds } }
         set { shared.withLock { $0.seeds = newValue } }
     }
 
-    /// The view that is installed, or that the disk had when this process began.
+    /// The installed view, or the view that was on disk at startup.
     var view: View? {
         get { shared.withLock { $0.view } }
         set {
@@ -139,16 +142,17 @@ final class NodeContext: Sendable {
         }
     }
 
-    /// They change with `view`, and so before anybody is told that a view is installed.
+    /// The API token rules. They are updated together with `view`, and therefore before any component learns of the new
+    /// view.
     var tokenRules: TokenRules? { shared.withLock { $0.tokenRules } }
 
-    /// Of the view that this process has installed; nil: there is none.
+    /// The settings of the view that this process has installed, or nil if it has installed none.
     var settings: ClusterSettings? {
         get { shared.withLock { $0.settings } }
         set { shared.withLock { $0.settings = newValue } }
     }
 
-    /// The other actors: set once, before anything runs.
+    /// The node's components. Set once, before any of them runs.
     var components: NodeComponents {
         get {
             guard let storedComponents else { preconditionFailure("not yet composed") }
@@ -157,12 +161,12 @@ final class NodeContext: Sendable {
         set { storedComponents = newValue }
     }
 
-    /// The actors refer to each other by way of this: without it they are freed.
+    /// Breaks the reference cycle between the context and the components, so that they can be deallocated.
     func releaseComponents() { storedComponents = nil }
 
     // MARK: Links
 
-    /// Who is to be linked, by name.
+    /// The processes that this node should be linked to, by name.
     var peers: [NodeName: NodeID] {
         get { shared.withLock { $0.peers } }
         set {
@@ -175,9 +179,9 @@ final class NodeContext: Sendable {
         }
     }
 
-    /// Nil: it is linked, or not to be.
+    /// Returns the time since which the link to `process` has been missing, or nil if the link is up or not needed.
     func unlinkedSince(_ process: NodeID) -> Instant? { shared.withLock { $0.unlinked[process] } }
-    /// Counts messages that go another way.
+    /// Counts a relayed message and returns the new count.
     func nextRelayNumber() -> UInt64 {
         shared.withLock { shared in
             shared.relayCount += 1
@@ -185,11 +189,12 @@ final class NodeContext: Sendable {
         }
     }
 
-    /// What the process that has the name now holds of ledgers.
+    /// Returns the store ID of the process that currently has this name.
     func store(of name: NodeName) -> StoreID? { shared.withLock { $0.stores[name] } }
     func setStores(_ stores: [NodeName: StoreID]) { shared.withLock { $0.stores = stores } }
 
-    /// Whether the process that is meant by the name now is linked: a link to an earlier one may not have ended yet.
+    /// Returns whether the current process with this name is linked. A link to an earlier generation, which may still
+    /// be open, does not count.
     func isLinked(_ name: NodeName) -> Bool {
         shared.withLock { shared in shared.peers[name].map { shared.links[name] == $0 } ?? false }
     }
@@ -201,13 +206,13 @@ final class NodeContext: Sendable {
             shared.linkChanges += 1
         }
     }
-    /// What a process has said that it can run; nil: nothing yet.
+    /// Returns the task types that a process has advertised, or nil if it has not advertised any yet.
     func taskTypes(of id: NodeID) -> Set<String>? {
         shared.withLock { [now] shared in
             shared.taskTypes.value(of: id.name, at: now).flatMap { $0.process == id ? $0.types : nil }
         }
     }
-    /// Of which queues a process has said that it runs tasks; none: of all.
+    /// Returns the queues that a process has advertised. Empty means all queues.
     func queues(of id: NodeID) -> [String] {
         shared.withLock { [now] shared in
             shared.taskTypes.value(of: id.name, at: now).flatMap { $0.process == id ? $0.queues : nil } ?? []
@@ -219,7 +224,8 @@ final class NodeContext: Sendable {
             shared.recomputeTypesOfOthers(at: now)
         }
     }
-    /// Forgets what nodes could run that have been away for long. Those that are here say it once, with their link.
+    /// Removes the task types of nodes that have been gone for a day. Linked nodes advertise only once per link, so
+    /// their entries are renewed.
     func expireDepartedNodes() {
         shared.withLock { [now] shared in
             for name in shared.links.keys.sorted() { shared.taskTypes.renew(name, at: now) }
@@ -232,14 +238,16 @@ final class NodeContext: Sendable {
             [shared.taskTypes.stats(at: now), shared.lostLinks.stats(at: now), shared.dismissed.stats(at: now)]
         }
     }
-    /// What any other node can run, or could when it was last heard of, a day ago at most.
+    /// The task types that any other node runs, or ran within the last day.
     var taskTypesOfOthers: Set<String> { shared.withLock { $0.typesOfOthers } }
-    /// What workers serve, or have served lately, as far as this node has heard.
+    /// The task types that workers serve or recently served, as far as this node knows.
     var taskTypesOfWorkers: Set<String> {
         get { shared.withLock { $0.typesOfWorkers } }
         set { shared.withLock { $0.typesOfWorkers = newValue } }
     }
-    /// - Parameter isLost: the other side closed it without a word.
+    /// Records that the link to a peer is down.
+    ///
+    /// - Parameter isLost: Whether the peer closed the link without a goodbye.
     func recordLinkDown(_ id: NodeID, isLost: Bool) {
         shared.withLock { [now] shared in
             if isLost {
@@ -256,10 +264,10 @@ final class NodeContext: Sendable {
     func isDismissed(_ process: NodeID) -> Bool {
         shared.withLock { [now] in $0.dismissed.value(of: process, at: now) != nil }
     }
-    /// When a link to a process of this name was last closed by its side, without a word.
+    /// Returns when a process with this name last closed its link without a goodbye.
     func linkLossTime(to name: NodeName) -> Instant? {
         shared.withLock { [now] shared in shared.lostLinks.value(of: name, at: now) }
     }
-    /// How often a link came or went.
+    /// The number of times that any link went up or down.
     var linkChanges: UInt64 { shared.withLock { $0.linkChanges } }
 }

@@ -6,9 +6,9 @@ package import ApusViews
 package import Logging
 import Synchronization
 
-/// One node of a cluster: the actors, composed, on the platform that they are given. See `Node` for its life.
+/// Assembles a node's components on a given platform and controls their lifecycle, which `Node` describes.
 ///
-/// What the simulator runs is this, whole.
+/// The simulator runs this type unchanged.
 package final class NodeCore: Sendable {
     let context: NodeContext
     private let platform: NodePlatform
@@ -19,14 +19,16 @@ package final class NodeCore: Sendable {
         var waiters: [CheckedContinuation<String, Never>] = []
     }
 
-    /// What the transport has to know before it is made.
+    /// Returns the node's identity, which the transport needs before the node is created.
     package static func identity(_ configuration: NodeConfiguration, _ stored: StoredNode) -> NodeID {
         NodeID(name: configuration.name, generation: stored.record.generation)
     }
 
+    /// Creates the node's components without starting them.
+    ///
     /// - Parameters:
-    ///   - stored: what the volume held, recovered.
-    ///   - handlers: what the node can run.
+    ///   - stored: The state recovered from the data directory.
+    ///   - handlers: The task handlers that the node runs.
     package init(
         _ configuration: NodeConfiguration, on platform: NodePlatform, stored: StoredNode,
         handlers: [any TaskHandler], logger: Logger
@@ -58,12 +60,13 @@ package final class NodeCore: Sendable {
     package var service: any ClusterService { NodeService(context) }
     package var name: NodeName { context.name }
 
-    // MARK: Life
+    // MARK: Lifecycle
 
-    /// Listens to peers and gossip, and begins to join. Returns before the node is a member: `service.unreadiness` tells.
+    /// Starts listening for peers and gossip, and begins to join. Returns before the node is a member; see
+    /// `service.notReadyReason`.
     package func start() async throws {
         await context.components.ledgerWriter.open(on: context.loop)
-        // Before any primary can ask.
+        // Restore the view before the transport starts, so that no primary can reach an unfenced replica.
         await onLoop { [context] in
             context.authenticator.onRejection = { [weak context] reason in
                 context?.ignore(reason, at: .clusterKey, "the connection was closed", raisesWarning: false)
@@ -102,10 +105,11 @@ package final class NodeCore: Sendable {
         }
     }
 
-    /// Takes no new work, hands its ledgers over, finishes what runs here, and leaves. Gives up waiting after `limit`: what
-    /// is left is taken over like that of a node that died. Returns at once when the node cannot go on: see `breakdown`.
+    /// Stops accepting work, hands over the node's ledgers, finishes running tasks and leaves the cluster. After
+    /// `limit`, any remaining work fails over as if the node had died. Does not announce the departure if the node has
+    /// a `fatalFailure`.
     ///
-    /// - Parameter beforeFarewell: runs while the node is still a member, and can therefore still forward requests.
+    /// - Parameter beforeLeaving: Runs while the node is still a member and can still forward requests.
     package func leave(within limit: Duration, beforeLeaving: () async -> Void = {}) async {
         let actors = context.components
         let deadline = context.now + limit
@@ -113,11 +117,12 @@ package final class NodeCore: Sendable {
             actors.queue.onLoop { $0.drain() }
             actors.slots.onLoop { $0.drain() }
         }
-        // Twice in a row: a voter that had not heard of the drain may just be giving this node a new ledger.
+        // Require two idle checks in a row, because a voter that has not learned of the drain may be assigning this
+        // node a new ledger.
         var idleChecks = 0
         while idleChecks < 2, context.now < deadline {
             let isDone = await onLoop { [context] in
-                // Without anybody to commit with, outcomes cannot be settled: nothing is left to wait for but the handlers.
+                // Without a live peer, outcomes cannot be committed, so wait only for running handlers.
                 let isSettled = actors.slots.onLoop {
                     $0.isIdle || !$0.isBusy && !context.views.hasLivePeer
                 }
@@ -125,17 +130,18 @@ package final class NodeCore: Sendable {
                     && (context.results.count == 0 || !actors.queue.onLoop { $0.isHandingOver })
             }
             idleChecks = isDone ? idleChecks + 1 : 0
-            // A state to be reached, looked at twenty times a second: nobody is waiting for the result more urgently.
+            // Polling every 50 ms is fast enough for a shutdown.
             await sleep(for: .milliseconds(50))
         }
-        // A node that breaks down says nothing: the others find out, as when it is killed.
+        // A failed node sends no announcement. Its peers detect the failure as if it had been killed.
         guard fatalFailure == nil else { return }
         await beforeLeaving()
         await actors.membership.leave()
         context.logger.info("left the cluster")
     }
 
-    /// Stops the actors, makes the journal durable, and closes the links. The loop has to run until this returns.
+    /// Stops the components, flushes the journal and closes the links. The event loop must keep running until this
+    /// method returns.
     package func stop() async {
         let actors = context.components
         await onLoop { [context] in
@@ -155,7 +161,8 @@ package final class NodeCore: Sendable {
         await context.transport.shutdown()
     }
 
-    /// The node cannot go on. The first reason counts, but for those of a node that leaves in good order.
+    /// Records why the node must stop and wakes the waiters. The first reason wins, except that a later reason replaces
+    /// a graceful stop.
     func requestStop(_ reason: String) {
         let waiters = stopState.withLock { stopState -> [CheckedContinuation<String, Never>] in
             guard stopState.reason.map({ Self.isGracefulStop($0) }) ?? true else { return [] }
@@ -166,7 +173,7 @@ package final class NodeCore: Sendable {
         for waiter in waiters { waiter.resume(returning: reason) }
     }
 
-    /// The reason if a client has asked for it.
+    /// The stop reason when a client requests a shutdown.
     package static let leaveRequestedByClient = "asked to leave"
 
     private static let leaveRequestedLocally = "told to leave"
@@ -174,16 +181,16 @@ package final class NodeCore: Sendable {
         reason == leaveRequestedByClient || reason == leaveRequestedLocally
     }
 
-    /// `failure` returns: nobody needs to know any more.
+    /// Makes `waitForStopReason` return, because the node is about to shut down anyway.
     package func cancelStopWait() { requestStop(Self.leaveRequestedLocally) }
 
-    /// Why the node cannot even hand over what it has; nil as long as it can.
+    /// The failure that prevents even a graceful handover, or nil if there is none.
     package var fatalFailure: String? { stopReason.flatMap { Self.isGracefulStop($0) ? nil : $0 } }
 
-    /// Why the node cannot go on; nil as long as it can.
+    /// Why the node must stop, or nil while it can continue.
     package var stopReason: String? { stopState.withLock { $0.reason } }
 
-    /// Returns when the node cannot go on, and why.
+    /// Waits until the node must stop, and returns the reason.
     package func waitForStopReason() async -> String {
         await withCheckedContinuation { continuation in
             let reason = stopState.withLock { stopState -> String? in
@@ -194,11 +201,11 @@ package final class NodeCore: Sendable {
         }
     }
 
-    /// Nothing of the node runs any more: its actors, which refer to each other in a circle, are freed. A process of its own
-    /// need not do this; the simulator ends thousands of nodes.
+    /// Breaks the reference cycles of a stopped node. Only the simulator needs this, because it stops thousands of
+    /// nodes in one process.
     package func releaseComponents() { context.releaseComponents() }
 
-    // MARK: The loop
+    // MARK: Event loop helpers
 
     private func sleep(for duration: Duration) async {
         await withCheckedContinuation { continuation in
@@ -221,58 +228,59 @@ package final class NodeCore: Sendable {
     }
 }
 
-// MARK: - What checkers look at
+// MARK: - Simulator inspection
 
-/// A look into a node, on its loop: for the simulator's checkers.
+/// Read access to a node's state for the simulator's checkers. Must be used on the node's event loop.
 extension NodeCore {
     package var identity: NodeID { context.identity }
     package var profile: MemberProfile { context.profile }
 
-    /// The view that is installed.
+    /// The installed view.
     package var view: View? { context.view }
 
     package var isConfirmed: Bool { context.views.isConfirmed }
 
-    /// Whether it would start a task now: the view lists it, a majority lets it, and it does not drain.
+    /// Whether the node may start a task now: a confirmed view lists it, it holds a permit, and it is not draining.
     package var mayStart: Bool {
         isConfirmed && !context.components.queue.onLoop { $0.isDraining }
             && context.fence.isValid
     }
 
-    /// The ledgers that this node serves: term, what it knows to be committed, and the tasks.
+    /// The ledgers that this node is the primary of, with their terms, commit positions and tasks.
     package var servedLedgers: [ServedLedger] {
         context.components.queue.onLoop { queue in
             queue.owner.ownedLedgers.compactMap { queue.owner.servedLedger($0) }
         }
     }
 
-    /// See `TaskOwner.derivedFault`.
+    /// See `TaskOwner.firstInvariantViolation`.
     package var derivedFault: String? { context.components.queue.onLoop { $0.owner.firstInvariantViolation() } }
 
-    /// Why a task that this node owns does not run.
+    /// Returns why an owned task is not running.
     package func waitCause(of id: TaskID) -> WaitCause? {
         context.components.queue.onLoop { queue in
             queue.owner.task(id).map { queue.owner.waitCause(of: $0, at: context.now) }
         }
     }
 
-    /// What this node, as its home, says is in the way of a schedule's next firing; nil: nothing, or it is no schedule's home.
+    /// Returns the problem that blocks a schedule's next firing. Nil if there is none, or if this node is not the
+    /// schedule's home.
     package func problem(ofSchedule name: String) -> String? {
         context.components.queue.onLoop { $0.scheduleStatuses(name).first?.problem }
     }
 
-    /// The copies that this node keeps as a backup, ascending.
+    /// The backup replicas on this node, sorted by ledger ID.
     package var copies: [LedgerCopy] { context.replicas.copies }
 
-    /// Bytes that it holds and has not written yet.
+    /// Journal bytes that are buffered but not yet written.
     package var unwrittenBytes: Int { context.ledgerWriter.journal.status.bufferedBytes }
 
-    /// Whom it knows, itself among them, and whether they live.
+    /// All known members, including this node, and whether each is alive.
     package var knownMembers: [(id: NodeID, isLiving: Bool)] {
         context.components.membership.onLoop { membership in membership.members.map { ($0.id, $0.state.isLiving) } }
     }
 
-    /// How much there is here of what comes and goes, by what that is.
+    /// The current size of each collection that grows and shrinks with the workload, by name.
     package var collectionSizes: [String: Int] {
         let queue = context.components.queue.onLoop { queue in
             Dictionary(queue.tableStats.map { ($0.name, $0.entries) }, uniquingKeysWith: { first, _ in first }).merging(
@@ -291,7 +299,7 @@ extension NodeCore {
         return queue.merging(others, uniquingKeysWith: { first, _ in first })
     }
 
-    /// Whom it takes for nodes of another cluster of the same name.
+    /// The nodes that this node attributes to another cluster with the same name.
     package var foreignNodeNames: [NodeName] {
         context.components.membership.onLoop { $0.foreignNodes.map(\.name) }
     }

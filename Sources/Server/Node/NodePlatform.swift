@@ -4,26 +4,26 @@ package import ApusPeers
 package import ApusPrimitives
 package import ApusRegistry
 
-/// Sends datagrams: a UDP socket, or a simulated network.
+/// Sends datagrams through a UDP socket or a simulated network.
 package protocol DatagramChannel: AnyObject, Sendable {
     func send(_ bytes: [UInt8], to address: Address)
     func close()
 }
 
-/// What a node stands on: a loop, a network, a registry and a folder on a disk; or the simulator's.
+/// The environment of a node: its event loop, network, registry and data directory, either real or simulated.
 ///
-/// The actors of a node know only this. In production `Node` puts it together from libuv, TCP, Redis and files.
+/// The node's components depend only on this type. In production, `Node` builds it from libuv, TCP, Redis and files.
 package struct NodePlatform: Sendable {
-    /// Opens the gossip socket. Both functions are called on the loop: a datagram came; a datagram could not be delivered,
-    /// since nobody listens at the address.
+    /// Opens the gossip socket. Both callbacks run on the event loop: `received` for each datagram, and `unreachable`
+    /// when a datagram was sent to a closed port.
     package typealias OpenGossip =
         @Sendable (
             _ received: @escaping @Sendable (ArraySlice<UInt8>, Address) -> Void,
             _ unreachable: @escaping @Sendable (Address) -> Void
         ) throws -> any DatagramChannel
 
-    /// Calls `report` on the loop, before anything else runs, when more than `threshold` passed between two turns of the
-    /// loop: the process was stopped, or the machine slept.
+    /// Calls `report` on the event loop, before any other work, when more than `threshold` has passed between two
+    /// turns. Such a gap means that the process was suspended or the machine slept.
     package typealias ObservePauses =
         @Sendable (_ threshold: Duration, _ report: @escaping @Sendable (Duration) -> Void) -> Void
 
@@ -32,26 +32,27 @@ package struct NodePlatform: Sendable {
     package var authenticator: PeerAuthenticator
     package var registry: any Registry
     package var volume: any Volume
-    /// For large results, in the same folder: they do not hold up the journal.
+    /// A second volume on the data directory for large results, so that their I/O does not delay the journal.
     package var results: any Volume
     package var history: HistoryPlatform
     package var openGossip: OpenGossip
     package var observePauses: ObservePauses
-    /// When the loop last turned. From any thread.
+    /// Returns the time of the event loop's last turn. Callable from any thread.
     package var lastTurn: @Sendable () -> Instant
-    /// How long the loop's turns take. On the loop.
+    /// Returns statistics about the event loop's turns. Must be called on the event loop.
     package var turns: @Sendable () -> LoopTurnStats
-    /// Gives memory back that would hold up the loop: a ledger may have a million tasks.
+    /// Deallocates a large value off the event loop. Freeing a ledger with a million tasks would stall the loop.
     package var discard: @Sendable (DeferredRelease) -> Void
-    /// The addresses of this machine; nil: every machine's word counts as that of this one. See `Membership.Settings`.
-    package var ownHosts: Set<String>?  // Bound: addresses of this machine.
-    /// Where handlers run; nil: Swift's global pool.
+    /// The addresses of this machine. If nil, exit evidence from any machine counts as local. See
+    /// `GossipProtocol.Settings`.
+    package var ownHosts: Set<String>?  // Bound: the addresses of this machine.
+    /// The executor for handlers, or nil for Swift's global pool.
     package var handlerExecutor: (any TaskExecutor)?
-    /// Nil: what ends one process is tried in the next one. So it is in the simulator, whose nodes share one.
+    /// Nil disables crash isolation, as in the simulator, whose nodes share one process.
     package var suspects: CrashSuspects?
-    /// Nil: there is no folder that handlers write to.
+    /// Nil if handlers have no work directory.
     var workFiles: WorkFiles?
-    /// For every generator of the node.
+    /// The seed for all of the node's random number generators.
     package var seed: UInt64
 
     package init(

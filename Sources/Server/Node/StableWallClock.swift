@@ -1,7 +1,7 @@
 import ApusPrimitives
 
-/// The wall clock for what is given up when its time is over. One that has jumped ahead may be right again in a minute, and what
-/// was given up meanwhile would not come back: so a jump counts only once it has lasted. One back counts at once.
+/// A wall clock for expiring data. A forward jump applies only after it has persisted, because the clock may soon be
+/// corrected and deleted data cannot be restored. A backward jump applies immediately.
 struct StableWallClock {
     /// Wall clock minus CLOCK_BOOTTIME, in milliseconds.
     private var offsetMilliseconds: Int64?
@@ -27,8 +27,8 @@ struct StableWallClock {
 }
 
 extension Limits {
-    /// A wall clock that moves by less between two looks was not set.
+    /// The smallest forward change of the wall clock between two readings that counts as a jump.
     static let clockJumpThreshold = Duration.seconds(10)
-    /// A wall clock that was set ahead counts after so long.
+    /// How long a forward jump must persist before it applies.
     static let clockJumpHoldoff = Duration.seconds(3600)
 }

@@ -1,20 +1,22 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// A handler throws this to end its attempt by waiting. Its slot is free meanwhile, and no retry is used.
+/// Thrown by a handler to suspend its task. The attempt ends and frees its slot without using a retry.
 public struct AttemptSuspended: Error, Hashable, Sendable {
     public var suspension: Suspension
 
     public init(_ suspension: Suspension) { self.suspension = suspension }
 }
 
-/// What a handler may ask of the cluster. Each error says whether trying again may help.
+/// The cluster operations that a handler can call. Each error states whether a retry may help.
 public protocol ClusterAccess: Sendable {
     func fetchFile(_ id: TaskID) async throws(HandlerError) -> StoredFile
-    /// - Parameter milliseconds: for how long it is kept.
-    func storeFile(_ file: StoredFile, for milliseconds: UInt64) async throws(HandlerError) -> TaskID
-    /// Of a task with `TaskSpec.hasPagedParents`.
+    /// Stores a file and returns its ID.
     ///
-    /// - Parameter cursor: `next` of the page before.
+    /// - Parameter milliseconds: How long the file is retained.
+    func storeFile(_ file: StoredFile, for milliseconds: UInt64) async throws(HandlerError) -> TaskID
+    /// Returns one page of the parents of a task that has `TaskSpec.hasPagedParents`.
+    ///
+    /// - Parameter cursor: The `next` value of the previous page, or nil for the first page.
     func parents(of task: TaskID, after cursor: TaskID?) async throws(HandlerError) -> ParentPage
 }

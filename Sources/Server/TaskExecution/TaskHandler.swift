@@ -1,26 +1,27 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// What runs tasks of one type. A value of it serves many tasks at a time.
+/// Runs the tasks of one type. A single handler runs many tasks concurrently.
 public protocol TaskHandler: Sendable {
-    /// The `task_type` that it serves.
+    /// The `task_type` that this handler runs.
     var taskType: String { get }
 
-    /// Runs one attempt. Returns the result as JSON of at most `Limits.resultBytes`. Throws `HandlerError` to say what went
-    /// wrong and whether trying again may help; any other error is retried. Cooperates with cancellation: a task that
-    /// was cancelled, or whose time is up, has its Swift task cancelled.
+    /// Runs one attempt and returns its result as JSON of at most `Limits.resultBytes`.
+    ///
+    /// Throw `HandlerError` to describe a failure and state whether it is retryable; any other error is retried. The
+    /// handler must cooperate with cancellation: its Swift task is cancelled when the task is cancelled or times out.
     func run(_ attempt: TaskAttempt) async throws -> [UInt8]
 
-    /// Whether this task takes a few microseconds at most. It runs on the loop of its node then: another thread would cost
-    /// more than the work. Anything that is slower there holds up the whole node. It runs before its lease is written, so it must not
-    /// be able to end its process.
+    /// Returns whether the task takes at most a few microseconds and should run directly on the node's event loop,
+    /// because a thread switch would cost more than the work. Slower work on the event loop stalls the whole node. An
+    /// inline task runs before its lease is written, so it must not be able to crash the process.
     ///
-    /// `noop` and `echo` tasks with a small payload are brief. When a brief task runs on its owner, its `accepted`,
+    /// `noop` and `echo` tasks with a small payload run inline. When such a task runs on its owner, its `accepted`,
     /// `leased` and outcome entries share one commit. The 202 response still reports the status `pending`.
     func runsInline(_ spec: TaskSpec) -> Bool
 
-    /// What runs the same tasks in processes of their own: an attempt that ends its process ends no node there. Nil: nothing does.
-    /// It throws `HandlerError.processEnded` for such an attempt.
+    /// A handler that runs the same tasks in subprocesses, where a crash cannot kill the node. That handler throws
+    /// `HandlerError.processEnded` if the subprocess crashes. Nil if the tasks cannot be isolated.
     var subprocessHandler: (any TaskHandler)? { get }
 }
 
@@ -29,31 +30,32 @@ extension TaskHandler {
     public var subprocessHandler: (any TaskHandler)? { nil }
 }
 
-/// What a handler is told about the attempt that it runs.
+/// The input and context that a handler receives for one attempt.
 public struct TaskAttempt: Sendable {
     public let id: TaskID
-    /// What its client has asked for: its type and queue, its metadata in `labels`, and all else.
+    /// The task as the client submitted it, including its type, its queue and its metadata (in `labels`).
     public let spec: TaskSpec
-    /// Ordered: a greater token was granted later. Hand it to systems that can refuse what is older.
+    /// The fencing token of this attempt. Later attempts have greater tokens, so external systems can use it to reject
+    /// older attempts.
     public let token: FencingToken
-    /// When its time is up, by the clock of this node.
+    /// The time at which the attempt times out, by this node's clock.
     public let deadline: Timestamp
-    /// Where handlers may write files: a folder of this node.
+    /// The local directory in which handlers may write files.
     public let workDirectory: String
-    /// Which node runs it.
+    /// The node that runs the attempt.
     public let node: NodeName
-    /// The tasks that this one has waited for, in the order in which its client named them.
+    /// The tasks that this task depends on, in the order in which the client listed them.
     public let parents: [ParentTask]
-    /// Nil: it is no step of a workflow.
+    /// The task's workflow, or nil if the task is not a workflow step.
     public let workflow: WorkflowAccess?
-    /// What an earlier attempt has saved for this one: JSON; empty: nothing.
+    /// The JSON checkpoint that an earlier attempt saved. Empty if there is none.
     public let checkpoint: [UInt8]
-    /// What earlier attempts of this run have waited for, and how that ended. See `AttemptWaits`.
+    /// The events that earlier attempts of this run waited for, with their outcomes. See `AttemptSuspended`.
     public var awaited: [Awaited] = []
-    /// Nil: the attempt runs where the cluster cannot be asked.
+    /// Access to the cluster, or nil if the attempt runs where the cluster is unreachable.
     public var cluster: (any ClusterAccess)?
     private let reporter: AttemptReporter
-    /// Asks the cluster for a result that is too large to be handed on.
+    /// Fetches a parent's result that was too large to include in the assignment.
     private let fetchResult: @Sendable (TaskID) async -> [UInt8]?
 
     public init(
@@ -75,22 +77,23 @@ public struct TaskAttempt: Sendable {
         self.fetchResult = fetchResult
     }
 
-    /// JSON, byte for byte as the client sent it.
+    /// The JSON payload, byte for byte as the client sent it.
     public var payload: [UInt8] { spec.payload }
-    /// 1 is the first one of its run: a manual retry begins a new run.
+    /// The attempt number, starting at 1 in each run. A manual retry starts a new run.
     public var number: UInt32 { token.attempt }
 
-    /// Says how far the attempt is, of 1, to those who look at the task. Neither waits nor fails.
+    /// Reports progress as a fraction from 0 to 1, for clients that inspect the task. Never blocks or fails.
     public func reportProgress(_ fraction: Double, _ note: String? = nil) { reporter.progress(fraction, note) }
 
-    /// Leaves something for the next attempt, in case that this one does not end: JSON of at most `Limits.checkpointBytes`.
-    /// Returns once it is safe. Each costs about as much as a task that is submitted: save each second, not each row.
+    /// Saves state for the next attempt, in case this attempt does not finish. The checkpoint is JSON of at most
+    /// `Limits.checkpointBytes`. Returns once the checkpoint is committed. A checkpoint costs about as much as
+    /// submitting a task, so save about once per second rather than once per row.
     ///
-    /// - Throws: `CancellationError` if nobody needs the attempt any more.
+    /// - Throws: `CancellationError` if the attempt is no longer needed.
     public func saveCheckpoint(_ checkpoint: [UInt8]) async throws { try await reporter.save(checkpoint) }
 
-    /// What a task returned that this one has waited for; nil: nothing. A large result is fetched from its owner, or from
-    /// the registry: if neither can be asked, or its time is up, this fails, and may be tried again.
+    /// Returns the result of a parent task, or nil if the parent has no result. A large result is fetched from its
+    /// owner or from the registry. Throws a retryable error if neither is reachable or the result has expired.
     public func result(of parent: ParentTask) async throws(HandlerError) -> [UInt8]? {
         if let result = parent.result { return result }
         guard parent.resultBytes > 0 else { return nil }
@@ -105,7 +108,7 @@ public struct TaskAttempt: Sendable {
     }
 }
 
-/// How an attempt is heard of before it ends.
+/// The callbacks through which a running attempt reports progress and saves checkpoints.
 public struct AttemptReporter: Sendable {
     let progress: @Sendable (Double, String?) -> Void
     let save: @Sendable ([UInt8]) async throws -> Void
@@ -118,21 +121,22 @@ public struct AttemptReporter: Sendable {
         self.save = save
     }
 
-    /// Nobody listens.
+    /// A reporter that discards progress and checkpoints.
     public static let silent = AttemptReporter(progress: { _, _ in }, save: { _ in })
 }
 
-/// A task that another one has waited for.
+/// A task that another task depends on.
 public struct ParentTask: Sendable {
     public let id: TaskID
-    /// `completed`, `failed`, `cancelled`, `expired` or `lost` (nobody knew any more); nil: it had not ended when enough of the
-    /// others had.
+    /// `completed`, `failed`, `cancelled`, `expired`, or `lost` if the task is no longer known. Nil if the task was
+    /// still unfinished when enough of the other parents had finished.
     public let status: String?
-    /// JSON; nil as well if it is too large: `TaskAttempt.result(of:)` fetches it then.
+    /// The JSON result. Nil if there is none, or if it is too large to include; `TaskAttempt.result(of:)` fetches a
+    /// large result.
     public let result: [UInt8]?
-    /// Of the result, here or not.
+    /// The size of the result, even if `result` omits it.
     public let resultBytes: Int
-    /// Why it failed: a stable word, and a sentence.
+    /// The error type and message, if the task failed.
     public let failure: (type: String, message: String)?
 
     public init(
@@ -148,14 +152,14 @@ public struct ParentTask: Sendable {
 
 /// A failure that a handler describes itself.
 public struct HandlerError: Error, Hashable, Sendable, CustomStringConvertible {
-    /// A stable word for programs, `[a-z_]+`: `invalid_payload`, `too_large` ...
+    /// A stable, machine-readable error type that matches `[a-z_]+`, such as `invalid_payload` or `too_large`.
     public var type: String
-    /// A sentence for people: what was wrong, what was expected, what to try.
+    /// A human-readable message: what was wrong, what was expected and what to try.
     public var message: String
-    /// Whether trying again may help. False sends the task to the dead letters at once.
+    /// Whether a retry may help. If false, the task becomes a dead letter immediately.
     public var isRetryable: Bool
-    /// How long to rest before the next attempt, whatever the task's policy says, at most a day: what a server's
-    /// `Retry-After` told. Nil: as the policy says. It counts as one of the task's retries.
+    /// The delay before the next attempt, such as a server's `Retry-After`. Overrides the task's retry policy and is
+    /// capped at one day. Nil uses the policy's delay. The attempt still counts as one of the task's retries.
     public var retryAfter: Duration?
 
     public init(type: String, message: String, isRetryable: Bool, retryAfter: Duration? = nil) {
@@ -165,10 +169,10 @@ public struct HandlerError: Error, Hashable, Sendable, CustomStringConvertible {
         self.retryAfter = retryAfter
     }
 
-    /// The type of an error that says that the process of the attempt has ended under it.
+    /// The error type that indicates that the attempt's subprocess crashed.
     public static let processEnded = TaskFailure.processEnded
 
-    /// The payload is not what the handler takes: no retry can help.
+    /// Returns a non-retryable error for a payload that the handler does not accept.
     public static func invalidPayload(_ message: String) -> HandlerError {
         HandlerError(type: "invalid_payload", message: message, isRetryable: false)
     }

@@ -1,18 +1,18 @@
 public import ApusPrimitives
 
-/// A task that a handler adds, while it runs, to the workflow that its own task is a step of.
+/// A task that a running handler adds to its own workflow.
 public struct ChildTask: Sendable, Hashable {
-    /// How it is called in the workflow. One that is there already is not added again, so an attempt that is repeated adds
-    /// what the one before it could not.
+    /// The task's name within the workflow. A task whose name already exists is not added again, so a retried attempt
+    /// adds only the missing tasks.
     public var ref: String
     public var taskType: String
-    /// JSON.
+    /// The JSON payload.
     public var payload: [UInt8]
-    /// Tasks that it waits for: their places before it, in the same call.
+    /// The tasks that this task depends on, as indices of earlier tasks in the same call.
     public var dependsOn: [Int]
-    /// Which group of the workflow it belongs to. Only groups may have more than `Limits.workflowTasks`.
+    /// The workflow group that the task belongs to. Only groups may exceed `Limits.workflowTasks` tasks.
     public var group: String?
-    /// It waits for all steps of this group.
+    /// A group whose steps must all finish before this task starts.
     public var afterGroup: String?
 
     public init(ref: String, taskType: String, payload: [UInt8], dependsOn: [Int] = []) {
@@ -23,10 +23,10 @@ public struct ChildTask: Sendable, Hashable {
     }
 }
 
-/// The workflow that a handler's task is a step of. It does not end as long as the handler runs.
+/// A handler's access to the workflow that contains its task. The workflow cannot finish while the handler runs.
 public struct WorkflowAccess: Sendable {
     public let id: TaskID
-    /// How the handler's own task is called in it.
+    /// The name of the handler's own task within the workflow.
     public let ref: String
     private let addTasks: @Sendable ([ChildTask]) async throws(HandlerError) -> [TaskID]
 
@@ -38,11 +38,11 @@ public struct WorkflowAccess: Sendable {
         self.addTasks = addTasks
     }
 
-    /// Adds all of them, or none: `Limits.workflowTasks` at most. What is not said of them, their queue, priority, retries and timeout, is as it is with the
-    /// handler's own task.
+    /// Adds up to `Limits.workflowTasks` tasks atomically. The new tasks inherit their queue, priority, retry policy
+    /// and timeout from the handler's own task.
     ///
-    /// - Returns: their ids, in order, also of those that were there already.
-    /// - Throws: `workflow_over` if it takes no more tasks, `unknown_task_type`, `workflow_full`; or `workflow_unavailable`,
-    ///   which may be tried again.
+    /// - Returns: The task IDs in order, including the IDs of tasks that already existed.
+    /// - Throws: `workflow_over` if the workflow accepts no more tasks, `unknown_task_type`, `workflow_full`, or the
+    ///   retryable `workflow_unavailable`.
     public func add(_ tasks: [ChildTask]) async throws(HandlerError) -> [TaskID] { try await addTasks(tasks) }
 }

@@ -1,8 +1,8 @@
 import ApusPrimitives
 
-/// A part of a trace, as OpenTelemetry has it.
+/// An OpenTelemetry span.
 struct Span: Hashable, Sendable {
-    /// The numbers of OTLP.
+    /// The span kind. Raw values are those of OTLP.
     enum Kind: Int, Sendable {
         case internalOperation = 1
         case producer = 4
@@ -31,13 +31,13 @@ struct Span: Hashable, Sendable {
 
     var trace: TraceID
     var id: UInt64
-    /// Nil: it begins the trace.
+    /// The ID of the parent span, or nil for a root span.
     var parent: UInt64?
     var name: String
     var kind: Kind
     var start: Timestamp
     var end: Timestamp
     var attributes: [Attribute]
-    /// Why it has failed, for people; nil: it has not.
+    /// The error message, or nil if the span succeeded.
     var errorMessage: String?
 }

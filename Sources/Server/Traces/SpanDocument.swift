@@ -1,10 +1,10 @@
 import ApusAPIModel
 import ApusPrimitives
 
-/// A request to an OTLP receiver: `ExportTraceServiceRequest` as JSON.
+/// The JSON encoding of an OTLP `ExportTraceServiceRequest`.
 ///
-/// It is no plain mapping of Protocol Buffers: ids are hexadecimal, and enumerations are numbers. 64-bit integers, and so times,
-/// are strings. Names are in lowerCamelCase.
+/// OTLP deviates from the standard JSON mapping of Protocol Buffers: IDs are hexadecimal, and enumerations are numbers.
+/// 64-bit integers, including times, are strings. Field names use lowerCamelCase.
 struct SpanDocument: JSONWritable {
     var service: String
     var node: String
@@ -30,7 +30,7 @@ struct SpanDocument: JSONWritable {
         }
     }
 
-    /// All spans are of one node, and of one library.
+    /// The single `ResourceSpans` element. All spans come from one node and one instrumentation scope.
     private struct Group: JSONWritable {
         var document: SpanDocument
 
@@ -62,7 +62,7 @@ extension Span: JSONWritable {
             message
     }
 
-    /// `STATUS_CODE_ERROR`
+    /// The OTLP value `STATUS_CODE_ERROR`.
     private static let error = 2
 
     func write(to json: inout JSONWriter) {

@@ -1,22 +1,22 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// The spans of a task that has ended, made of what its ledger has recorded.
+/// Builds the spans of a finished task from its ledger record.
 ///
 ///     submit - wait - attempt at node-2 (error: interrupted) - wait - attempt at node-3
 ///
-/// So an attempt is there whose node never said a word again. Ids follow from the task and the attempt: a span that is
-/// made again is the same one. The names of attributes are those of OpenTelemetry's conventions for messaging, which are still in
-/// development: they stand here alone.
+/// The trace therefore includes attempts whose node died without reporting. Span IDs are derived from the task and the
+/// attempt, so a rebuilt span has the same ID. Attribute names follow OpenTelemetry's messaging conventions, which are
+/// not stable yet, and appear only in this file.
 struct TaskSpans {
     private let record: TaskRecord
     private let owner: NodeName
     private let trace: TraceID
-    /// The span that the task was submitted in.
+    /// The ID of the client's span in which the task was submitted.
     private let submitterSpan: UInt64?
     private var all: [Span] = []
 
-    /// - Returns: the spans of the task's last run; none: its trace is not wanted.
+    /// Returns the spans of the task's last run, or an empty list if the task is not sampled.
     static func spans(of record: TaskRecord, owner: NodeName, _ sampler: TraceSampler = TraceSampler()) -> [Span] {
         guard isSampled(record, sampler), let end = record.finishedAt else { return [] }
         var builder = TaskSpans(record, owner)
@@ -25,7 +25,7 @@ struct TaskSpans {
     }
 
     static func isSampled(_ record: TaskRecord, _ sampler: TraceSampler) -> Bool {
-        // A workflow does nothing itself; its tasks do.
+        // A workflow has no spans of its own, because only its tasks run.
         record.status.isFinal && !record.spec.isWorkflow && sampler.shouldSample(record.id, context(of: record))
     }
 
@@ -41,7 +41,7 @@ struct TaskSpans {
         submitterSpan = context?.span
     }
 
-    // MARK: Making
+    // MARK: Building spans
 
     private mutating func buildSpans(until end: Timestamp) {
         let steps = record.history.steps.filter { $0.run == record.run }
@@ -51,7 +51,7 @@ struct TaskSpans {
         } else if let begin = steps.first(where: { $0.kind == .retried }) {
             since = begin.at
         } else if let first = steps.first {
-            // What began the run is not kept any more.
+            // The event that started this run is no longer in the task's history.
             since = first.leasedAt ?? first.at
         }
         for step in steps where step.token != nil && step.token != record.finalToken {
@@ -60,7 +60,7 @@ struct TaskSpans {
             case .suspended: problem = nil
             case .attemptFailed(let failure): problem = failure
             case .interrupted(let isBlamed):
-                // It was given back, and nothing had begun.
+                // Skip a lease that was released before its attempt started.
                 guard isBlamed || step.startedAt != nil else { continue }
                 problem = TaskFailure(
                     type: "interrupted", message: "\(step.node?.rawValue ?? "the node") failed or released the task",
@@ -79,7 +79,7 @@ struct TaskSpans {
             problem = TaskFailure(
                 type: record.status.name, message: "the task was cancelled or expired", isRetryable: false)
         }
-        // One that had been given up, and has completed all the same, stands in the history.
+        // An attempt that was abandoned but completed anyway has its start time in the task's history.
         let former = steps.first { $0.token == token }
         addAttempt(
             token, record.worker, from: start ?? former?.startedAt ?? former?.leasedAt, since: &since, until: end,
@@ -106,7 +106,9 @@ struct TaskSpans {
         since = max(since, end)
     }
 
-    /// - Parameter problem: why it has ended without an attempt.
+    /// Adds a span for the time that the task waited.
+    ///
+    /// - Parameter problem: The error type, if the task finished without an attempt.
     private mutating func addWait(_ start: Timestamp, _ end: Timestamp, _ id: UInt64, problem: String? = nil) {
         guard end > start || problem != nil else { return }
         addSpan(
@@ -128,11 +130,11 @@ struct TaskSpans {
         all.append(
             Span(
                 trace: trace, id: id, parent: parent, name: "\(name) \(record.spec.type)", kind: kind, start: start,
-                // By another node's clock it may have ended before it began.
+                // Clock skew between nodes can put the end before the start.
                 end: max(start, end), attributes: common + attributes, errorMessage: problem))
     }
 
-    // MARK: Identities
+    // MARK: Span IDs
 
     private enum Part: UInt64 {
         case submission = 1
@@ -149,7 +151,7 @@ struct TaskSpans {
         ] {
             hash = SeededGenerator(seed: hash.next() ^ word)
         }
-        // Zero stands for none.
+        // Zero is not a valid span ID.
         return max(1, hash.next())
     }
 }

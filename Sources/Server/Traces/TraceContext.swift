@@ -1,19 +1,20 @@
 import ApusPrimitives
 
-/// 16 bytes that name a trace.
+/// A 16-byte trace ID.
 struct TraceID: Hashable, Sendable {
     var high: UInt64
     var low: UInt64
 }
 
-/// The span that a task was submitted in, as the header `traceparent` of W3C's Trace Context tells it.
+/// The span in which a task was submitted, parsed from a W3C Trace Context `traceparent` value.
 struct TraceContext: Hashable, Sendable {
     var trace: TraceID
     var span: UInt64
-    /// Whether the one that began the trace wants it kept.
+    /// Whether the originator of the trace sampled it.
     var isSampled: Bool
 
-    /// Nil: nobody could read it. A client may have set such a label for something else.
+    /// Parses a `traceparent` value. Returns nil if it is malformed, since a client may use that label for another
+    /// purpose.
     init?(_ text: String) {
         let parts = text.utf8.split(separator: UInt8(ascii: "-"), omittingEmptySubsequences: false)
         guard parts.count >= 4, parts.prefix(4).map(\.count) == [2, 32, 16, 2],

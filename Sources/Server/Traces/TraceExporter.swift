@@ -6,27 +6,27 @@ import HTTPTypes
 public import Logging
 import Synchronization
 
-/// Sends the traces of tasks that have ended to a receiver, over OTLP/HTTP.
+/// Exports the traces of finished tasks to a collector over OTLP/HTTP.
 ///
-/// - Tasks are handed over on the loop of their node, which waits for nothing: spans are made and sent elsewhere.
-/// - What there is no room for is dropped. The log counts it, and what else is lost.
-/// - A request is repeated when the receiver says so, or did not answer. Ids are the same then, so no span comes twice. What the
-///   receiver has refused, or taken in part, is not repeated.
+/// - The node's event loop enqueues tasks without blocking. A background task builds and sends the spans.
+/// - Tasks that do not fit in the queue are dropped. All losses are counted in the log.
+/// - A request is retried after a retryable status or a missing response. The span IDs stay the same, so a retry
+///   creates no new spans. Rejected and partially accepted requests are not retried.
 public final class TraceExporter: Sendable {
     public typealias SendRequest = @Sendable (OutboundRequest) async throws(TransferError) -> OutboundResponse
 
     private struct Mailbox {
         var tasks: [TaskRecord] = []
-        /// Of these.
+        /// The estimated number of spans in `tasks`.
         var spans = 0
         var oldest: ContinuousClock.Instant?
-        /// Tasks whose spans are lost, and which the log does not tell of yet; and why the last of them are.
+        /// The number of tasks whose lost spans have not been logged yet, and the latest reason.
         var lost = (tasks: 0, reason: "")
         var lastLossLoggedAt: ContinuousClock.Instant?
-        /// Runs that were taken not long ago: the owner may tell of an end again.
+        /// Recently enqueued runs, for deduplication. An owner may report the same outcome twice.
         var known: Set<Run> = []  // Bound: `knownRuns`.
         var formerlyKnown: Set<Run> = []  // Bound: `knownRuns`.
-        /// What is there is sent at once, and nothing waits for more.
+        /// Whether the exporter is shutting down, and sends the queued tasks without waiting for a full batch.
         var isClosing = false
         var sending: Task<Void, Never>?
     }
@@ -43,7 +43,9 @@ public final class TraceExporter: Sendable {
     private let sleep: @Sendable (Duration) async throws -> Void
     private let mailbox = Mutex(Mailbox())
 
-    /// - Parameter sleep: waits between two attempts of a request.
+    /// Creates the exporter.
+    ///
+    /// - Parameter sleep: Waits between the retries of a request.
     public init(
         _ settings: TraceSettings, node: NodeName, logger: Logger, sendRequest: @escaping SendRequest,
         sleep: @escaping @Sendable (Duration) async throws -> Void = { try await Task.sleep(for: $0) }
@@ -55,12 +57,12 @@ public final class TraceExporter: Sendable {
         self.sendRequest = sendRequest
     }
 
-    // MARK: Taking
+    // MARK: Queueing
 
-    /// A task has ended, and that is committed. Returns at once.
+    /// Enqueues a task whose outcome is committed. Does not block.
     ///
-    /// - Parameter now: by the clock of the node. A node that takes over, or has a new registry, tells of old ends again: those
-    ///   who sent them lived long after.
+    /// - Parameter now: The node's current time. After a failover or a registry reset, a node reports old outcomes
+    ///   again. They are skipped, because their traces were already exported.
     public func enqueue(_ record: TaskRecord, at now: Timestamp) {
         guard TaskSpans.isSampled(record, settings.sampler), let end = record.finishedAt,
             now.milliseconds - end.milliseconds < Self.maxAgeMilliseconds
@@ -81,7 +83,8 @@ public final class TraceExporter: Sendable {
         }
     }
 
-    /// Tasks for one request; empty: it is too early, or there are none. Nil: none will come.
+    /// Removes and returns the tasks for one request. Returns an empty list if no batch is due, and nil once the
+    /// exporter is closed and empty.
     private func nextBatch() -> [TaskRecord]? {
         mailbox.withLock { box in
             guard let oldest = box.oldest else { return box.isClosing ? nil : [] }
@@ -107,7 +110,7 @@ public final class TraceExporter: Sendable {
             while !Task.isCancelled, let tasks = nextBatch() {
                 logLostTraces()
                 if tasks.isEmpty {
-                    // Cancelled: the loop ends.
+                    // Cancellation ends the pause, and then the loop.
                     await Task.pause(for: Self.pollInterval)
                 } else {
                     await send(tasks)
@@ -117,7 +120,7 @@ public final class TraceExporter: Sendable {
         mailbox.withLock { $0.sending = sending }
     }
 
-    /// Sends what is left, and gives up after `limit`.
+    /// Sends the remaining traces, and gives up after `limit`.
     public func finish(within limit: Duration) async {
         let sending = mailbox.withLock { box in
             box.isClosing = true
@@ -167,7 +170,7 @@ public final class TraceExporter: Sendable {
                     return recordLoss(tasks.count, "the collector returned HTTP \(response.status): \(text)")
                 }
             } catch {
-                // One that came too late for an answer may have arrived: it comes with the same ids again.
+                // A request that timed out may have arrived. The retry is harmless, because it has the same span IDs.
                 if case .cancelled = error { return recordLoss(tasks.count, "the node is shutting down") }
                 reason = "\(error)"
             }
@@ -184,7 +187,7 @@ public final class TraceExporter: Sendable {
 
     private func handleSuccess(_ tasks: Int, _ response: OutboundResponse, _ wasLate: Bool) {
         if wasLate { logger.info("trace export resumed", metadata: ["to": "\(settings.url)"]) }
-        // It has taken the others: they must not come again.
+        // Do not retry a partial success, because the collector has accepted the other spans.
         let text = String(decoding: response.body, as: UTF8.self)
         if text.contains("\"rejectedSpans\""), !text.contains(/"rejectedSpans"\s*:\s*"?0"?[,}\s]/) {
             recordLoss(tasks, "the collector rejected some spans: \(text.prefix(200))")
@@ -195,7 +198,8 @@ public final class TraceExporter: Sendable {
         mailbox.withLock { $0.lost = ($0.lost.tasks + tasks, reason) }
     }
 
-    /// At once, and then once a minute: a receiver that refuses everything must not fill the log.
+    /// Logs lost traces immediately, and then at most once per minute, so that a collector that rejects everything
+    /// cannot flood the log.
     private func logLostTraces(isLast: Bool = false) {
         let lost = mailbox.withLock { box in
             let now = ContinuousClock.now
@@ -216,16 +220,16 @@ public final class TraceExporter: Sendable {
 
     private static let queuedSpans = 8192
     private static let spansPerRequest = 512
-    /// How long a span waits for others.
+    /// How long a span waits for its batch to fill.
     private static let batchDelay = Duration.seconds(5)
-    /// How often it is looked whether there are enough.
+    /// The interval at which the exporter checks whether a batch is due.
     private static let pollInterval = Duration.milliseconds(250)
     private static let requestTimeout = Duration.seconds(10)
     private static let maxBackoff = Duration.seconds(30)
     private static let maxRetryAfter = Duration.seconds(300)
     private static let knownRuns = 8192
-    /// Between two lines of the log about lost traces.
+    /// The minimum time between log lines about lost traces.
     private static let lossLogInterval = Duration.seconds(60)
-    /// Milliseconds after which an end was told by somebody else.
+    /// The age above which an outcome is assumed to have been exported already.
     private static let maxAgeMilliseconds: Int64 = 60_000
 }

@@ -1,11 +1,11 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Which tasks are traced, as `OTEL_TRACES_SAMPLER` says it.
+/// Decides which tasks are traced, as configured by `OTEL_TRACES_SAMPLER`.
 public struct TraceSampler: Hashable, Sendable {
-    /// Of the tasks that nobody has decided about: 0...1.
+    /// The fraction of tasks to trace, from 0 to 1, unless the parent span decides.
     public var ratio = 1.0
-    /// Whoever has begun the trace of a task decides, if there is one.
+    /// Whether a task that has a parent span follows the parent's sampling decision.
     public var isParentBased = true
 
     static let never = TraceSampler(ratio: 0, isParentBased: false)
@@ -17,9 +17,11 @@ public struct TraceSampler: Hashable, Sendable {
         self.isParentBased = isParentBased
     }
 
+    /// Parses the sampler settings.
+    ///
     /// - Parameters:
-    ///   - name: nil: as `parentbased_traceidratio`.
-    ///   - argument: the ratio of those that have one.
+    ///   - name: The sampler name. Nil means `parentbased_traceidratio`.
+    ///   - argument: The ratio, for samplers that take one.
     init(_ name: String?, argument: String?, warnings: inout [String]) {
         let parent = "parentbased_"
         let name = name ?? parent + "traceidratio"
@@ -44,7 +46,7 @@ public struct TraceSampler: Hashable, Sendable {
         }
     }
 
-    /// Every node says the same of a task.
+    /// Returns whether to trace the task. The decision is the same on every node.
     func shouldSample(_ task: TaskID, _ parent: TraceContext?) -> Bool {
         if isParentBased, let parent { return parent.isSampled }
         guard ratio < 1 else { return true }

@@ -2,11 +2,11 @@ import ApusPrimitives
 import Foundation
 public import HTTPTypes
 
-/// Where the traces of tasks go. Said by the environment variables that programs with OpenTelemetry have in common.
+/// The trace export settings, read from the standard OpenTelemetry environment variables.
 public struct TraceSettings: Hashable, Sendable {
-    /// Of the receiver, with its path.
+    /// The collector's URL, including its path.
     public var url: String
-    /// What it wants of each request: a key of its user, say.
+    /// Headers to send with each request, such as an API key.
     public var headers: HTTPFields
     public var service: String
     /// `OTEL_RESOURCE_ATTRIBUTES`, without `service.name`.
@@ -18,9 +18,10 @@ public struct TraceSettings: Hashable, Sendable {
     private static let headerList = "OTEL_EXPORTER_OTLP_HEADERS"
     private static let tracesHeaderList = "OTEL_EXPORTER_OTLP_TRACES_HEADERS"
 
-    /// Nil: there is no endpoint, or none that can be asked, or nobody wants traces.
+    /// Reads the settings. Returns nil if tracing is disabled, or if the endpoint is missing or invalid.
     ///
-    /// - Parameter warnings: what is wrong, and was left out: these variables may be meant for other programs as well.
+    /// - Parameter warnings: Receives a message for each invalid value. Such values are ignored rather than fatal,
+    ///   because the variables may be meant for other programs.
     public init?(_ environment: [String: String], warnings: inout [String]) {
         func variable(_ name: String) -> String? { environment[name].flatMap { $0.isEmpty ? nil : $0 } }
         guard variable("OTEL_SDK_DISABLED")?.lowercased() != "true", variable("OTEL_TRACES_EXPORTER") != "none" else {
@@ -38,7 +39,7 @@ public struct TraceSettings: Hashable, Sendable {
         self.url = url
         func pairs(in list: String, isName: (String) -> Bool) -> [(name: String, value: String)] {
             (variable(list)?.split(separator: ",") ?? []).compactMap { pair in
-                // A value may have blanks inside: `Authorization=Basic dXNl`.
+                // A value may contain spaces, as in `Authorization=Basic dXNl`.
                 let parts = pair.split(separator: "=", maxSplits: 1).map { $0.trimmingCharacters(in: .whitespaces) }
                 guard parts.count == 2, isName(parts[0]) else {
                     warnings.append(

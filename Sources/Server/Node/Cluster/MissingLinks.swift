@@ -2,17 +2,18 @@ import ApusPeers
 import ApusPrimitives
 import Synchronization
 
-/// Why there is no link to some nodes, and since when.
+/// Records why and since when this node has had no link to each disconnected peer.
 final class MissingLinks: Sendable {
     struct Gap: Sendable {
         var since: Instant
-        /// How the link, or the last attempt to make one, has ended.
+        /// Why the link or the last connection attempt ended.
         var reason: LinkEnd
     }
 
-    private let gaps = Mutex<[NodeName: Gap]>([:])  // Bound: members.
+    private let gaps = Mutex<[NodeName: Gap]>([:])  // Bound: one entry per member.
 
-    /// The start of the warning. Nodes of every release find it in each other's status by this prefix, so it must not change.
+    /// Returns the prefix of the missing-link warning. Nodes of every release search each other's status for this
+    /// prefix, so it must not change.
     static func warningPrefix(from one: NodeName, to other: NodeName) -> String {
         "\(one) has had no link to \(other) since "
     }
@@ -21,7 +22,7 @@ final class MissingLinks: Sendable {
 
     func recordLinkDown(to name: NodeName, _ reason: LinkEnd, at now: Instant) {
         gaps.withLock { gaps in
-            // Nodes may have a new name each time that they start.
+            // Nodes may use a new name on each start, so the table must be bounded.
             if gaps.count >= Limits.members { gaps = [:] }
             gaps[name] = Gap(since: gaps[name]?.since ?? now, reason: reason)
         }
@@ -31,7 +32,8 @@ final class MissingLinks: Sendable {
 }
 
 extension NodeService {
-    /// What the owner of a task says of its link to the executor; nil: nothing is wrong with it.
+    /// Returns the owner's warning about its missing link to a task's executor, or nil if the owner reports no such
+    /// problem.
     func missingLinkWarning(from owner: NodeName, to executor: NodeName?) async -> String? {
         guard let executor, executor != owner, node.view?.member(executor) != nil else { return nil }
         let response = await node.call(.status, (), at: owner, within: Limits.statusTimeout)
@@ -41,7 +43,7 @@ extension NodeService {
 }
 
 extension OwnedQueue {
-    /// Living members without a link for longer than it takes to make one: gossip hears of them, so they are not gone.
+    /// Members that gossip reports as alive, but that have had no link for longer than connecting should take.
     var missingLinks: [(peer: MemberProfile, name: NodeName, gap: MissingLinks.Gap)] {
         node.components.membership.onLoop { $0.members }.compactMap { record in
             guard record.state == .alive, node.peers[record.id.name] == record.id, !node.isLinked(record.id),
@@ -65,7 +67,7 @@ extension OwnedQueue {
 }
 
 extension PeerError {
-    /// For people.
+    /// A human-readable description of the error.
     var explanation: String {
         switch self {
         case .unknownPeer: "gossip reports the node as down"
@@ -82,7 +84,7 @@ extension PeerError {
 }
 
 extension LinkEnd {
-    /// For people.
+    /// A human-readable description of the reason.
     var explanation: String {
         switch self {
         case .closed, .goodbye: "connection closed"
@@ -101,7 +103,7 @@ extension LinkEnd {
         }
     }
 
-    /// Nil: the network is to be mended.
+    /// Advice for the operator, or nil if the network is the likely cause.
     fileprivate var remedy: String? {
         switch self {
         case .refused(.versions): "upgrade the older node"
@@ -113,6 +115,6 @@ extension LinkEnd {
 }
 
 extension Limits {
-    /// A link that is missing for so long is told of.
+    /// How long a link must be missing before it raises a warning.
     fileprivate static let missingLinkWarningDelay = Duration.seconds(10)
 }

@@ -2,9 +2,9 @@ import ApusPrimitives
 import ApusWire
 import Logging
 
-/// What somebody wants of this node, and may have told any.
+/// Handles operator commands for this node, which any node may have forwarded.
 extension OwnedQueue {
-    /// - Returns: false: this node cannot.
+    /// Executes a command, and returns false if this node does not support it.
     func handleNodeCommand(_ command: NodeAdminRequest) -> Bool {
         switch command {
         case .drain: drain()

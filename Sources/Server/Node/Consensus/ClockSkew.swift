@@ -1,27 +1,30 @@
 import ApusPrimitives
 
-/// How far the clocks of others are ahead of the own one: what is to begin at a time begins by the clock of its owner.
+/// Tracks how far the voters' wall clocks are ahead of this node's clock. Skew matters because a delayed task starts by
+/// its owner's clock.
 struct ClockSkew {
-    /// Zero: as far as anybody can tell, it agrees.
-    private var offsets: [NodeName: Duration] = [:]  // Bound: voters.
+    /// The offset of each voter's clock. Zero if the clocks agree within the tolerance.
+    private var offsets: [NodeName: Duration] = [:]  // Bound: one entry per voter.
 
+    /// Records a clock sample from a voter.
+    ///
     /// - Parameters:
-    ///   - theirs: what time it was there when it answered.
-    ///   - mine: what time it is here now.
-    ///   - trip: from the question to the answer: half of that is how old `theirs` is.
+    ///   - theirs: The voter's time when it responded.
+    ///   - mine: This node's current time.
+    ///   - trip: The round-trip time of the request. `theirs` is assumed to be half that old.
     mutating func record(
         _ theirs: Timestamp, from name: NodeName, mine: Timestamp, after trip: Duration, voters: [NodeName]
     ) {
         offsets = offsets.filter { voters.contains($0.key) }
         let difference = theirs.milliseconds.subtractingReportingOverflow(mine.milliseconds)
         let known = Duration.milliseconds(difference.overflow ? 0 : difference.partialValue) + trip / 2
-        // Within the trip nobody can tell.
+        // An offset within the round-trip time cannot be measured.
         offsets[name] = known.magnitude > trip + Limits.clockSkewThreshold ? known : .zero
     }
 
     private var skewed: [NodeName: Duration] { offsets.filter { $0.value != .zero } }
 
-    /// How far the own clock is ahead of most others; nil: it agrees with them.
+    /// How far this node's clock is ahead of most other clocks, or nil if it agrees with them.
     var ownSkew: Duration? {
         let sorted = skewed.values.sorted()
         guard sorted.count * 2 > offsets.count else { return nil }
@@ -31,7 +34,7 @@ struct ClockSkew {
     func warning(for name: NodeName) -> String? {
         guard let error = ownSkew else { return nil }
         let others = skewed.keys.sorted()
-        // Of two nobody knows which one is wrong: one of them tells.
+        // With two nodes, either clock may be wrong, so only the node with the lower name warns.
         if offsets.count == 1, let other = others.first, other < name { return nil }
         let size = "\(error.magnitude.components.seconds)s"
         let which =
@@ -49,6 +52,6 @@ extension Duration {
 }
 
 extension Limits {
-    /// Clocks that differ by more are told of.
+    /// The clock offset above which a warning is raised.
     static let clockSkewThreshold = Duration.seconds(2)
 }

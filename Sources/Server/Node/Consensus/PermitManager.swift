@@ -3,23 +3,24 @@ import ApusMembership
 import ApusPrimitives
 import ApusViews
 
-/// Asks the voters for the permit to start tasks, and keeps what others may still start (rules R3 and R4).
+/// Renews this node's permit to start tasks, gives it up after a pause, and tracks the fencing delays during which
+/// deposed nodes may still start tasks (rules R3 and R4).
 ///
-/// Nothing is started, granted or accepted while there is no permit: the queue and the slots are told when it comes and
-/// goes, and each handler's call asks `gate` once more.
+/// Without a permit, the node starts, grants and accepts no tasks. The queue and the slot pool are notified when the
+/// permit is gained or lost, and `gate` is checked again right before each handler call.
 ///
-/// A request names the view that the node acts by: it is sent only when the queue and the slots have installed that view
-/// (`viewInstalled`). The permit's times are of the clock that goes on while the machine sleeps; those of the rests need not
-/// be, since a clock that stands still makes them longer.
+/// A permit request names the view that the node acts on, so it is sent only after the queue and the slot pool have
+/// installed that view (`handleViewInstalled`). Permits use the clock that keeps running while the machine sleeps.
+/// Fencing delays do not need that clock, because a stopped clock only lengthens them.
 ///
-/// Once the node drains, the gate stays closed: others take its ledgers over without waiting when they hear of it
-/// (`LedgerRests`).
+/// Once the node drains, the gate stays closed, because peers take over its ledgers without a fencing delay
+/// (`FencingDelays`).
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class PermitManager: @unchecked Sendable {
     let node: NodeContext
 
-    /// For other threads.
+    /// The permit state that handler threads check.
     let gate = PermitWindow()
 
     private var permit = StartPermit()
@@ -27,12 +28,12 @@ final class PermitManager: @unchecked Sendable {
     private var view: View?
     private var wasValid = false
     private var renewalTimer: (any ScheduledAction)?
-    /// By `clock`.
+    /// Fires when the permit expires, as measured by `clock`.
     private let expiryAlarm: Alarm<Instant>
     private var isStopped = false
     private var isDraining = false
-    /// What processes of voters have said of that. See `SuccessionKnowledge`.
-    private var knowsSuccessions: [NodeName: (process: NodeID, isSo: Bool)] = [:]  // Bound: members.
+    /// Whether each voter's process reported support for ledger successions. See `SuccessionSupport`.
+    private var knowsSuccessions: [NodeName: (process: NodeID, isSo: Bool)] = [:]  // Bound: one entry per member.
 
     private(set) var clockSkew = ClockSkew()
 
@@ -54,7 +55,7 @@ final class PermitManager: @unchecked Sendable {
         gate.open(until: nil)
     }
 
-    // MARK: The permit
+    // MARK: Permit renewal
 
     private func requestPermit() {
         guard !isStopped else { return }
@@ -94,7 +95,7 @@ final class PermitManager: @unchecked Sendable {
         }
     }
 
-    /// A member of the view asks this voter.
+    /// Returns this voter's reply to a member's permit request.
     func handlePermitRequest(_ request: PermitRequest, from peer: NodeID) -> PermitReply {
         var reply = node.views.permitReply(to: request)
         if request.requester != peer { reply.verdict = .withheld }
@@ -105,7 +106,7 @@ final class PermitManager: @unchecked Sendable {
 
     private func recordSuccessionSupport(_ isSo: Bool, of process: NodeID) {
         if let known = knowsSuccessions[process.name], known.process == process, known.isSo == isSo { return }
-        // Nodes may have a new name each time that they start.
+        // Nodes may use a new name on each start, so drop the entries of former peers.
         knowsSuccessions = knowsSuccessions.filter { node.peers[$0.key] != nil }
         knowsSuccessions[process.name] = (process, isSo)
         node.views.replan()
@@ -119,7 +120,8 @@ final class PermitManager: @unchecked Sendable {
         return responses.contains(false) ? .unsupported : responses.count == view.voters.count ? .supported : .unknown
     }
 
-    /// Tells the others if the permit has come or gone, and wakes when it ends.
+    /// Updates the gate, sets the expiry alarm, and notifies the queue and the slot pool if the permit was gained or
+    /// lost.
     private func updateValidity() {
         let end = permit.expiresAt
         gate.open(until: isDraining ? nil : end)
@@ -136,7 +138,8 @@ final class PermitManager: @unchecked Sendable {
         node.components.queue.onLoop { $0.handleReadinessChange() }
     }
 
-    /// The loop stood still: who knows what was decided meanwhile.
+    /// Gives up the permit after the event loop stalled, because the cluster may have replaced this node in the
+    /// meantime.
     func handlePause(lasting gap: Duration) {
         node.logger.warning(
             "this node's process was paused; it starts no tasks until a majority of voters responds",
@@ -146,16 +149,16 @@ final class PermitManager: @unchecked Sendable {
         requestPermit()
     }
 
-    /// What has not begun by now will not begin here. For good: before anybody hears that this node drains.
+    /// Closes the gate permanently. Must be called before any peer learns that this node is draining.
     func drain() {
         isDraining = true
         updateValidity()
     }
 
-    /// A voter may be within reach again.
+    /// Requests a permit immediately if the node has none, because a voter may be reachable again.
     func handleLinkUp() { if !isValid { requestPermit() } }
 
-    /// The process goes on under another generation.
+    /// Revokes the permit and all passes when the process continues under a new generation.
     func handleRejoin() {
         gate.invalidatePasses()
         permit.revoke()
@@ -164,7 +167,8 @@ final class PermitManager: @unchecked Sendable {
 
     // MARK: Views
 
-    /// Before the queue installs it, which asks what rests.
+    /// Computes the fencing delays for a new view. Must be called before the queue installs the view, because the queue
+    /// reads them.
     func install(_ view: View) {
         let members = node.components.membership.onLoop { $0.members }
         fencingDelays.install(view, at: node.now) { process in
@@ -172,7 +176,8 @@ final class PermitManager: @unchecked Sendable {
         }
     }
 
-    /// The queue and the slots have given up what the view takes from this node.
+    /// Bases the permit on `view`. Called after the queue and the slot pool have released everything that the view
+    /// takes from this node.
     func handleViewInstalled(_ view: View) {
         self.view = view
         permit.install(view, as: node.identity)
@@ -180,17 +185,17 @@ final class PermitManager: @unchecked Sendable {
         if !isValid { requestPermit() }
     }
 
-    /// When the ledger may be touched; nil: now.
+    /// Returns when the ledger's fencing delay ends, or nil if the ledger is usable now.
     func fencedUntil(_ ledger: LedgerID) -> Instant? { fencingDelays.fencedUntil(ledger) }
     func fencedUntil(leaseOf holder: NodeID) -> Instant? { fencingDelays.fencedUntil(leaseOf: holder) }
     func fencedUntil(leaseOfFormer name: NodeName) -> Instant { fencingDelays.fencedUntil(leaseOfFormer: name) }
 
-    /// Gossip has news of who is gone.
+    /// Ends the fencing delays for members that gossip has proven to have exited.
     func handleMembershipChange() {
         handleStoppedProcesses(node.components.membership.onLoop { $0.members }.filter(\.isExitProven).map(\.id))
     }
 
-    /// These start nothing any more: they have ended, or say that they drain.
+    /// Ends the fencing delays for processes that can no longer start tasks because they exited or are draining.
     func handleStoppedProcesses(_ processes: [NodeID]) {
         var hasChanged = false
         for process in processes where fencingDelays.clearDelays(for: process, at: node.now) { hasChanged = true }

@@ -3,7 +3,7 @@ import ApusPrimitives
 import ApusViews
 import ApusWire
 
-/// What follows from a view, and from not being in it.
+/// Installs views in the node's components, and rejoins the cluster when a view removes this node.
 extension ViewDriver {
     func install(_ view: View) {
         if isDataOutdated(in: view) { return stopWithOutdatedData() }
@@ -33,7 +33,7 @@ extension ViewDriver {
         let wasListed = previous?.member(node.identity) != nil
         node.replicas.install(view)
         node.fence.install(view)
-        // A process may stand still before it ends, while it writes a trace of its stack: its link does not tell then.
+        // A crashing process may hang while it prints a backtrace, so its link can stay open until a view removes it.
         for member in previous?.members ?? [] where view.member(member.id) == nil {
             node.reportCrashSuspects(of: member.id)
         }
@@ -57,8 +57,8 @@ extension ViewDriver {
         replan()
     }
 
-    /// Whether the view lists a start of this node with this disk of which the disk knows nothing. Each start is written down
-    /// before anybody hears of it.
+    /// Returns whether the view lists a start of this node, on this disk, that the disk has no record of. Each start is
+    /// persisted before peers learn of it, so the data directory must be an outdated copy.
     private func isDataOutdated(in view: View) -> Bool {
         guard let starts, let member = view.member(node.name), member.profile.disk == node.profile.disk else {
             return false
@@ -71,7 +71,7 @@ extension ViewDriver {
             name: node.name, cluster: node.configuration.cluster, disk: node.profile.disk, store: node.profile.store,
             isOutdated: true)
         node.logger.critical("\(StoredNode.outdatedCopyMessage)")
-        // So that it is not started again as if nothing were wrong.
+        // Persist the flag so that a restart fails with the same error.
         node.volume.replace(StoredNode.identityFile, with: identity.fileBytes()) { [node] _ in
             node.components.node.requestStop(StoredNode.outdatedCopyMessage)
         }
@@ -82,14 +82,15 @@ extension ViewDriver {
         node.components.registry.onLoop { $0.handleClusterJoined(cluster) }
     }
 
-    /// This generation was removed, or called dead, which is final. What it owned belongs to others by now; it steps
-    /// down from all, keeps its promises and its disk, and comes back as a new generation. Its running tasks go on:
-    /// they report to the new primaries.
+    /// Rejoins under a new generation after this one was removed or declared dead, which is final. The node steps down
+    /// from all its ledgers, which now have other owners, but keeps its Paxos promises and its disk. Running tasks
+    /// continue and report to the new primaries.
     func rejoinWithNewGeneration(above former: Generation = Generation(0)) {
         guard !isRejoining, !isStopped, !node.components.queue.onLoop({ $0.isDraining }) else { return }
         isRejoining = true
         var record = agreement.record
-        // The next one, and not that of the clock: whoever has been started under this name since is later, and keeps it.
+        // Increment the generation instead of using the clock, so that a process that has since started under this name
+        // stays later and keeps the name.
         record.generation = max(record.generation, former)
         record.generation = record.nextGeneration(millisecondsSince1970: 0)
         node.volume.replace(StoredNode.viewFile, with: record.fileBytes()) {
@@ -103,7 +104,7 @@ extension ViewDriver {
         guard case .success = result else {
             return node.components.node.requestStop("cannot write this node's new generation number to disk: \(result)")
         }
-        // Promises may have been made while the file was being written.
+        // The voter may have made promises while the file was being written.
         var newest = agreement.record
         newest.generation = generation
         let identity = NodeID(name: node.name, generation: generation)

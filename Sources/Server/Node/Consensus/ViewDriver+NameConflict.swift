@@ -3,19 +3,20 @@ import ApusPrimitives
 import ApusViews
 
 /// Resolves name conflicts. Another machine may have taken this node's name while this node was paused or switched off.
-/// The later start keeps the name, and the replaced node exits with an error that says so.
+/// The later start keeps the name, and the replaced node exits with an explanatory error.
 ///
-/// Before a restarted or removed node gossips, it therefore asks a voter for the newest view, and waits until a voter
-/// responds or none does. The node exits if a process with another disk holds its name and responds. It also exits if
-/// it keeps hearing of a later start of its name for 30 s. Anyone can forge a datagram, so a conflict stops a node only
-/// if the other process responds to it.
+/// Before a restarted or removed node gossips, it therefore requests the newest view from a voter, and waits until a
+/// voter responds or none does. The node exits if a process with another disk holds its name and responds. It also
+/// exits if it keeps receiving gossip about a later start of its name for 30 s. Anyone can forge a datagram, so a
+/// conflict stops a node only if the other process responds.
 extension ViewDriver {
-    /// The member that has this node's name, and another disk.
+    /// The member that has this node's name but a different disk.
     var replacement: Member? {
         agreement.record.view?.member(node.name).flatMap { $0.profile.disk == node.profile.disk ? nil : $0 }
     }
 
-    /// A view is known that is the newest one to somebody else, too.
+    /// Probes the member that has taken this node's name, and stops this node if that member responds. Otherwise, joins
+    /// the cluster. Called once a peer has confirmed that the known view is the newest.
     func checkForReplacement() {
         guard let replacement else { return node.components.membership.onLoop { $0.joinIfDeferred() } }
         guard !isProbingReplacement, !isStopped else { return }
@@ -24,25 +25,26 @@ extension ViewDriver {
             viewRequest, at: replacement.profile.peer, within: Limits.replacementProbeTimeout
         ) { [self] result in
             if case .success(let response) = result, response.peer == replacement.id {
-                // It is not asked again: its answer would lead to the next question, until this process has ended.
+                // Leave the probing flag set, or each response would trigger another probe until this process exits.
                 return stopAsReplaced(by: replacement.id, at: replacement.profile.peer)
             }
             isProbingReplacement = false
             switch result {
             case _ where self.replacement?.id != replacement.id:
-                // A later view has come meanwhile: it may have started anew.
+                // A newer view has arrived, so the replacement may have restarted.
                 checkForReplacement()
             case .failure(let error) where error != .unreachable(.connectionRefused) && isInStartupGracePeriod:
-                // A packet may have been lost. Once a majority gives it up, a view comes without it.
+                // A packet may have been lost. If the replacement is dead, the majority will choose a view without it.
                 _ = node.scheduler.schedule(after: Limits.viewTick) { self.checkForReplacement() }
             case .success, .failure:
-                // It has ended, or another one is at its address: the name is free.
+                // The replacement has exited or another process has its address, so the name is free.
                 node.components.membership.onLoop { $0.joinIfDeferred() }
             }
         }
     }
 
-    /// A question that each process of the cluster answers, whatever it thinks of this one.
+    /// A request for the newest view. Every process of the cluster responds to it, even if it does not consider this
+    /// node a member.
     var viewRequest: Frame {
         let sender = ViewMessage.Sender(id: node.identity, disk: node.profile.disk, address: node.profile.peer)
         let view = agreement.record.view
@@ -61,11 +63,11 @@ extension ViewDriver {
 }
 
 extension ViewDriver {
-    /// Whether it was started, or is back, not long ago.
+    /// Whether this process started, or last installed a view, only recently.
     private var isInStartupGracePeriod: Bool { node.now - max(startedAt, installedAt) < Limits.coldStartTimeout }
 }
 
 extension Limits {
-    /// How long who has this node's name may take to answer.
+    /// How long the node that holds this node's name has to respond.
     static let replacementProbeTimeout = Duration.seconds(5)
 }

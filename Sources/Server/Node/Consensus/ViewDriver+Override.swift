@@ -1,16 +1,18 @@
 import ApusPrimitives
 import ApusViews
 
-/// A view may be forced by a node that was cut off, or replaced, while the others went on. Those are a majority: they do not give
-/// way, and decide a view of their own above it, by which the other side returns. What that has committed is adopted then.
+/// Overrides views that a partitioned or replaced node forced while the majority kept running. The majority rejects the
+/// forced view and chooses one with a higher number. The other side then rejoins, and the tasks that it committed are
+/// adopted.
 extension ViewDriver {
-    /// Whether the view was forced from outside, or follows one that was, though a majority goes on with that of this process.
+    /// Returns whether `other` was forced from outside, or follows such a view, while a majority still uses this node's
+    /// view.
     func shouldOverride(_ other: View, from sender: ViewMessage.Sender) -> Bool {
         guard let view, view.cluster == other.cluster, isConfirmed, agreement.coldStartUntil == nil,
             other.number > view.number, other.number - view.number >= Limits.minimumForcedLead
         else { return false }
         let isMember = view.members.contains { $0.id.name == sender.id.name && $0.profile.disk == sender.disk }
-        // It may be a member again by now, and have brought others into its view.
+        // The sender may have rejoined by now, and may have spread its view to other members.
         let isKnown =
             agreement.numberToOutbid > view.number
             && other.number < agreement.numberToOutbid + Limits.minimumForcedLead / 2

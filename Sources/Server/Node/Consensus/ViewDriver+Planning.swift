@@ -4,19 +4,19 @@ import ApusPrimitives
 import ApusViews
 import ApusWire
 
-/// Whose lengths were asked for before a takeover, and since when the answers are waited for.
+/// Tracks the requests for replica log positions that precede a failover, and the deadline for the responses.
 struct PositionSurvey {
     struct Item: Hashable {
         var ledger: LedgerID
         var replica: StoreHolder
     }
 
-    private var requested: Set<Item> = []  // Bound: copies of the view's ledgers.
-    /// Nil: nobody is waited for.
+    private var requested: Set<Item> = []  // Bound: one entry per replica of the view's ledgers.
+    /// The deadline for the responses, or nil if none is awaited.
     private(set) var due: Instant?
 
-    /// What of `wanted` is to be asked now. Everybody is asked once for each view; a node that answers late counts all the
-    /// same.
+    /// Returns the items of `wanted` that have not been requested yet, and sets the deadline if there are any. Each
+    /// replica is queried once per view; a late response still counts.
     mutating func startRequests(_ wanted: [Item], until due: Instant) -> [Item] {
         let new = wanted.filter { !requested.contains($0) }
         guard !new.isEmpty else { return [] }
@@ -29,9 +29,9 @@ struct PositionSurvey {
     mutating func end() { due = nil }
 }
 
-/// What a wish was made of: if nothing of it has changed, the wish has not.
+/// The inputs of the latest plan for the next view. The plan is unchanged as long as its inputs are.
 struct PlanInputs: Equatable {
-    /// What `observed` was made of, by the numbers of its versions: as long as these are the same it need not be made.
+    /// Version numbers of the sources of `observed`. While they are unchanged, `observed` does not need to be rebuilt.
     struct Basis: Equatable {
         var epoch: Int
         var view: UInt64
@@ -39,7 +39,7 @@ struct PlanInputs: Equatable {
         var isDraining: Bool
         var members: UInt64
         var links: UInt64
-        /// There is only more of it, until the next view.
+        /// The number of evidence items, which only grows until the next view.
         var evidence: Int
         var positions: Int
         var overriding: UInt64
@@ -58,7 +58,7 @@ struct PlanInputs: Equatable {
     var observed: Observations
 }
 
-/// What the next view should be.
+/// Plans the next view.
 extension ViewDriver {
     func handleMembershipChange() {
         let members = node.components.membership.onLoop { $0.members }
@@ -74,7 +74,7 @@ extension ViewDriver {
         replan()
     }
 
-    /// Links to everybody who is alive, and to members of the view of whom gossip has not spoken yet.
+    /// Maintains links to all live members, and to members of the view that gossip has not reported yet.
     func updateLinks(_ members: [MemberRecord]) {
         var peers: [Peer] = []
         var stores: [NodeName: StoreID] = [:]
@@ -93,14 +93,14 @@ extension ViewDriver {
         node.components.slots.onLoop { $0.handlePeersChange() }
     }
 
-    /// What is said about the current view; void in any other.
+    /// Records evidence about the current view. Evidence is discarded when the view changes.
     func handleEvidence(_ new: ViewChangeRequest) {
         guard !evidence.contains(new), evidence.count < Limits.evidence else { return }
         evidence.append(new)
         replan()
     }
 
-    /// Everything that speaks for or against the view, as far as this node knows.
+    /// Returns everything that this node has observed about the view, as input for the planner.
     func observations(_ view: View) -> Observations {
         let members = node.components.membership.onLoop { $0.members }
         var observed = Observations()
@@ -140,13 +140,14 @@ extension ViewDriver {
         return observed
     }
 
-    /// Whether a member of whom gossip has never spoken is gone. After a cold start nodes take their time.
+    /// Whether a member that gossip has never reported counts as gone. After a cold start, members get longer to
+    /// appear.
     private var mayTreatAbsentAsGone: Bool {
         guard agreement.coldStartUntil == nil, node.now - installedAt > Limits.absentMemberTimeout else { return false }
         return !wasCold || node.now - startedAt > Limits.coldStartTimeout
     }
 
-    /// Whether that member has begun to drain, or ended, since the last wish.
+    /// Returns whether the member's draining flag has changed since the last plan.
     func hasDrainStateChanged(of name: NodeName) -> Bool {
         guard let known = lastPlan?.observed.nodes.first(where: { $0.id.name == name }),
             let record = node.components.membership.onLoop({ $0.members }).first(where: { $0.id.name == name })
@@ -154,8 +155,8 @@ extension ViewDriver {
         return known.isDraining != record.load.isDraining
     }
 
-    /// Asks the planner, if anything has changed, once the lengths of the replicas that may take over are known or took
-    /// too long.
+    /// Runs the planner if its inputs have changed, once the log positions of the failover candidates are known or
+    /// their requests have timed out.
     func replan() {
         guard !isStopped, let view = agreement.installed, agreement.isVoter else { return }
         let basis = planBasis(for: view)
@@ -165,7 +166,8 @@ extension ViewDriver {
             self.lastPlan?.basis = basis
             return
         }
-        // Who leaves goes on with nothing: if the others come back after it, they had better go on from what all know.
+        // A draining node never forces a view. If the other nodes return after it leaves, they should continue from the
+        // last shared view.
         let isForced =
             isConfirmed && !basis.isDraining && node.configuration.onPartition == .survive
             && ViewPlanner.mayForce(after: view, observed)
@@ -176,8 +178,8 @@ extension ViewDriver {
             ensurePositions(
                 of: wanted, timeout: isConfirmed ? Limits.positionSurveyTimeout : Limits.coldPositionSurveyTimeout)
         else {
-            // A wish from before, when fewer were here, must not be carried out meanwhile: it would pass over the one that has
-            // most.
+            // Withdraw the earlier plan, which was made with fewer nodes present and could pass over the replica with
+            // the longest log.
             if lastPlan != nil {
                 lastPlan = nil
                 handle(.desired(nil))
@@ -210,7 +212,7 @@ extension ViewDriver {
         node.fence.successionSupport(in: view)
     }
 
-    /// Whether they are known, or were waited for. Asks for them.
+    /// Requests any missing log positions. Returns true once all are known or the requests have timed out.
     func ensurePositions(of wanted: [(ledger: LedgerID, replica: StoreHolder)], timeout: Duration) -> Bool {
         let missing = wanted.map { PositionSurvey.Item(ledger: $0.ledger, replica: $0.replica) }.filter { item in
             !positions.contains { $0.ledger == item.ledger && $0.replica == item.replica }
@@ -259,15 +261,15 @@ extension ViewDriver {
 }
 
 extension MemberRecord {
-    /// It starts nothing any more: that was proven, or it has said so itself.
+    /// Whether the member can no longer start tasks, because its exit is proven or it announced its departure.
     var hasEnded: Bool { isExitProven || state == .left }
 }
 
 extension Limits {
-    /// How long a takeover waits for the lengths of the replicas.
+    /// How long a failover waits for the log positions of the replicas.
     static let positionSurveyTimeout = Duration.milliseconds(100)
-    /// The same when nodes have just started, and their disks have much to do.
+    /// The timeout for log positions when nodes have just started and their disks are busy.
     static let coldPositionSurveyTimeout = Duration.seconds(2)
-    /// A member of the view that gossip has never spoken of for so long is gone.
+    /// How long a member of the view may stay unknown to gossip before it counts as gone.
     static let absentMemberTimeout = Duration.seconds(10)
 }

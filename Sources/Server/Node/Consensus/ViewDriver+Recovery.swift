@@ -1,23 +1,23 @@
 import ApusPrimitives
 import ApusViews
 
-/// Going on without voters and copies that will not come back, as an operator says.
+/// Forces a view at an operator's request, to continue without voters and replicas that are permanently lost.
 extension ViewDriver {
-    /// Why a view is not forced.
+    /// The reason why a view cannot be forced.
     enum ForceRejection: Error, Sendable, CustomStringConvertible {
-        /// This node knows of no cluster.
+        /// This node has not joined a cluster.
         case noView
-        /// Enough voters are there: the cluster decides by itself.
+        /// Enough voters are alive for the cluster to choose views itself.
         case notNeeded(living: Int, needed: Int)
-        /// A majority is there, and so is a copy of every ledger.
+        /// A majority is alive, and every ledger has a replica.
         case nothingLost
-        /// A member has a later view, which this node is fetching.
+        /// A member has a newer view, which this node is fetching.
         case behind(number: UInt64, at: NodeName)
-        /// A member that this node holds dead has answered.
+        /// A member that this node considers dead responded to a probe.
         case deadMemberResponded(Member)
-        /// One is being forced by this node already.
+        /// This node is already forcing a view.
         case inProgress
-        /// It has no effect: something has changed meanwhile, or the disk does not answer.
+        /// The recovery had no effect, because the cluster changed or the disk did not respond.
         case failed(String)
         case stopped
 
@@ -41,24 +41,24 @@ extension ViewDriver {
     }
 
     struct ForcedRecovery {
-        /// Of the view that is to be replaced.
+        /// The number of the view to replace.
         var view: UInt64
-        /// Though a majority is there.
+        /// Whether to give up lost ledgers even though a majority is alive.
         var isGivingUp: Bool
-        /// Nil: the lengths of the replicas are waited for.
+        /// The number of the forced view, or nil while waiting for the replicas' log positions.
         var number: UInt64?
         var deadline: Instant
         var completion: @Sendable (Result<View, ForceRejection>) -> Void
     }
 
-    /// What is missing, and what would be given up; nil: this node knows of no cluster.
+    /// Returns what is missing and what a recovery would give up, or nil if this node has not joined a cluster.
     func recoveryReport() -> ApusViews.RecoveryReport? { view.map { ApusViews.RecoveryReport($0, observations($0)) } }
 
-    /// An operator says that what the report calls missing will not come back. `completion` is called once, on the
-    /// loop: with the view that is installed here then, and that the others are told of.
+    /// Forces a view without the nodes that the recovery report lists as missing. `completion` is called once on the
+    /// event loop. On success it receives the view, which is installed here and is being sent to the peers.
     ///
-    /// - Parameter givingUp: only copies are missing: the ledgers that have none are given up, and what others still hold of
-    ///   them is adopted (`Replicas+Orphans`).
+    /// - Parameter givingUp: Whether to proceed if only replicas are missing. Ledgers without a replica are given up,
+    ///   and any tasks that other nodes still hold from them are adopted (`Replicas+Orphans`).
     func forceView(givingUp: Bool, _ completion: @escaping @Sendable (Result<View, ForceRejection>) -> Void) {
         guard let view else { return completion(.failure(.noView)) }
         guard forcedRecovery == nil else { return completion(.failure(.inProgress)) }
@@ -69,7 +69,8 @@ extension ViewDriver {
         }
     }
 
-    /// Who answers by TCP is not gone, whatever gossip says. `completion` is told who does; nil: nobody.
+    /// Probes the dead members over TCP, since gossip may be wrong. `completion` receives the first member that
+    /// responds, or nil if none does.
     private func probeDeadMembers(of view: View, _ completion: @escaping @Sendable (Member?) -> Void) {
         let living = Set(node.components.membership.onLoop { $0.members }.filter { $0.state.isLiving }.map(\.id.name))
         let dead = view.members.filter { !living.contains($0.id.name) }
@@ -78,7 +79,7 @@ extension ViewDriver {
         for member in dead {
             node.transport.request(viewRequest, at: member.profile.peer, within: Limits.deadMemberProbeTimeout) {
                 result in
-                // Dropped: who does not answer is gone.
+                // Dropped: a member that does not respond counts as gone.
                 collector.record((try? result.get())?.peer.name == member.id.name ? member : nil)
             }
         }
@@ -111,7 +112,7 @@ extension ViewDriver {
         return report.lostLedgers.isEmpty ? .nothingLost : nil
     }
 
-    /// Once the lengths of the replicas are known, or took too long.
+    /// Forces the view once the replicas' log positions are known or their requests have timed out.
     func continueForcedRecovery() {
         guard let view, let forcedRecovery, forcedRecovery.number == nil else { return }
         guard view.number == forcedRecovery.view else {
@@ -149,7 +150,9 @@ extension ViewDriver {
     }
 }
 
-/// Calls back with the first that answers, or when nobody is left who may. `@unchecked`: only touched on the loop.
+/// Calls its completion with the first member that responds, or with nil once all probes have failed.
+///
+/// `@unchecked`: accessed only on the event loop.
 private final class ProbeCollector: @unchecked Sendable {
     private var awaited: Int
     private var completion: (@Sendable (Member?) -> Void)?
@@ -168,8 +171,8 @@ private final class ProbeCollector: @unchecked Sendable {
 }
 
 extension Limits {
-    /// How long members that are held dead may take to answer before a view is forced without them.
+    /// How long dead members have to respond before a view is forced without them.
     static let deadMemberProbeTimeout = Duration.seconds(3)
-    /// How long an operator waits for a view that is forced.
+    /// How long an operator waits for a forced view.
     static let forcedRecoveryTimeout = Duration.seconds(10)
 }

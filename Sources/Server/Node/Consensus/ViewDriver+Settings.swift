@@ -2,33 +2,34 @@ import ApusPrimitives
 import ApusService
 import ApusViews
 
-/// A change of the settings that this node was asked for, until a view tells what became of it.
+/// A settings change that this node has proposed and that no view has confirmed or rejected yet.
 struct PendingChange {
     var operation: SettingsOperation
-    /// It is asked for in the name of this view.
+    /// The number of the view against which the change is proposed.
     var view: UInt64
     var deadline: Instant
     var completion: @Sendable (SettingsOutcome) -> Void
 }
 
-/// Somebody who waits until this node has installed a view.
+/// A caller that waits until this node has installed a given view.
 struct ViewWaiter {
     var number: UInt64
     var deadline: Instant
     var completion: @Sendable () -> Void
 }
 
-/// Changing the settings of the cluster: the node that is asked tells the voters, as primaries tell them of their ledgers,
-/// until it has installed a view that tells of the change. That the others have, too, `NodeService.change` waits for.
+/// Changes the cluster settings. The node that receives a change sends it to the voters as evidence, and repeats it
+/// until it installs a view that records the change. `NodeService.changeSettings` then waits for the other nodes to
+/// install that view.
 extension ViewDriver {
-    /// `completion` is called once, on the loop.
+    /// Proposes a settings change. `completion` is called once, on the event loop.
     func changeSettings(_ operation: SettingsOperation, _ completion: @escaping @Sendable (SettingsOutcome) -> Void) {
         guard let view, isConfirmed, !isStopped else {
             return completion(
                 .unavailable("\(node.name) cannot change settings until it is part of a cluster with quorum"))
         }
         do throws(SettingsRejection) {
-            // One that changes nothing needs a view as well: an earlier one, whose outcome nobody knows, is void by it.
+            // Even a no-op needs a new view, because that view invalidates any earlier change whose outcome is unknown.
             _ = try view.settings.applying(operation, in: view.number &+ 1)
         } catch {
             return completion(.rejected(error))
@@ -43,7 +44,8 @@ extension ViewDriver {
         proposeChange(id)
     }
 
-    /// Repeated, since a message may be lost, and a voter that has not installed this node's view yet forgets it then.
+    /// Sends the change to the voters repeatedly until its deadline. A message may be lost, and a voter that is behind
+    /// discards the change when it installs this node's view.
     private func proposeChange(_ id: UInt64) {
         guard let change = pendingChanges[id], let view else { return }
         guard node.now < change.deadline else {
@@ -57,7 +59,7 @@ extension ViewDriver {
         _ = node.scheduler.schedule(after: Limits.changeInterval) { [self] in proposeChange(id) }
     }
 
-    /// A change that the new view does not tell of is asked for again in its name.
+    /// Completes the pending changes that the new view records, and proposes the others again against that view.
     func resolvePendingChanges(with view: View) {
         for id in pendingChanges.keys.sorted() {
             guard var change = pendingChanges[id] else { continue }
@@ -65,7 +67,7 @@ extension ViewDriver {
                 pendingChanges[id] = nil
                 change.completion(applied.rejection.map { .rejected($0) } ?? .applied(view.settings))
             } else if view.number > change.view &+ 1, view.settings.applied.count == Limits.appliedChanges {
-                // It may have been made by a view that this node has missed, and be told of no more.
+                // A view that this node missed may have applied the change, and its record may have been evicted since.
                 pendingChanges[id] = nil
                 change.completion(
                     .unconfirmed(
@@ -80,9 +82,10 @@ extension ViewDriver {
         }
     }
 
-    // MARK: When it holds everywhere
+    // MARK: Propagation
 
-    /// At once if a view of that number is installed. What is not installed soon is not answered: who waits for it asks again.
+    /// Calls `completion` once a view with at least this number is installed. A waiter that is not satisfied soon is
+    /// dropped without a call, so the caller must retry.
     func whenInstalled(_ number: UInt64, _ completion: @escaping @Sendable () -> Void) {
         if let view, view.number >= number { return completion() }
         guard viewWaiters.count < Limits.awaitedViews else { return }
@@ -96,7 +99,7 @@ extension ViewDriver {
         for waiter in due { waiter.completion() }
     }
 
-    /// Who was a member until lately may still act by an earlier view, for as long as its permit lasts.
+    /// Records the members that the view removed, because they may act on an earlier view until their permits expire.
     func recordDepartures(in view: View, after previous: View?) {
         let now = node.now
         if previous.map({ view.number > $0.number + 1 }) ?? true { lastViewGapAt = now }
@@ -106,7 +109,8 @@ extension ViewDriver {
         }
     }
 
-    /// - Returns: whether all are `informed` who may go by a view before this one, and whether a majority of the voters is.
+    /// Returns whether `informed` includes every node that may still act on an earlier view, and whether it includes a
+    /// majority of the voters.
     func propagation(of view: View, _ informed: Set<NodeName>) -> (isEverybodyInformed: Bool, isMajorityInformed: Bool)
     {
         let all = Set(view.members.map(\.id.name)).union(former.keys)
@@ -123,12 +127,12 @@ extension ViewDriver {
 }
 
 extension Limits {
-    /// Changes of settings that one node waits for.
+    /// The maximum number of pending settings changes on one node.
     static let pendingChanges = 64
-    /// How long a client waits for one.
+    /// How long a client waits for a settings change.
     static let settingsChangeTimeout = Duration.seconds(8)
-    /// How often the voters are told of it.
+    /// The interval at which a pending settings change is resent to the voters.
     static let changeInterval = Duration.milliseconds(250)
-    /// Requests that wait for a view.
+    /// The maximum number of requests that wait for a view.
     static let awaitedViews = 256
 }

@@ -2,9 +2,9 @@ import ApusPrimitives
 import ApusRegistry
 import ApusViews
 
-/// The registry, where two voters need it.
+/// Uses the registry as the tiebreaker of a two-voter cluster.
 extension ViewDriver {
-    /// The registry's connection has changed, or its store: of the events of `Registry`.
+    /// Passes a change in the registry's connection or contents to the tiebreaker.
     func handleRegistryEvent(_ event: RegistryEvent) {
         switch event {
         case .connected(let isFresh):
@@ -21,7 +21,7 @@ extension ViewDriver {
         }
     }
 
-    /// In case that nobody has said so.
+    /// Polls the registry's connection state, in case an event was missed.
     func syncRegistryState() {
         let isConnected = node.registry.storesResults && node.registry.isConnected
         guard isConnected != isRegistryConnected else { return }
@@ -44,7 +44,7 @@ extension ViewDriver {
                     "won the Redis tiebreaker; continuing without the other node", metadata: ["view": "\(number)"])
                 handle(.claimGranted(number: number))
             case .taken(let number, let name):
-                // It is asked again and again; once is enough to say.
+                // The claim is retried repeatedly, so log the loss only once.
                 guard lastLoggedLostClaim != number else { break }
                 lastLoggedLostClaim = number
                 node.logger.warning(

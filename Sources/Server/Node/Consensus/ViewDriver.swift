@@ -5,24 +5,24 @@ import ApusViews
 import ApusWire
 import Glibc
 
-/// Keeps the view: carries out what the agreement machine wants, tells it what the planner wishes
-/// (`ViewKeeper+Planning`), and tells the others what was installed (`+Installing`): rule R1. Asks the registry where
-/// two voters need it (`+TieBreaker`), lets an operator go on without what is missing (`+Recovery`), and has the settings
-/// changed (`+Settings`).
+/// Drives the `ViewAgreement` state machine, which chooses the view that defines the cluster's members and primaries
+/// (rule R1).
 ///
-/// Also founds a cluster, if the registry (or, without one, the list of seeds) says that this node should; and returns
-/// under a new generation when this one was removed.
+/// The extensions plan the next view (`+Planning`), install views in the other components (`+Installation`), break ties
+/// between two voters through the registry (`+TieBreaker`), force a view for an operator (`+Recovery`) and change
+/// settings (`+Settings`). The driver also bootstraps a cluster if the registry or the seed list selects this node, and
+/// rejoins under a new generation after this node is removed.
 ///
-/// The planner is asked when something has changed that it looks at. There is a timer for what the machines are waiting
-/// for, and a slow tick in case that something was missed.
+/// The planner runs when one of its inputs changes. One alarm covers the deadlines of the state machines, and a slow
+/// periodic check catches missed events.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class ViewDriver: @unchecked Sendable {
     let node: NodeContext
 
     var agreement: ViewAgreement
     var tieBreaker: TieBreaker
-    /// The number of a view that the other one of two has claimed, as was logged.
+    /// The number of the last view for which a lost tiebreak was logged.
     var lastLoggedLostClaim: UInt64?
     var isStopped = false
     var random: SeededGenerator
@@ -30,43 +30,44 @@ final class ViewDriver: @unchecked Sendable {
     private let alarm: Alarm<Instant>
     private var nextCheck = Instant.zero
 
-    /// What has been said about the view that is installed.
+    /// The evidence received about the installed view.
     var evidence: [ViewChangeRequest] = []
     var positions: [ReplicaPosition] = []
-    /// How often there were new ones.
+    /// The number of updates to `positions`.
     var positionUpdates = 0
     var positionSurvey = PositionSurvey()
-    /// What the newest wish was made of.
+    /// The inputs of the latest plan.
     var lastPlan: PlanInputs?
-    /// Of the views that this process may force.
+    /// A random value that distinguishes the views that this process forces.
     var salt: UInt64
 
-    /// When the view was installed, or the process started: a member that was never heard of since then for long is
-    /// gone.
+    /// The time at which the view was installed or the process started. A member that stays unknown to gossip for long
+    /// after this time counts as gone.
     var installedAt: Instant
     let startedAt: Instant
-    /// The cluster was down when this process started.
+    /// Whether the whole cluster was down when this process started.
     var wasCold = false
     var lastInstalled: View?
     var isRejoining = false
-    /// Who has this node's name is being asked whether it is there.
+    /// Whether a probe of the node that holds this node's name is in flight.
     var isProbingReplacement = false
-    /// Counts the machines that there have been: the disk's answer to an earlier one means nothing to this one.
+    /// Incremented whenever `agreement` is replaced, so that disk completions for an earlier instance are ignored.
     var epoch = 0
     var isRegistryConnected = false
-    /// Of the last record that was written, or is being written.
+    /// The ticket of the latest voter record that was written or is being written.
     private var newestTicket: UInt64 = 0
-    /// There was no room for it.
+    /// Whether the latest voter record could not be written because the disk is full.
     private(set) var isDiskFull = false
     var forcedRecovery: ForcedRecovery?
-    /// What this node wants changed in the settings, by the ids of the changes.
+    /// The settings changes that this node has proposed, by change ID.
     var pendingChanges: [UInt64: PendingChange] = [:]  // Bound: `Limits.pendingChanges`.
     var viewWaiters: [ViewWaiter] = []
-    /// Who was a member until lately, and when it was seen that it is none.
-    var former: [NodeName: Instant] = [:]  // Bound: members of the last seconds.
-    /// The last generation that the folder knew of before this start, and that of this start; nil: the folder was new.
+    /// Recently removed members, with the time at which this node saw the removal.
+    var former: [NodeName: Instant] = [:]  // Bound: the members removed in the last few seconds.
+    /// The last generation stored in the data directory before this start, and the generation of this start. Nil if the
+    /// directory was new.
     let starts: (former: Generation, present: Generation)?
-    /// When views may have come and gone that this process has not seen, and members with them.
+    /// The last time at which this process may have missed views, and with them members that joined and left.
     var lastViewGapAt: Instant
 
     init(_ node: NodeContext, record: VoterRecord, former: Generation?, seed: UInt64) {
@@ -85,20 +86,21 @@ final class ViewDriver: @unchecked Sendable {
         node.view = view
     }
 
-    /// A node installs no view of a cluster that has not listed it: it would be bound to a cluster that may be gone.
+    /// Returns the agreement settings. A node never installs a view of a cluster that has not listed it, because that
+    /// would bind it to a cluster that may no longer exist.
     static func settings(_ configuration: NodeConfiguration) -> ViewAgreement.Settings {
         ViewAgreement.Settings(joinsFirstView: false, allowsLocalProof: configuration.onPartition == .survive)
     }
 
-    /// The view that is installed.
+    /// The installed view.
     var view: View? { agreement.installed }
-    /// Whether the view has a member of that name. A process that has just started again is no stranger, though it is listed anew
-    /// only by the next view.
+    /// Returns whether the view has a member with this name. The generation is ignored, because a restarted process is
+    /// listed only by the next view.
     func isListed(_ process: NodeID) -> Bool { agreement.installed?.member(process.name) != nil }
-    /// Whether this process may run anything: its view is current as far as a majority knows, and lists it.
+    /// Whether a majority has confirmed that this node's view is current, and that view lists this process.
     var isConfirmed: Bool { agreement.isConfirmed && view?.member(node.identity) != nil }
 
-    /// Whether the view can change if it has to: enough voters are there, as far as gossip knows.
+    /// Whether enough voters are alive, according to gossip, to choose a new view.
     var canDecide: Bool {
         guard let view else { return false }
         let members = node.components.membership.onLoop { $0.members }
@@ -110,15 +112,15 @@ final class ViewDriver: @unchecked Sendable {
         return living >= view.majority || agreement.mayDecideAlone
     }
 
-    /// Whether another member of the view lives.
+    /// Whether another member of the view is alive.
     var hasLivePeer: Bool {
         node.components.membership.onLoop { $0.members }.contains { record in
             record.state == .alive && record.id.name != node.name && view?.member(record.id) != nil
         }
     }
 
-    /// Whether the view still counts on this node, though there is somebody to take its place: as primary of a ledger,
-    /// or as a backup; or to tell those who vote from now on that they do. A node that leaves waits until it does not.
+    /// Whether a leaving node must keep waiting. True while it is the primary or a backup replica of a ledger that
+    /// another node could take over, or while a majority of the voters has not installed the view.
     var isNeeded: Bool {
         guard let view else { return false }
         let members = node.components.membership.onLoop { $0.members }
@@ -126,8 +128,8 @@ final class ViewDriver: @unchecked Sendable {
             record.state == .alive && !record.load.isDraining && view.member(record.id) != nil
                 && record.id.name != node.name
         }
-        // An empty one, too: if its only replica left it behind it would be unavailable for ever. A voter that has not
-        // heard of the drain yet gives this node a new one as soon as the old one is handed over.
+        // Empty ledgers count too, because a ledger whose only replica leaves is unavailable forever. A voter that has
+        // not yet learned of the drain assigns this node a new ledger as soon as the old one is handed over.
         let isPrimary = view.ledgers.contains {
             $0.primary == StoreHolder(name: node.name, store: node.profile.store)
         }
@@ -139,15 +141,16 @@ final class ViewDriver: @unchecked Sendable {
         return others > 0 && isPrimary || others >= Int(view.settings.copies) && (isBackup || isPrimary)
     }
 
-    /// This node's answer as a voter.
+    /// Returns this voter's reply to a permit request.
     func permitReply(to request: PermitRequest) -> PermitReply { agreement.permitReply(to: request) }
 
-    // MARK: Time
+    // MARK: Lifecycle and timers
 
     func start() {
         if let view {
             handleTieBreakerEvent(.installed(view, isVoter: agreement.isVoter))
-            // Even before it is known to be current: a node with an empty folder must not begin a cluster beside this one.
+            // Register the cluster even before the view is confirmed, so that a node with an empty data directory does
+            // not bootstrap a second cluster.
             node.components.registry.onLoop { $0.handleClusterJoined(view.cluster) }
             if replacement != nil { checkForReplacement() }
         }
@@ -183,7 +186,7 @@ final class ViewDriver: @unchecked Sendable {
         setTimer()
     }
 
-    /// After anything that may have brought the next deadline nearer.
+    /// Sets the alarm for the earliest deadline. Call this after any change that may have moved a deadline forward.
     func setTimer() {
         guard !isStopped else { return }
         var due = nextCheck
@@ -193,7 +196,7 @@ final class ViewDriver: @unchecked Sendable {
         alarm.set(for: due, after: due - node.now) { [self] in tick() }
     }
 
-    /// A view that was decided without this node, and whose news was lost, is fetched from a node that says to have it.
+    /// Fetches the newest view that gossip advertises, in case its announcement was lost.
     private func fetchMissedView() {
         let members = node.components.membership.onLoop { $0.members }
         guard let best = members.filter({ $0.state.isLiving }).max(by: { $0.viewNumber < $1.viewNumber }) else {
@@ -202,7 +205,7 @@ final class ViewDriver: @unchecked Sendable {
         fetchView(best.viewNumber, from: best.id.name, address: best.profile.peer)
     }
 
-    // MARK: The agreement machine
+    // MARK: Agreement state machine
 
     func handle(_ event: ViewAgreement.Event) {
         guard !isStopped else { return }
@@ -255,19 +258,19 @@ final class ViewDriver: @unchecked Sendable {
             isDiskFull = false
             handle(.persisted(ticket: ticket))
         case .failure(let error) where error.code == ENOSPC || error.code == EDQUOT:
-            // More than was set aside: the node goes on with the view that it has, until there is room.
+            // The record exceeds the reserved space. The node keeps its current view and retries until space is
+            // available.
             if !isDiskFull {
                 node.logger.error(
                     "cannot save the new cluster configuration: the disk is full", metadata: ["error": "\(error)"])
             }
             isDiskFull = true
             _ = node.scheduler.schedule(after: Limits.viewWriteRetryDelay) { [self, epoch] in
-                // A later record has this one in it.
+                // A later record supersedes this one.
                 if self.epoch == epoch, !isStopped, newestTicket == ticket { persist(record, ticket) }
             }
         case .failure(let error):
-            // Nothing that rests on this record is said: the node neither votes nor installs. It cannot go on like
-            // this.
+            // Without a durable record, the node can neither vote nor install views, so it must stop.
             node.logger.critical("cannot write the cluster configuration to disk", metadata: ["error": "\(error)"])
             node.components.node.requestStop("\(error)")
         }
@@ -276,14 +279,14 @@ final class ViewDriver: @unchecked Sendable {
     private func send(_ message: ViewMessage, to name: NodeName, at address: Address) {
         node.logger.debug(
             "view message", metadata: ["to": "\(name)", "about": "\(message.number)", "what": "\(message.body.brief)"])
-        // Who asks may have lost the name to another process.
+        // The recipient may have lost its name to another process.
         let isAtAddress = node.components.membership.onLoop { $0.members }.contains {
             $0.id.name == name && $0.profile.peer == address
         }
         if isAtAddress, let id = node.peers[name], node.isReachable(id) {
             node.notify(.view, message, to: id)
         } else {
-            // Paxos does not mind the generation: the process at the address now is asked.
+            // Paxos does not depend on the generation, so send to whichever process has the address now.
             node.notify(.view, message, at: address)
         }
     }
@@ -296,7 +299,8 @@ final class ViewDriver: @unchecked Sendable {
         if case .current = message.body { checkForReplacement() }
     }
 
-    /// A member says with its gossip which view it has; what else it says may be of interest as well.
+    /// Handles the view number in a member's gossip: fetches a newer view, and replans if the member's draining flag
+    /// changed.
     func handleViewNumber(_ number: UInt64, from name: NodeName, address: Address) {
         fetchView(number, from: name, address: address)
         if hasDrainStateChanged(of: name) { replan() }
@@ -316,10 +320,10 @@ final class ViewDriver: @unchecked Sendable {
 }
 
 extension Limits {
-    /// How often it is looked whether anything was missed.
+    /// The interval of the periodic check for missed events.
     static let viewTick = Duration.milliseconds(500)
-    /// How long a record waits for room on the disk before it is written again.
+    /// The delay before a voter record is written again when the disk is full.
     static let viewWriteRetryDelay = Duration.seconds(1)
-    /// Statements of primaries about one view.
+    /// The maximum number of evidence items for one view.
     static let evidence = 4096
 }

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// Changing all tasks that fit, in steps, between which the loop turns.
+/// Retries, purges or cancels all matching tasks in steps, yielding to the event loop between steps.
 extension OwnedQueue {
     // MARK: Dead letters
 
@@ -15,7 +15,7 @@ extension OwnedQueue {
             CommitTally(startedAt: node.timestamp, terms: owner.terms), reply)
     }
 
-    /// A step: all at once would take too long.
+    /// Runs one step of a bulk dead letter change, and schedules the next step.
     private func continueDeadLetterChange(
         _ progress: TaskOwner.BulkChangeProgress, _ request: DeadLetterChangeRequest, _ tally: CommitTally,
         _ reply: @escaping @Sendable (DeadLetterChangeReply) -> Void
@@ -37,7 +37,8 @@ extension OwnedQueue {
                 return number
             },
             where: { record in
-                // As of the request: what fails while the sweep goes on comes into no age that was asked for.
+                // Use the request's start time, so that tasks that fail during the operation do not match an age
+                // filter.
                 request.filter.matches(record, at: tally.startedAt)
             })
         setPurging(false)
@@ -61,9 +62,9 @@ extension OwnedQueue {
         tally.finishIfDone()
     }
 
-    // MARK: Open tasks
+    // MARK: Unfinished tasks
 
-    /// Cancels those that fit, the newest first. Tasks that come meanwhile are not concerned.
+    /// Cancels the matching tasks, newest first. Tasks submitted during the operation are not affected.
     func cancelAll(_ request: CancelAllRequest, _ reply: @escaping @Sendable (CancelAllReply) -> Void) {
         let filter = request.filter
         var search = TaskSearch(
@@ -92,7 +93,8 @@ extension OwnedQueue {
                 scheduleTurn()
             }
             guard found.isEmpty else { return false }
-            // The disks and the backups have enough to do, or the asker has waited for long: it goes on from here.
+            // Stop early if the journal is congested or the request has run for long. The caller resumes from the
+            // returned position.
             let shouldYield =
                 node.now - begin > Limits.bulkCancelTimeLimit || node.ledgerWriter.isCongested
             if !isSearched, isStopped || !request.isDryRun && shouldYield {
@@ -123,7 +125,7 @@ extension OwnedQueue {
     }
 }
 
-/// What a change of many tasks waits for: the commits of all its parts. Only on the loop.
+/// Waits for the commits of all parts of a bulk change. Accessed only on the event loop.
 private final class CommitTally: @unchecked Sendable {
     let startedAt: Timestamp
     let terms: [LedgerID: Term]
@@ -160,8 +162,8 @@ extension CancelAllReply {
 }
 
 extension Limits {
-    /// Cancelling a task takes about as long as looking at a hundred.
+    /// The number of tasks cancelled in one step. Cancelling a task takes about as long as scanning 100.
     fileprivate static let cancelledPerStep = 100
-    /// How long one request may go on cancelling: it is waited for, and its commits come on top.
+    /// How long one request may keep cancelling. The caller waits for this time plus the commits.
     fileprivate static let bulkCancelTimeLimit = Duration.seconds(2)
 }

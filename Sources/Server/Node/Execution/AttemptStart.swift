@@ -1,19 +1,20 @@
 import ApusPrimitives
 import Synchronization
 
-/// When the handler of an attempt was called. It may have to wait for a thread: handlers that compute keep those that there
-/// are. The time of the attempt counts from here.
+/// Records when an attempt's handler was called, which starts the attempt's timeout. An attempt may first have to wait
+/// for a thread, because CPU-bound handlers can occupy them all.
 final class AttemptStart: Sendable {
     private static let released: Int64 = -1
-    /// Nanoseconds; 0: not yet.
+    /// The start time in nanoseconds, 0 if the attempt has not started, or `released`.
     private let state = Atomic<Int64>(0)
 
-    /// Right before the call. False: it was given back, and must not be called any more.
+    /// Marks the attempt as started, right before the handler call. Returns false if it was released, in which case the
+    /// handler must not be called.
     func markStarted(at now: Instant) -> Bool {
         state.compareExchange(expected: 0, desired: max(1, now.nanoseconds), ordering: .acquiringAndReleasing).exchanged
     }
 
-    /// False: it has begun.
+    /// Marks the attempt as released. Returns false if it has already started or been released.
     func markReleased() -> Bool {
         state.compareExchange(expected: 0, desired: Self.released, ordering: .acquiringAndReleasing).exchanged
     }

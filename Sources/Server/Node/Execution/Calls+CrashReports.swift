@@ -2,11 +2,11 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// What ran at a node that has just ended, as far as the ledgers of the sender show it.
+/// The tasks that were running on a node that just died, according to the sender's ledgers and replicas.
 struct CrashReport: Hashable, Sendable {
     var subject: NodeID
     var digests: [UInt64]
-    /// The sender has read all that the subject has sent to it.
+    /// Whether the sender has processed every message that it received from `subject`.
     var isComplete: Bool
 }
 
@@ -32,13 +32,15 @@ extension Codec {
     }
 }
 
-// Clients that had no answer ask the next node within milliseconds, long before a view says what becomes of the first one's tasks.
+// Crash reports are exchanged immediately, because clients retry at another node within milliseconds, long before a
+// view reassigns the dead node's tasks.
 extension NodeContext {
-    /// A link with `peer` has ended without a word, or a view has left it out. There are two links, and either may be seen to end first.
+    /// Reports the tasks that were running on `peer`, after a link to it ended without a goodbye or a view removed it.
+    /// Each pair of nodes has two links, and either may end first.
     ///
     /// - Parameters:
-    ///   - isLost: the other side has closed it, as a process does that ends. It has not just fallen silent.
-    ///   - isInbound: it is that by which `peer` has sent its leases, so that no more of them will come.
+    ///   - isLost: Whether the peer closed the connection, as an exiting process does, rather than going silent.
+    ///   - isInbound: Whether the link carried the peer's leases, so that no more leases can arrive.
     func reportCrashSuspects(of peer: NodeID, isLost: Bool = false, isInbound: Bool = false) {
         guard suspects != nil, !isInbound || views.isListed(peer) else { return }
         let others = peers.values.filter { $0 != peer && isLinked($0) }.sorted()

@@ -1,23 +1,24 @@
 import ApusPrimitives
 
-/// Nodes that have ended a moment ago, and who has told what ran there. Until all have, any task may be the one that ended it.
+/// Tracks nodes that just died, and which peers have reported the tasks that were running there. Until all have
+/// reported, any task may be the cause of the crash.
 ///
-/// | event | the inquest about that node |
+/// | Event | Effect on the investigation of that node |
 /// | --- | --- |
-/// | a link with it is lost here | opens, and awaits this node and all others that are linked |
-/// | somebody has told all that it knows | does not await that one any more; it may come before the inquest opens |
-/// | a link with another node is lost | does not await that one any more |
-/// | it is linked again, or `Limits.inquestPatience` is over | is forgotten |
+/// | this node loses a link to it | opens, and awaits reports from this node and all linked peers |
+/// | a complete report arrives | no longer awaits the sender; the report may arrive before the investigation opens |
+/// | this node loses a link to another peer | no longer awaits that peer |
+/// | the node is linked again, or `Limits.crashInvestigationTimeout` passes | is removed |
 struct CrashInvestigations {
     private struct Investigation {
-        /// Nil: only others have lost their links so far.
-        var awaited: Set<NodeID>?  // Bound: members.
-        var reported: Set<NodeID> = []  // Bound: members.
+        /// The nodes whose reports are required. Nil if only other nodes have lost their links so far.
+        var awaited: Set<NodeID>?  // Bound: one entry per member.
+        var reported: Set<NodeID> = []  // Bound: one entry per member.
     }
 
-    private var investigations: [NodeID: Investigation] = [:]  // Bound: members of the last `Limits.inquestPatience`.
+    private var investigations: [NodeID: Investigation] = [:]  // Bound: one entry per recently lost member.
 
-    /// Whether somebody's word is missing.
+    /// Whether any investigation is still missing a report.
     var isOpen: Bool { investigations.values.contains { $0.awaited?.isSubset(of: $0.reported) == false } }
 
     func contains(_ subject: NodeID) -> Bool { investigations[subject] != nil }
@@ -37,6 +38,6 @@ struct CrashInvestigations {
 }
 
 extension Limits {
-    /// How long a node waits to hear what ran at one that has ended. Nodes of an earlier version never tell.
+    /// How long a node waits for crash reports. Nodes of older releases never send them.
     static let crashInvestigationTimeout = Duration.seconds(2)
 }

@@ -1,9 +1,9 @@
 import ApusTaskExecution
 
 extension CrashSuspects {
-    /// Runs an attempt; in a process of its own, if this one might end with it.
+    /// Runs an attempt, in a subprocess if it is suspected of crashing nodes.
     ///
-    /// - Parameter isSuspect: its owner says so.
+    /// - Parameter isSuspect: Whether the task's owner has marked the task as a suspect.
     func run(_ handler: any TaskHandler, _ attempt: TaskAttempt, isSuspect: Bool) async throws -> [UInt8] {
         // Recording a task only helps if its next attempt can be isolated.
         guard let subprocessHandler = handler.subprocessHandler else { return try await handler.run(attempt) }

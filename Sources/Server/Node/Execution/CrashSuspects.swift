@@ -6,20 +6,21 @@ package import Logging
 import Synchronization
 
 /// Tracks *suspects*: tasks that may have crashed this node's previous process, or another node. If its handler
-/// supports that, a suspect runs in a subprocess until it has finished there without a crash. One bad request therefore
-/// crashes only one node, once.
+/// supports isolation, a suspect runs in a subprocess until it has finished there without a crash. One bad request
+/// therefore crashes only one node, once.
 ///
 /// Most suspects are harmless, because every task that was running when a node was killed is one. They cost one process
 /// start each.
 ///
 /// A task may crash its node before its lease commits. Before a node calls a handler, it therefore sends the lease to
-/// the secondaries, or `began` to the task's owner. When a connection breaks unexpectedly, every node with a replica
-/// reports which tasks were running on the lost node. Those tasks, and others with the same type and payload, become
-/// suspects. Until all reports have arrived, for at most 2 s, every task is a suspect (see `Inquests`).
+/// the backup replicas, or a start notification to the task's owner. When a connection breaks unexpectedly, every node
+/// with a replica reports which tasks were running on the lost node. Those tasks, and others with the same type and
+/// payload, become suspects. Until all reports have arrived, for at most 2 s, every task is a suspect (see
+/// `CrashInvestigations`).
 ///
 /// | Node | How it learns of a suspect |
 /// | --- | --- |
-/// | the crashed node, after its restart | from the file `begun` (`BegunPage`) |
+/// | the crashed node, after its restart | from the file `begun` (`InFlightFile`) |
 /// | the task's next owner | from the task's interruptions (`Assignment.isSuspect`) |
 /// | a node with a replica, when its connection to the crashed node breaks | from the leases in the replica |
 ///
@@ -31,12 +32,14 @@ import Synchronization
 package final class CrashSuspects: Sendable {
     private let file: InFlightFile?
     private let known: Mutex<Set<UInt64>>
-    /// Almost always: nobody takes the lock then.
+    /// Whether `known` is empty, which is the usual case and lets readers skip the lock.
     private let isEmpty: Atomic<Bool>
     private let investigations = Mutex(CrashInvestigations())
     private let isInvestigationOpen = Atomic(false)
 
-    /// - Parameter folder: nil: what this process does is not written down.
+    /// Loads the suspects that the previous process left.
+    ///
+    /// - Parameter directory: The data directory, or nil to disable recording this process's work.
     package init(in directory: String?, logger: Logger) {
         var file: InFlightFile?
         do {
@@ -58,7 +61,8 @@ package final class CrashSuspects: Sendable {
     }
 
     func contains(_ digest: UInt64) -> Bool {
-        // In this order: a testimony is added before it closes its inquest.
+        // Check the investigation first, because a report's digests are added before the report closes the
+        // investigation.
         isInvestigationOpen.load(ordering: .acquiring)
             || !isEmpty.load(ordering: .relaxed) && known.withLock { $0.contains(digest) }
     }
@@ -73,14 +77,14 @@ package final class CrashSuspects: Sendable {
     func add(_ digests: [UInt64]) {
         guard !digests.isEmpty else { return }
         known.withLock { known in
-            // What is dropped may cost a process at worst.
+            // At worst, a forgotten suspect crashes one more process.
             if known.count + digests.count > Limits.suspects { known = [] }
             known.formUnion(digests.prefix(Limits.suspects))
             isEmpty.store(known.isEmpty, ordering: .relaxed)
         }
     }
 
-    /// It has ended in a process of its own, and that one not with it.
+    /// Clears a suspect that has finished in a subprocess without crashing it.
     func remove(_ digest: UInt64) {
         guard !isEmpty.load(ordering: .relaxed) else { return }
         known.withLock { known in
@@ -89,9 +93,10 @@ package final class CrashSuspects: Sendable {
         }
     }
 
-    /// Takes a message, unless it has ended a process before. On the loop.
+    /// Runs `body` to handle a message, unless the same message has crashed a previous process. Must be called on the
+    /// event loop.
     ///
-    /// - Returns: false: it was not taken.
+    /// - Returns: False if the message was skipped.
     func handleMessageIfSafe(_ digest: UInt64, _ body: () throws(WireError) -> Void) throws(WireError) -> Bool {
         guard let file else {
             try body()

@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskExecution
 import ApusTaskLedger
 
-/// What the handlers of this node ask of the cluster.
+/// Implements `ClusterAccess` for the handlers that run on this node.
 struct HandlerAccess: ClusterAccess {
     let node: NodeContext
 

@@ -4,34 +4,34 @@ import Dispatch
 import Glibc
 import Synchronization
 
-/// Digests of the work in progress, in the file `begun` of the data directory. The page cache keeps them however the process ends,
-/// so the file is never synced. The next process reads it.
+/// Stores digests of the work in progress in the file `begun` of the data directory, for the next process to read. The
+/// page cache preserves them however the process exits, so the file is never synced.
 ///
-/// | 64-bit words | content | written by |
+/// | 64-bit words | Contents | Written by |
 /// | --- | --- | --- |
-/// | 0 | the thread on which a fault ended the process; 0 if there was no fault | `FaultWitness` |
-/// | 1, 2 | the loop's thread, and the message it was handling | `FaultWitness` |
+/// | 0 | the thread on which a fault occurred, or 0 if there was no fault | `FaultRecorder` |
+/// | 1, 2 | the event loop's thread, and the message that it was handling | `FaultRecorder` |
 /// | 8 to 71 | messages that crashed earlier processes | `init` |
-/// | the rest | running tasks, in any order | `begin` and `end` |
+/// | the rest | running tasks, in any order | `recordTaskStart` and `recordTaskEnd` |
 ///
-/// Even a write to the page cache can block while the disk stalls, and so can a store to a shared mapping of the file. So tasks
-/// are written from a dedicated queue, and the current message stays in memory until a fault occurs.
+/// Even a write to the page cache can block while the disk stalls, and so can a store to a shared mapping of the file.
+/// Tasks are therefore written from a dedicated queue, and the current message stays in memory until a fault occurs.
 ///
-/// `@unchecked`: `freeWords` is only touched on `writer`, and `header` points to atomic numbers that are never freed.
+/// `@unchecked`: `freeWords` is accessed only on `writer`, and `header` points to atomics that are never freed.
 final class InFlightFile: @unchecked Sendable {
     static let file = "begun"
     private static let crashingMessageWords = 8..<72
-    /// Twice the slots that a node may have.
+    /// The words for running tasks: twice the maximum number of slots.
     private static let taskWords = 72..<72 + 2 * Limits.slots.upperBound
     private static let bytes = taskWords.upperBound * MemoryLayout<UInt64>.size
 
-    /// Tasks that had begun when the last process ended, and had not ended themselves.
+    /// The digests of the tasks that were running when the previous process exited.
     let interruptedTasks: [UInt64]
-    /// Messages that have ended a process of this node by a fault.
+    /// The digests of the messages that have crashed a process of this node.
     let crashingMessages: Set<UInt64>
     /// Never closed, because the fault handler may use it at any time.
     private let descriptor: Int32
-    /// Words 0 to 2.
+    /// The in-memory copy of words 0 to 2.
     private let header: UnsafeMutablePointer<Atomic<UInt64>>
     private let writer = DispatchQueue(label: "apus.begun")
     private var freeWords = Array(taskWords)
@@ -47,7 +47,7 @@ final class InFlightFile: @unchecked Sendable {
         self.crashingMessages = crashingMessages
         var new = [UInt64](repeating: 0, count: old.count)
         new.replaceSubrange(Self.crashingMessageWords.prefix(crashingMessages.count), with: crashingMessages)
-        // Written, and not only made long: the pages have their place on the disk from now on.
+        // Write the whole file instead of only extending it, so that its disk blocks are allocated now.
         guard new.withUnsafeBytes({ pwrite(descriptor, $0.baseAddress, $0.count, 0) }) == Self.bytes else {
             let code = errno == 0 ? ENOSPC : errno
             close(descriptor)
@@ -60,9 +60,9 @@ final class InFlightFile: @unchecked Sendable {
             UnsafeMutableRawPointer(header).assumingMemoryBound(to: UInt64.self), file: descriptor)
     }
 
-    /// Returns once the digest is in the file.
+    /// Records a running task, and returns once its digest is in the file.
     ///
-    /// - Returns: the place to `end`; nil: all are taken.
+    /// - Returns: The index to pass to `recordTaskEnd`, or nil if the file is full.
     func recordTaskStart(_ digest: UInt64) async -> Int? {
         await withCheckedContinuation { continuation in
             writer.async { [self] in
@@ -80,7 +80,8 @@ final class InFlightFile: @unchecked Sendable {
         }
     }
 
-    /// On the loop; 0: it is done.
+    /// Records the message that the event loop is handling, or 0 when it has finished. Must be called on the event
+    /// loop.
     func setCurrentMessage(_ digest: UInt64) {
         if header[1].load(ordering: .relaxed) == 0 { header[1].store(UInt64(pthread_self()), ordering: .relaxed) }
         header[2].store(digest, ordering: .relaxed)

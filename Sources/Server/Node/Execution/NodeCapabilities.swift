@@ -3,10 +3,10 @@ import ApusService
 import ApusTaskLedger
 import ApusWire
 
-/// What the slots of a node run. It accepts, owns and backs up all other tasks as well.
+/// The task types and queues that a node's slots run. The node still accepts, owns and replicates all other tasks.
 struct NodeCapabilities: Hashable, Sendable {
     var types: [String]
-    /// None: all.
+    /// The queues that the node serves. Empty means all queues.
     var queues: [String]
 }
 
@@ -27,12 +27,13 @@ extension Codec {
 }
 
 extension NodeConfiguration {
-    /// `queues`, and that of callbacks: nobody would think of naming it.
+    /// The configured queues plus the callback delivery queue, which operators would not think to list. Empty means all
+    /// queues.
     var servedQueues: [String] { queues.isEmpty ? [] : Set(queues + [TaskSpec.deliveryQueue]).sorted() }
 }
 
 extension NodeContext {
-    /// The queues of which some living node runs tasks; nil: all.
+    /// The queues that at least one live node serves, or nil if all queues are served.
     var queuesServedByNodes: Set<String>? {
         guard !configuration.queues.isEmpty else { return nil }
         let lists = peers.values.map(queues(of:)) + [configuration.servedQueues]
@@ -41,7 +42,7 @@ extension NodeContext {
 }
 
 extension OwnedQueue {
-    /// Tasks wait of types that nodes run themselves, in queues that no node takes.
+    /// A warning if built-in tasks are waiting in queues that no node serves.
     var unservedQueuesWarning: String? {
         guard let served = node.queuesServedByNodes else { return nil }
         let unserved = owner.queuesWithReadyTasks(of: ownTypes).subtracting(served).sorted()

@@ -3,9 +3,9 @@ import ApusTaskExecution
 import ApusTaskLedger
 
 extension SlotPool {
-    /// Calls the handler, on its thread, and says what came of it.
+    /// Calls the handler on the current thread, and converts its result or error to an outcome.
     ///
-    /// - Parameter isSuspect: see `Assignment`.
+    /// - Parameter isSuspect: See `Assignment.isSuspect`.
     nonisolated func runHandler(
         _ handler: any TaskHandler, _ input: TaskAttempt, _ attempt: AttemptID, isSuspect: Bool
     ) async -> AttemptOutcome {
@@ -35,7 +35,7 @@ extension SlotPool {
                         "no node has enough disk space for a result of \(result.count) bytes; see `apus status`",
                     isRetryable: true))
         } catch let suspended as AttemptSuspended {
-            // It keeps its slot until the cluster can be asked, or its time is up.
+            // The attempt keeps its slot until the cluster responds or the attempt times out.
             let service = NodeService(node)
             while !Task.isCancelled {
                 if let outcome = await service.attemptOutcome(for: suspended.suspension) { return outcome }

@@ -3,7 +3,7 @@ import ApusTaskExecution
 import ApusTaskLedger
 import ApusViews
 
-/// What handlers say while they run: how far they are, and what the next attempt should know.
+/// Forwards the progress and checkpoints of running handlers to the owners of their tasks.
 extension SlotPool {
     func makeReporter(for attempt: AttemptID) -> AttemptReporter {
         AttemptReporter(
@@ -33,7 +33,7 @@ extension SlotPool {
             })
     }
 
-    /// At most twice a second: what counts is the latest.
+    /// Sends the latest progress of each attempt to its owner. Called at most twice per second.
     func sendProgress() {
         guard !progress.isEmpty, let view else { return }
         for attempt in progress.keys.sorted(by: { ($0.id, $0.token) < ($1.id, $1.token) }) {

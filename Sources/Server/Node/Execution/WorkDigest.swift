@@ -2,14 +2,15 @@ import ApusPeers
 import ApusPrimitives
 import ApusTaskLedger
 
-/// What a node is given to do, in 64 bits that are never 0: two tasks of one type with the same payload have the same. Taken in
-/// nanoseconds: of a payload only the two ends are looked at.
+/// Computes a nonzero 64-bit digest of a task or message. Tasks with the same type and payload have the same digest.
+/// Only the two ends of a large payload are hashed, to keep the digest cheap.
 enum WorkDigest {
     static func compute(_ spec: TaskSpec) -> UInt64 {
         compute(spec.type, spec.payload, seed: 0)
     }
 
-    /// A message, as this version of the program would take it.
+    /// Returns the digest of a message. The digest includes this program's version, so that an upgraded node tries the
+    /// message again.
     static func compute(_ frame: Frame, from sender: NodeName) -> UInt64 {
         compute(sender.rawValue, frame.body, seed: UInt64(frame.tag) ^ release)
     }
@@ -49,6 +50,6 @@ enum WorkDigest {
 }
 
 extension Limits {
-    /// Of each end of a payload.
+    /// The number of bytes hashed at each end of a payload.
     static let digestedBytes = 4096
 }

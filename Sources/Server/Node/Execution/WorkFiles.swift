@@ -6,31 +6,32 @@ import Glibc
 import Logging
 import Synchronization
 
-/// The files that built-in handlers leave in the work folder: images, and mails without a mail server. They go when they are old, since
-/// nobody else removes them; so does what was being written when a process was killed.
+/// Deletes the old files that built-in handlers leave in the work directory: images, emails written without a mail
+/// server, and partial files of a killed process.
 ///
-/// Only files that are named after a task are looked at: programs of the operator have the same folder. What lies there when a node
-/// does this for the first time stays for the whole time once more, so that nobody loses files by an upgrade. And a clock that jumps
-/// ahead makes nothing old before it has stayed there for an hour.
+/// Only files that are named after a task are considered, because the operator's programs share the directory. Files
+/// that exist when cleanup first runs get a full retention period, so that an upgrade deletes nothing. After the clock
+/// jumps, nothing is deleted until it has been steady for an hour.
 final class WorkFiles: Sendable {
     struct Sizes: Sendable {
-        /// By folder, ascending.
+        /// The total file size of each subdirectory, sorted by name.
         var bytes: [(directory: String, bytes: UInt64)] = WorkFiles.directories.map { ($0, 0) }
-        /// Of the disk that they are on.
+        /// The free bytes on the work directory's disk.
         var free: UInt64 = .max
     }
 
     static let directories = ["images", "outbox"]
-    /// Its time of change says since when files are removed.
+    /// A marker file whose modification time records when cleanup first ran.
     private static let removalStartFile = ".removal-since"
 
     private let path: String
-    /// Nil: they stay.
+    /// The retention period. Nil keeps files forever.
     private let age: Duration?
     private let logger: Logger
     private let queue = DispatchQueue(label: "apus.work-files", qos: .utility)
     private let lastSizes = Mutex(Sizes())
-    /// When the wall clock was zero by the other one, in seconds, and since when that is so.
+    /// The offset between the wall clock and the monotonic clock in seconds, and the time since which it has been
+    /// steady.
     private let clock = Mutex<(offset: Double, since: Instant)?>(nil)
 
     init(_ path: String, age: Duration?, logger: Logger) {
@@ -41,7 +42,7 @@ final class WorkFiles: Sendable {
 
     var sizes: Sizes { lastSizes.withLock { $0 } }
 
-    /// Looks now, and from time to time as long as the loop runs.
+    /// Scans now, and then periodically while the event loop runs.
     func start(on scheduler: any Scheduler) {
         queue.async { [self] in
             scan(at: Date(), scheduler.now)
@@ -51,7 +52,7 @@ final class WorkFiles: Sendable {
         }
     }
 
-    /// Removes what is too old, and adds up the rest.
+    /// Deletes expired files and measures the remaining ones.
     func scan(at now: Date, _ instant: Instant) {
         var sizes = Sizes()
         let mayRemove = isClockSteady(now, instant)
@@ -62,7 +63,7 @@ final class WorkFiles: Sendable {
                 let isPart = name.hasPrefix(".") && name.hasSuffix(".tmp")
                 guard TaskID(name.drop { $0 == "." }.prefix { $0 != "." }) != nil else { return }
                 let changed = Date(timeIntervalSince1970: Double(status.st_mtim.tv_sec))
-                // No attempt writes for longer than it may take.
+                // A partial file that is older than the maximum task timeout has no writer any more.
                 let limit = isPart ? .seconds(Limits.timeoutSeconds) : age
                 if mayRemove, let limit,
                     now.timeIntervalSince(isPart ? changed : max(changed, since)) > limit.secondsValue
@@ -100,12 +101,13 @@ final class WorkFiles: Sendable {
         let file = "\(path)/\(Self.removalStartFile)"
         var status = stat()
         if stat(file, &status) == 0 { return Date(timeIntervalSince1970: Double(status.st_mtim.tv_sec)) }
-        // If it cannot be made, everything stays.
+        // If the marker cannot be created, the retention period restarts on every scan, and files are kept.
         _ = FileManager.default.createFile(atPath: file, contents: nil)
         return now
     }
 
-    /// No symbolic link is followed. A folder that is not there has no files.
+    /// Calls `body` for each regular file in the directory, without following symbolic links. A missing directory
+    /// counts as empty.
     private func forEachFile(of directory: String, _ body: (_ name: String, _ path: String, stat) -> Void) {
         let descriptor = open(directory, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC)
         guard descriptor >= 0 else { return }
@@ -125,7 +127,7 @@ final class WorkFiles: Sendable {
         }
     }
 
-    /// What a person should know: less is free than these files take.
+    /// Returns a warning if the task files use more disk space than remains free.
     func warning(for node: NodeName) -> String? {
         let sizes = sizes
         let sum = sizes.bytes.reduce(0) { $0 + $1.bytes }
@@ -137,8 +139,8 @@ final class WorkFiles: Sendable {
 }
 
 extension Limits {
-    /// How often the files of tasks are looked through.
+    /// The interval between scans of the work directory.
     static let workFileInterval = Duration.seconds(600)
-    /// A clock that was set is believed after so long.
+    /// How long the wall clock must be steady before files are deleted.
     static let steadyClock = Duration.seconds(3600)
 }

@@ -5,7 +5,8 @@ import ApusSecurity
 import ApusViews
 import ApusWire
 
-/// Carries out what the membership machine wants: datagrams, a timer, push-pull over TCP, and news for the others.
+/// Drives the `GossipProtocol` state machine: sends and receives its datagrams, runs its timer, performs push-pull
+/// synchronization over TCP, and notifies the other components of membership changes.
 actor GossipActor {
     nonisolated let node: NodeContext
     nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
@@ -14,24 +15,25 @@ actor GossipActor {
     private let codec: GossipCodec
     private var channel: (any DatagramChannel)?
     private let alarm: Alarm<Instant>
-    /// Rises whenever a member has changed: its state, its profile, what is proven of it, or whether it drains.
+    /// Incremented whenever a member's state, profile, exit evidence or draining flag changes.
     private(set) var version: UInt64 = 0
-    /// Where to ask for the cluster: the seeds, and who was in it when this process began. The seeds may have left for good.
+    /// The addresses to contact when joining: the seeds, plus the members known at startup, because the seeds may have
+    /// left permanently.
     private let contacts: [Address]
     private var leaveWaiters: [CheckedContinuation<Void, Never>] = []
     private var isStopped = false
-    /// A node joins when it has heard who it may be. One without a cluster, and with a registry, waits for that to say which one
-    /// is meant: at the address of a seed there may be a node of another one by now. One with a view waits for a voter: another
-    /// machine may have its name by now.
+    /// Whether joining waits until the node has confirmed its identity. A node without a cluster waits for the
+    /// registry, if there is one, to name the cluster, because a seed's address may now belong to another cluster. A
+    /// node with a view waits for a voter, because another machine may have taken its name.
     private var isJoinDeferred: Bool
-    /// Who speaks another version of gossip: each is named once a day.
+    /// Nodes that use an incompatible gossip version. Each is logged once a day.
     private var incompatibleNodes = Table<Address, Void>(
         "incompatible_nodes", limit: Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
 
     init(_ node: NodeContext, known view: View?, seed: UInt64) {
         self.node = node
         alarm = Alarm(on: node.scheduler)
-        // The seeds come last: if there are too many, these are kept.
+        // The seeds come last so that they are kept if the list is truncated.
         let seeds = node.configuration.seeds.flatMap(\.addresses)
         let known = (view?.members ?? []).map(\.profile.gossip).filter {
             $0 != node.profile.gossip && !seeds.contains($0)
@@ -47,10 +49,10 @@ actor GossipActor {
             settings: settings, seed: seed)
     }
 
-    /// Everybody known, this node included, ascending by name.
+    /// All known members, including this node, sorted by name.
     var members: [MemberRecord] { machine.members }
     var incarnation: Incarnation { machine.incarnation }
-    /// Nodes of other clusters that have spoken to this one lately.
+    /// Nodes of other clusters that recently contacted this node.
     var foreignNodes: [ForeignNodes.Entry] {
         machine.foreignNodes.recent.filter { node.now - $0.lastSeen < Limits.foreignNodeRetention }
     }
@@ -61,20 +63,20 @@ actor GossipActor {
         self.channel = channel
         guard isJoinDeferred else { return handle(.join(seeds: contacts)) }
         _ = node.scheduler.schedule(after: Limits.deferredJoinTimeout) { [self] in
-            // Whoever has its name is being asked.
+            // Keep waiting while the node that holds this node's name is being probed.
             onLoop { actor in if actor.node.views.replacement == nil { actor.joinIfDeferred() } }
         }
     }
 
-    /// Joins, if it has not yet.
+    /// Joins the cluster if the join is still deferred.
     func joinIfDeferred() {
         guard isJoinDeferred, !isStopped else { return }
         isJoinDeferred = false
         handle(.join(seeds: contacts))
     }
 
-    /// The cluster that the registry knows, if it does. Its word counts as long as this node is in none: where one of its members was, a node
-    /// of another cluster may answer by now.
+    /// Handles the cluster ID stored in the registry, or nil if there is none. A node without a view adopts that ID,
+    /// because a former member's address may now belong to another cluster.
     func handleRegistryClusterID(_ cluster: ClusterID?) {
         guard node.view == nil else { return }
         if let cluster { handle(.viewChanged(number: 0, of: cluster)) }
@@ -89,7 +91,7 @@ actor GossipActor {
         finishLeaving()
     }
 
-    /// Spreads that this node leaves; returns when enough of the others were told.
+    /// Announces that this node is leaving, and returns once enough peers have been notified.
     func leave() async {
         guard !isStopped else { return }
         await withCheckedContinuation { continuation in
@@ -120,7 +122,7 @@ actor GossipActor {
     }
 
     private func handleGossip(_ bytes: ArraySlice<UInt8>, from address: Address) {
-        // An answer would tell of it.
+        // A reply would announce this node before it knows that its name is free.
         if isJoinDeferred, node.view != nil { return }
         do throws(GossipDecodingError) {
             let message = try codec.decode(bytes)
@@ -142,7 +144,8 @@ actor GossipActor {
 
     func handle(_ event: GossipProtocol.Event) {
         guard !isStopped else { return }
-        // The registry names seeds to a node that is alone. Its gossip would take the name back from who is being asked.
+        // The registry supplies seeds to an isolated node. Gossiping now would take the name back from the node that is
+        // being probed.
         if case .join = event, isJoinDeferred, node.views.replacement != nil { return }
         var effects: [GossipProtocol.Effect] = []
         machine.handle(event, at: node.now, into: &effects)
@@ -188,7 +191,8 @@ actor GossipActor {
             node.logger.warning(
                 "the system clock moved backward: a previous process of this node has a later start time",
                 metadata: ["earlier": "\(former)"])
-            // That process may only have been cut off. Then it returns under the very next generation, which two must not have.
+            // The earlier process may only be partitioned. It would then rejoin with the next generation, so skip ahead
+            // to avoid a duplicate.
             node.views.rejoinWithNewGeneration(above: Generation(former.generation.rawValue + Limits.generationLead))
         case .nameTaken(let other):
             let address = node.view?.member(other)?.profile.peer
@@ -208,13 +212,13 @@ actor GossipActor {
         }
     }
 
-    /// The other half of a push-pull: takes the asker's state, answers with this node's.
+    /// Merges a peer's member list and returns this node's list.
     func handlePushPull(_ records: [MemberRecord], from id: NodeID) -> [MemberRecord] {
         handle(.merge(records, from: id))
         return fullState()
     }
 
-    /// Everything known. What this node says of itself is of now, even if it has not changed for long.
+    /// Returns all member records. This node's own record is stamped with the current time, even if it has not changed.
     private func fullState() -> [MemberRecord] {
         var records = machine.fullState()
         if let own = records.firstIndex(where: { $0.id == machine.myself }) { records[own].reportedAt = node.now }
@@ -223,12 +227,13 @@ actor GossipActor {
 }
 
 extension Limits {
-    /// Members of its last view that a process asks for the cluster, beside its seeds.
+    /// The maximum number of members from the last view that a starting node contacts in addition to its seeds.
     static let contacts = 32
-    /// How long a node waits for the registry, or for a voter, before it asks whom it knows all the same.
+    /// How long a node waits for the registry or a voter before it joins through its contacts anyway.
     static let deferredJoinTimeout = Duration.seconds(2)
-    /// How often another process of this node's name may return unheard of, without taking this node's generation.
+    /// The number of generations to skip, so that another process with this node's name can rejoin that often without
+    /// reaching this node's generation.
     static let generationLead: UInt64 = 16
-    /// How long a node of another cluster is named that does not speak any more.
+    /// How long a node of another cluster is reported after its last message.
     static let foreignNodeRetention = Duration.seconds(60)
 }

@@ -1,10 +1,10 @@
 public import ApusPrimitives
 
-/// A node by which others find the cluster.
+/// A node that other nodes contact to find the cluster.
 public struct Seed: Hashable, Sendable {
-    /// As it was given: its host may be a name.
+    /// The address as configured. Its host may be a DNS name.
     public var name: Address
-    /// All that the name stands for, in digits; empty: the name service does not know it yet.
+    /// The numeric addresses that `name` resolves to. Empty if it has not been resolved yet.
     public var addresses: [Address]
 
     public init(name: Address, addresses: [Address]) {
@@ -22,9 +22,10 @@ extension Address {
 }
 
 extension NodeContext {
-    /// Which of the seeds this node is itself; nil: none.
+    /// The index of this node in `seeds`, or nil if it is not a seed.
     ///
-    /// A name may lead to an address that only this machine knows: Debian's /etc/hosts gives 127.0.1.1 to the machine's own.
+    /// A name may resolve to a local-only address. For example, Debian's /etc/hosts maps the machine's own name to
+    /// 127.0.1.1.
     private var ownSeedIndex: Int? {
         let (seeds, me) = (seeds, profile.gossip)
         func isLocal(_ address: Address) -> Bool {
@@ -34,8 +35,8 @@ extension NodeContext {
             ?? seeds.firstIndex { $0.isHostName && $0.addresses.contains(where: isLocal) }
     }
 
-    /// The first one founds the cluster where no registry says who does. One name may stand for many nodes, as that of a service
-    /// does: then the one with the least address.
+    /// Whether this node is the first seed, which bootstraps the cluster if there is no registry. If the first seed's
+    /// name resolves to several nodes, as a service name does, the node with the lowest address is first.
     var isFirstSeed: Bool {
         guard ownSeedIndex == 0, let addresses = seeds.first?.addresses else { return false }
         let me = profile.gossip
@@ -43,7 +44,7 @@ extension NodeContext {
         return addresses.allSatisfy { $0.hasIPv6Host != me.hasIPv6Host || $0.host >= me.host }
     }
 
-    /// Of the others, those at whose addresses no living member is. On the loop.
+    /// The other seeds at whose addresses there is no live member. Must be read on the event loop.
     var missingSeeds: [Seed] {
         let living = Set(
             components.membership.onLoop { $0.members }.filter(\.state.isLiving).map(\.profile.gossip))
@@ -51,7 +52,7 @@ extension NodeContext {
         return seeds.indices.filter { $0 != own && living.isDisjoint(with: seeds[$0].addresses) }.map { seeds[$0] }
     }
 
-    /// Why there is no cluster yet, where seeds alone are to find it; nil: there are none. On the loop.
+    /// Why the seeds have not formed a cluster yet, or nil if there are no seeds. Must be read on the event loop.
     var seedBlocker: String? {
         guard let first = seeds.first else { return nil }
         let missing = missingSeeds.map { seed in

@@ -2,9 +2,9 @@ import ApusHistory
 import ApusPrimitives
 import ApusWire
 
-// What nodes ask each other of the history and the register. No reply: the files cannot be read now.
+// RPCs for the metrics history and the task archive. A node sends no reply if it cannot read its files.
 extension Call {
-    /// Which sheets of a span a node has, and its marks.
+    /// Returns a node's history segments and annotations for a time range.
     static var historySegments: Call<HistoryQuery, HistoryInventory> {
         .init(.historyInventory, from: .members, .packed(), .packed(), deferredIn: \.history) {
             recorder, query, _, reply in
@@ -14,7 +14,7 @@ extension Call {
         }
     }
 
-    /// What follows the bytes of a sheet that the asker has.
+    /// Returns the part of a history segment that follows the bytes that the caller already has.
     static var historySegmentPart: Call<HistorySegmentFile, HistorySegmentChunk> {
         .init(.historyChunk, from: .members, .packed(), .packed(), deferredIn: \.history) { recorder, file, _, reply in
             recorder.runJob(
@@ -41,7 +41,7 @@ extension Call {
         }
     }
 
-    /// Which of these runs a node hides; or that it is to hide them.
+    /// Returns which of the given runs a node hides from the archive or, for a purge, makes the node hide them.
     static var hiddenRuns: Call<HiddenRunsRequest, HiddenRuns> {
         .init(.hidden, from: .members, .hiddenRunsRequest, .packed(), deferredIn: \.history) {
             recorder, hiddenRunsRequest, _, reply in
@@ -60,12 +60,12 @@ private let omittedDataEffect = "the response to a history query omits the data 
 
 struct HiddenRunsRequest: Sendable {
     var runs: HiddenRuns
-    /// They were purged just now.
+    /// True if the runs were just purged and must be hidden. False for a query.
     var isPurge = false
 }
 
 extension HistoryRecorder {
-    /// Once all lines are written that this node has now.
+    /// Runs an archive search after all buffered archive entries have been written.
     fileprivate func searchArchive<Value: Sendable>(
         _ job: @escaping @Sendable (ArchiveSearch) throws -> Value, done: @escaping @Sendable (Value?) -> Void
     ) {
@@ -94,6 +94,6 @@ extension Codec {
 }
 
 extension Limits {
-    /// How long a node may read its files of the past for another one.
+    /// How long a node may take to read its history or archive files for a peer.
     static let historyRequestTimeout = Duration.seconds(10)
 }

@@ -2,13 +2,13 @@ import ApusHistory
 import ApusPrimitives
 import ApusTaskLedger
 
-/// One thing that `TaskMeter` has read from an entry, for the history.
+/// A task event that `TaskMeter` extracted from a ledger entry, for the metrics history.
 struct HistoryEvent: Sendable {
     enum Kind: Sendable {
         case accepted
-        /// Nil: nobody knows how long it has been ready.
+        /// An attempt started. `wait` is nil if it is unknown how long the task was ready.
         case started(wait: Duration?)
-        /// Nil: it was cut off, or nobody knows when it began.
+        /// An attempt ended. `run` is nil if the attempt was interrupted or its start time is unknown.
         case attemptEnded(TaskMeter.AttemptEnd, run: Duration?, TaskFailure?)
         case ended(TaskStatus)
     }
@@ -45,12 +45,12 @@ extension HistoryStats {
 }
 
 extension ErrorCause {
-    /// In one line: `PaymentError: card expired`.
+    /// The cause on one line, such as `PaymentError: card expired`.
     var summaryLine: String { cause.isEmpty ? type : "\(type): \(cause)" }
 }
 
 extension ArchiveEntry {
-    /// Nil: the task is open, or is a workflow.
+    /// Creates the archive entry of a finished task. Returns nil for an unfinished task or a workflow.
     init?(_ record: TaskRecord) {
         guard record.status.isFinal, let end = record.finishedAt, !record.spec.isWorkflow else { return nil }
         self.init(

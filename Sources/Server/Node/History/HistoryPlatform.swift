@@ -4,9 +4,9 @@ import Dispatch
 import Foundation
 import Glibc
 
-/// Where a node keeps its past, and who works on those files.
+/// The directory that holds a node's history and archive, and the threads that access those files.
 package struct HistoryPlatform: Sendable {
-    /// Work of one lane is done in its order. Lanes do not wait for each other.
+    /// A serial job queue. Jobs in one lane run in order, and lanes run independently.
     package enum Lane: Int, CaseIterable, Sendable {
         case history
         case writing
@@ -14,7 +14,7 @@ package struct HistoryPlatform: Sendable {
     }
 
     let directory: any HistoryDirectory
-    /// Does the work off the loop.
+    /// Runs a job in a lane, off the event loop.
     let run: @Sendable (Lane, @escaping @Sendable () -> Void) -> Void
 
     package init(
@@ -24,14 +24,15 @@ package struct HistoryPlatform: Sendable {
         self.run = run
     }
 
-    /// The folder `past` of a data folder, and threads of its own: those of libuv are left to the journal.
+    /// Uses the subdirectory `past` of the data directory, with dedicated threads so that libuv's thread pool stays
+    /// free for the journal.
     init(in data: String) {
         let queues = Lane.allCases.map { DispatchQueue(label: "apus.past.\($0)", qos: .utility) }
         self.init(directory: DiskHistoryDirectory(path: data + "/past")) { queues[$0.rawValue].async(execute: $1) }
     }
 }
 
-/// A folder that is made when the first file is written.
+/// A directory on disk that is created when the first file is written.
 private struct DiskHistoryDirectory: HistoryDirectory {
     let path: String
 
@@ -68,7 +69,8 @@ private struct DiskHistoryDirectory: HistoryDirectory {
         }
         var found = try openForAppend()
         if found == nil {
-            // Another lane may have made it just now, and a real error comes with the file.
+            // Ignore the result: another lane may have just created the directory, and opening the file reports any
+            // real error.
             mkdir(path, 0o700)
             found = try openForAppend()
         }
@@ -90,7 +92,7 @@ private struct DiskHistoryDirectory: HistoryDirectory {
 
     func remove(_ name: String) throws { _ = try performSystemCall("remove", name) { unlink($0) } }
 
-    /// Nil: there is no such file.
+    /// Runs a system call on a file and retries it after `EINTR`. Returns nil if the file does not exist.
     private func performSystemCall<Value: SignedInteger>(_ operation: String, _ name: String, _ body: (String) -> Value)
         throws -> Value?
     {

@@ -4,24 +4,26 @@ import ApusPrimitives
 import ApusViews
 import ApusWire
 
-/// Copies of the history. After each minute, and each view, a node asks others what they have, and fetches what it lacks.
+/// Replicates the metrics history. After each minute and each view change, a node requests its peers' inventories and
+/// fetches the segments that it lacks.
 ///
-/// | it fetches the sheets | from |
+/// | Segments | Fetched from |
 /// | --- | --- |
-/// | of the owners whose tasks it has copies of | these |
-/// | of its own name, as after the loss of its disk | those it shares a ledger with; once, all |
-/// | of nodes that are no members | the same |
+/// | of owners whose ledgers this node replicates | those owners |
+/// | of this node, for example after it lost its disk | peers that share a ledger with it, and once from every peer |
+/// | of nodes that are no longer members | peers that share a ledger with it, and once from every peer |
 extension HistoryRecorder {
     struct ReplicationState {
         fileprivate var isDue = false
         fileprivate var isInProgress = false
-        /// Processes that were asked once.
-        fileprivate var contacted: Set<NodeID> = []  // Bound: members.
-        /// The vocabulary that each process has reported.
-        fileprivate var featureLevels: [NodeID: UInt64] = [:]  // Bound: members.
+        /// The processes whose inventory has been fetched at least once.
+        fileprivate var contacted: Set<NodeID> = []  // Bound: one entry per member.
+        /// The feature level that each process has reported.
+        fileprivate var featureLevels: [NodeID: UInt64] = [:]  // Bound: one entry per member.
     }
 
-    /// Whether a node can be asked about the past now. An earlier version would not even refuse, and the asker would wait.
+    /// Calls `done` with whether the node is reachable and supports `featureLevel`. An older release would ignore an
+    /// unknown request, and the caller would wait for the timeout.
     func checkSupport(
         _ name: NodeName, featureLevel: UInt64 = Limits.historyFeatureLevel, _ done: @escaping @Sendable (Bool) -> Void
     ) {
@@ -29,7 +31,7 @@ extension HistoryRecorder {
         guard let peer = node.peers[name], node.isReachable(peer) else { return done(false) }
         if let known = replication.featureLevels[peer] { return done(known >= featureLevel) }
         node.call(.status, (), at: peer, within: .seconds(2)) { [self] result in
-            // Dropped: a node that does not answer is asked again, and others tell of its absence.
+            // Dropped: an unresponsive node is queried again later, and other components report its absence.
             if case .success(let status) = result {
                 replication.featureLevels[peer] = status.featureLevel
             }
@@ -54,7 +56,7 @@ extension HistoryRecorder {
         }
     }
 
-    /// One after the other, so that no sheet is fetched twice.
+    /// Replicates from the peers one at a time, so that no segment is fetched twice.
     private func replicate(from peers: ArraySlice<NodeID>) {
         guard !isStopped, let peer = peers.first, !node.ledgerWriter.isFull else {
             replication.isInProgress = false
@@ -70,7 +72,7 @@ extension HistoryRecorder {
         let week = HistoryQuery(
             from: now - .seconds(3600 * (Limits.quarterRetentionHours - 1)), until: now, step: .hour)
         node.call(.historySegments, week, at: peer, within: Limits.historyRequestTimeout) { [self] result in
-            // Dropped: a node that does not answer is asked again within a minute, and others tell of its absence.
+            // Dropped: an unresponsive node is queried again within a minute, and other components report its absence.
             guard case .success(let inventory) = result else { return next() }
             replication.contacted.insert(peer)
             addMarks(inventory.annotations.all)
@@ -90,7 +92,7 @@ extension HistoryRecorder {
         return files.filter { !others.contains($0.segment.node) }
     }
 
-    /// The newest first.
+    /// Fetches the missing parts of the segments, newest first.
     private func fetchSegments(
         _ files: ArraySlice<HistorySegmentFile>, from peer: NodeID, then next: @escaping @Sendable () -> Void
     ) {
@@ -112,7 +114,7 @@ extension HistoryRecorder {
 
     private static let replicationRetryEffect = "replication of the metrics history will be retried in a minute"
 
-    /// Best effort: an answer is hidden if any node hides it.
+    /// Sends a purge to all peers. Best effort is enough, because queries omit a task if any node hides it.
     func broadcastPurge(_ purged: HiddenRuns) {
         for peer in node.peers.values.sorted() {
             checkSupport(peer.name) { [node] isSupported in
@@ -129,6 +131,6 @@ extension HistoryRecorder {
 }
 
 extension Limits {
-    /// The others have written their rows by then, and changes of the view have come to an end.
+    /// The delay before replicating, which lets peers write their rows and lets view changes settle.
     fileprivate static let historyCopyDelay = Duration.seconds(1)
 }

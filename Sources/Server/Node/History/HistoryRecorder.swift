@@ -6,17 +6,19 @@ import ApusViews
 import DequeModule
 import Synchronization
 
-/// Keeps this node's history and its register: see `Monitoring.md` of the manual.
+/// Records this node's metrics history and task archive. See the manual's `Monitoring.md`.
 ///
-/// What entries say waits here until they are committed, and is given up if their copy is replaced before that.
-/// - The history counts an entry only in the process that has decided it. So a takeover counts nothing twice.
-/// - The register gets a line at the owner and at each backup. Answers have each line once.
+/// Data derived from ledger entries is buffered until the entries commit, and is discarded if the replica is replaced
+/// first.
+/// - The history counts an entry only in the process that created it, so a failover counts nothing twice.
+/// - The owner and each backup replica archive a finished task. Queries remove the duplicates.
 ///
-/// Files are written and read in lanes off the loop. Their errors lose rows and lines, and never stop the node.
+/// Files are read and written in lanes off the event loop. I/O errors lose history rows and archive entries, but never
+/// stop the node.
 ///
-/// `@unchecked`: only touched on the loop, but for what a `Mutex` guards.
+/// `@unchecked`: accessed only on the event loop, except for state guarded by a `Mutex`.
 final class HistoryRecorder: @unchecked Sendable {
-    /// What some entries of one ledger say.
+    /// The history events and archive entries derived from uncommitted entries of one ledger.
     private struct Uncommitted {
         var last: UInt64
         var events: [HistoryEvent]
@@ -24,30 +26,33 @@ final class HistoryRecorder: @unchecked Sendable {
     }
 
     let node: NodeContext
-    /// Names this process in its sheets.
+    /// Identifies this process in its history segments.
     let process: UInt64
     let store: Mutex<HistoryStore>
     let search: ArchiveSearch
     private let writer: Mutex<ArchiveWriter>
     private let platform: HistoryPlatform
 
-    private var uncommitted: [LedgerID: Deque<Uncommitted>] = [:]  // Bound: ledgers, and `Limits.uncommittedEntries`.
-    /// Dead letters that are forgotten now are purged.
+    private var uncommitted: [LedgerID: Deque<Uncommitted>] = [:]  // Bound: `Limits.uncommittedEntries` per ledger.
+    /// Whether dead letters that are removed now count as purged, and are therefore hidden in the archive.
     var isPurging = false
-    /// Of the minute that runs.
+    /// The history row of the current minute.
     private var row: HistoryRow
     private var archiveBatch = ArchiveBatch()
-    /// Jobs that wait in each lane.
+    /// The number of queued jobs in each lane.
     private var pendingJobs = [Int](repeating: 0, count: HistoryPlatform.Lane.allCases.count)
     private var minuteTimer: (any ScheduledAction)?
     private var archiveFlushTimer: (any ScheduledAction)?
     private(set) var isStopped = false
     private(set) var types = TypeSeries()
-    /// Versions of workers that were marked in this minute. From any thread.
-    private let versions = Mutex<Set<[String]>>([])  // Bound: `Limits.pastMarks`.
+    /// The worker versions that were annotated in this minute. Accessed from any thread.
+    private let versions = Mutex<Set<[String]>>([])  // Bound: `Limits.historyAnnotations`.
     var replication = ReplicationState()
 
-    /// - Parameter recovered: what the journal held. The process before has written no lines of what was not committed.
+    /// Creates the recorder.
+    ///
+    /// - Parameter recovered: The replicas recovered from the journal. The previous process did not archive their
+    ///   uncommitted entries.
     init(_ node: NodeContext, on platform: HistoryPlatform, recovered: [LedgerCopy]) {
         self.node = node
         self.platform = platform
@@ -66,7 +71,7 @@ final class HistoryRecorder: @unchecked Sendable {
         writeArchive(ArchiveBatch())
     }
 
-    /// Returns when all is handed to the system.
+    /// Writes all buffered data, and returns once the operating system has it.
     func close(on _: isolated NodeLoop) async {
         guard !isStopped else { return }
         writeRow()
@@ -78,11 +83,13 @@ final class HistoryRecorder: @unchecked Sendable {
         }
     }
 
-    // MARK: Entries
+    // MARK: Ledger entries
 
+    /// Buffers the history events and archive entries of a journal record until the record commits.
+    ///
     /// - Parameters:
-    ///   - facts: what the owner has counted of the record; a backup has none.
-    ///   - task: as it is after the record.
+    ///   - events: The events that the owner counted for the record. Empty on a backup replica.
+    ///   - task: Returns a task's state after the record.
     func observe(_ record: JournalRecord, events: [HistoryEvent] = [], task: (TaskID) -> TaskRecord?) {
         switch record {
         case .entries(let ledger, .held, let entries, _):
@@ -110,7 +117,9 @@ final class HistoryRecorder: @unchecked Sendable {
         }
     }
 
-    /// - Parameter sequence: up to which a ledger is committed; nil: the caller does not know.
+    /// Applies the buffered data of all committed entries.
+    ///
+    /// - Parameter sequence: Returns a ledger's commit position, or nil if the caller does not know it.
     func commit(upTo sequence: (LedgerID) -> UInt64?) {
         guard uncommitted.values.contains(where: { !$0.isEmpty }) else { return }
         for ledger in uncommitted.keys.sorted() {
@@ -123,7 +132,8 @@ final class HistoryRecorder: @unchecked Sendable {
             uncommitted[ledger]?.removeFirst()
             for event in pending.events { countEvent(event) }
             if !pending.archiveBatch.isEmpty { addToArchive(pending.archiveBatch) }
-            // No entry tells a backup that it was a purge, and nodes that were backups once have the line, too.
+            // Ledger entries do not distinguish a purge from an eviction, and former backup replicas have also archived
+            // the task.
             let purged = pending.archiveBatch.hidden.entries.filter { $0.run == .max }
             if !purged.isEmpty { broadcastPurge(HiddenRuns(purged)) }
         }
@@ -153,7 +163,7 @@ final class HistoryRecorder: @unchecked Sendable {
         let remaining =
             HistoryStep.minute.milliseconds - max(0, node.timestamp.milliseconds) % HistoryStep.minute.milliseconds
         minuteTimer = node.scheduler.schedule(after: .milliseconds(remaining)) { [self] in
-            // The timer may come a little early.
+            // The timer may fire slightly early.
             if HistoryStep.minute.start(of: node.timestamp) != row.at {
                 writeRow(currentRow())
                 versions.withLock { $0 = [] }
@@ -163,10 +173,13 @@ final class HistoryRecorder: @unchecked Sendable {
         }
     }
 
-    /// The minute so far, with what waits now.
+    /// Returns the row of the current minute so far, with the current queue depths.
     func currentRow() -> HistoryRow { node.components.queue.onLoop { [row] in $0.addingQueueDepths(to: row) } }
 
-    /// - Parameter whole: nil: the minute is not over, and what waits is counted by who ends it.
+    /// Writes the current row and starts a new one.
+    ///
+    /// - Parameter completeRow: The row of a finished minute, with queue depths. Nil if the minute is not over; the
+    ///   process that finishes it samples the depths.
     func writeRow(_ completeRow: HistoryRow? = nil) {
         let written = completeRow ?? row
         row = HistoryRow(at: HistoryStep.minute.start(of: node.timestamp))
@@ -182,14 +195,14 @@ final class HistoryRecorder: @unchecked Sendable {
         }
     }
 
-    /// All ledgers of one node that come here by one view are one takeover.
+    /// Adds a failover annotation. All ledgers taken over from one node in one view count as one failover.
     func markFailover(from former: NodeName, in view: UInt64) {
         // The text is part of the stored key, by which the marks of different nodes and releases are merged.
         let text = "\(node.name) took over tasks of \(former)"
         addMarks([HistoryAnnotation(.takeover, key: "\(view) \(text)", text: text, at: node.timestamp)])
     }
 
-    /// A worker asks for tasks. From any thread.
+    /// Adds a deploy annotation for the version of a worker that requests tasks. Callable from any thread.
     func markWorkerVersion(version: String, serving types: [String]) {
         let key = [version] + types.prefix(1)
         guard versions.withLock({ $0.count < Limits.historyAnnotations && $0.insert(key).inserted }) else { return }
@@ -197,7 +210,7 @@ final class HistoryRecorder: @unchecked Sendable {
         node.scheduler.execute { [self] in addMarks([deploy]) }
     }
 
-    // MARK: Register
+    // MARK: Archive
 
     func addToArchive(_ more: ArchiveBatch) {
         guard node.configuration.archiveBytes > 0 else { return }
@@ -223,17 +236,19 @@ final class HistoryRecorder: @unchecked Sendable {
 
     // MARK: Lanes
 
-    /// What room is left on a full disk belongs to the outcomes of running tasks.
+    /// Runs a job that writes files. The job is skipped if the disk is full, because the remaining space is reserved
+    /// for the outcomes of running tasks.
     private func runWriteJob(
         in lane: HistoryPlatform.Lane, _ effect: String, _ job: @escaping @Sendable () throws -> Void
     ) {
         guard !node.ledgerWriter.isFull else {
             return node.ignore("the disk is full", at: .history, effect, raisesWarning: false)
         }
-        runJob(in: lane, upTo: Limits.pendingHistoryWrites, effect, job) { _ in }  // Dropped: `work` has told the error.
+        runJob(in: lane, upTo: Limits.pendingHistoryWrites, effect, job) { _ in }  // Dropped: `runJob` has logged the error.
     }
 
-    /// `done` is called on the loop, with nil if the job has failed or too many wait.
+    /// Runs `job` in a lane and calls `done` on the event loop. The value is nil if the job failed or the lane's queue
+    /// is full.
     func runJob<Value: Sendable>(
         in lane: HistoryPlatform.Lane, upTo limit: Int = Limits.pendingHistoryReads, _ effect: String,
         _ job: @escaping @Sendable () throws -> Value, done: @escaping @Sendable (Value?) -> Void
@@ -255,7 +270,7 @@ final class HistoryRecorder: @unchecked Sendable {
 }
 
 extension OwnedQueue {
-    /// The row with what waits in each queue now.
+    /// Returns the row with the current backlog and paused state of each queue.
     fileprivate func addingQueueDepths(to counted: HistoryRow) -> HistoryRow {
         var row = counted
         row.markSampled()
@@ -277,7 +292,7 @@ extension OwnedQueue {
         return row
     }
 
-    /// Dead letters that are forgotten between two calls, the first one with true, are hidden in the register.
+    /// Starts or ends a purge. Dead letters that are removed during a purge are hidden in the archive.
     func setPurging(_ isPurging: Bool) {
         guard node.history.isPurging != isPurging else { return }
         writeToJournal()
@@ -286,10 +301,10 @@ extension OwnedQueue {
 }
 
 extension Limits {
-    /// Lines are written once they take so many bytes, or have waited for so long.
+    /// Archive entries are written once they reach this size or have waited for `archiveFlushDelay`.
     fileprivate static let archiveBatchBytes = 64 << 10
     fileprivate static let archiveFlushDelay = Duration.seconds(1)
-    /// Jobs that may wait in a lane before a question, or a write, is given up.
+    /// The number of queued jobs in a lane at which further reads, or further writes, are dropped.
     static let pendingHistoryReads = 64
     fileprivate static let pendingHistoryWrites = 256
 }

@@ -2,9 +2,10 @@ import ApusHistory
 import ApusPrimitives
 import ApusService
 
-/// The history and the register of the whole cluster.
+/// Queries the metrics history and the task archive of the whole cluster.
 extension NodeService {
-    /// Asks what all nodes have, and then has each sheet added up by one of them.
+    /// Returns the cluster's metrics history. Collects every node's inventory, and then has each segment summed by
+    /// exactly one node.
     func metricsHistory(matching query: HistoryQuery) async -> HistoryReport {
         let names = historyNodes
         let inventories = await callEach(.historySegments, with: names.map { ($0, query) })
@@ -16,7 +17,7 @@ extension NodeService {
         var report = HistoryReport()
         for (_, sums) in responses { report.sums.add(sums) }
         report.annotations = HistoryAnnotations(inventories.flatMap(\.1.annotations.all)).all.filter(query.covers)
-        // In its first minute a cluster has written no row yet.
+        // A cluster has written no row in its first minute.
         report.availableSince =
             (inventories.compactMap(\.1.knownSince) + [HistoryStep.minute.start(of: node.timestamp)]).min()
         report.grafana = node.configuration.grafana
@@ -24,7 +25,8 @@ extension NodeService {
         return report
     }
 
-    /// Asks all nodes for their lines, and then whether any hides one: the node that has it may have missed a purge.
+    /// Returns a page of archived tasks from all nodes. A second round removes the tasks that any node hides, because
+    /// the node that stores a task may have missed its purge.
     func archivedTasks(matching query: ArchiveQuery) async -> ArchiveReport {
         let names = historyNodes
         let pages = await callEach(.archivedTasks, with: names.map { ($0, query) })
@@ -40,12 +42,12 @@ extension NodeService {
         return ArchiveReport(page: page, missing: Set(names).subtracting(responders).sorted())
     }
 
-    /// All who should answer, ascending.
+    /// The nodes that are expected to respond, sorted by name.
     private var historyNodes: [NodeName] {
         Set([node.name] + Array(node.peers.keys) + (node.view?.ledgers.map(\.primary.name) ?? [])).sorted()
     }
 
-    /// - Returns: the answers that came, ascending by name.
+    /// Sends each node its request concurrently, and returns the successful responses sorted by node name.
     private func callEach<Request, Reply>(
         _ call: Call<Request, Reply>, with requests: [(NodeName, Request)]
     ) async -> [(NodeName, Reply)] {

@@ -1,9 +1,10 @@
 import ApusPrimitives
 
-/// Something that a node knows to be wrong, for people: what it is, what it means, and what ends it.
+/// A problem that a node has detected. Its text describes the problem, the impact and the fix for an operator.
 ///
-/// Each stands in `status`, in the log when it begins and ends, and in the metric `apus_warnings`, on which an alert rests. So a new
-/// kind needs only a line in `OwnedQueue.findings`, and one in `Troubleshooting.md` of the manual, which a test compares.
+/// Each warning appears in `apus status`, in the log when it starts and clears, and in the metric `apus_warnings`,
+/// which an alert rule watches. A new kind needs only an entry in `OwnedQueue.warningTextsByKind` and one in the
+/// manual's `Troubleshooting.md`, which a test checks.
 struct HealthWarning: Equatable, Sendable {
     enum Kind: String, CaseIterable, Sendable {
         case notReady = "not_ready"
@@ -31,7 +32,8 @@ struct HealthWarning: Equatable, Sendable {
         case failedBackup = "failed_backup"
         case repeatedErrors = "repeated_errors"
 
-        /// Whoever reports makes this sentence for all nodes together, out of their figures.
+        /// Whether the node that builds the cluster report writes one combined warning of this kind from the status of
+        /// all nodes.
         var isReportedClusterWide: Bool {
             [.notReady, .fullDisk, .registry].contains(self)
         }
@@ -54,7 +56,7 @@ extension OwnedQueue {
             + injectedWarnings
     }
 
-    /// Each kind, and what there is of it now.
+    /// The current warning texts of each kind. Nil texts are ignored.
     var warningTextsByKind: [(HealthWarning.Kind, [String?])] {
         let actors = node.components
         let results = (full: node.results.warnings, short: node.results.replicationWarnings())
@@ -86,9 +88,9 @@ extension OwnedQueue {
         ]
     }
 
-    /// To be called now and then: the log has what begins and ends, and nothing twice.
+    /// Logs each kind of warning once when it starts and once when it clears. Called periodically.
     func logHealthWarnings() {
-        // Whatever is wrong at the start, such as that the node has not joined yet, is mostly over soon.
+        // Skip the first interval, because startup problems, such as not having joined yet, usually clear quickly.
         guard let next = nextWarningCheck else { return nextWarningCheck = node.now + Limits.healthWarningInterval }
         guard node.now >= next else { return }
         nextWarningCheck = node.now + Limits.healthWarningInterval
@@ -103,7 +105,7 @@ extension OwnedQueue {
         loggedWarningKinds = kinds
     }
 
-    /// What every commit here waits for, and those of others that have this node as a backup.
+    /// A warning if disk syncs are slow. They delay every commit of this node, and of the ledgers that it replicates.
     private var slowDiskWarning: String? {
         let status = node.ledgerWriter.status
         guard status.averageSyncTime > Limits.slowSync, let last = status.lastSync,
@@ -116,10 +118,10 @@ extension OwnedQueue {
 }
 
 extension Limits {
-    /// How often a node looks whether there is something to log. What is over sooner need not be known.
+    /// The interval at which health warnings are logged. Shorter problems are not worth logging.
     static let healthWarningInterval = Duration.seconds(10)
-    /// A disk for which a mean sync takes longer is told of.
+    /// The mean sync time above which a disk is reported as slow.
     fileprivate static let slowSync = Duration.milliseconds(200)
-    /// After so long without a sync nobody knows how the disk is now.
+    /// The age after which the last sync no longer indicates the disk's speed.
     fileprivate static let slowSyncMaxAge = Duration.seconds(60)
 }

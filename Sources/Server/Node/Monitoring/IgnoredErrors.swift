@@ -3,10 +3,10 @@ import ApusPrimitives
 import Logging
 import Synchronization
 
-/// Errors after which a node goes on as if nothing had happened. Each is counted, the first one of a place is logged, and then one line
-/// a minute. No code of a node drops an error by another way: `scripts/format --check` looks for it.
+/// Counts and logs non-fatal errors. The first error from each source is logged, followed by at most one line per
+/// minute. Node code must not drop errors in any other way, which `scripts/format --check` enforces.
 final class IgnoredErrors: Sendable {
-    /// What was tried: the label of `apus_ignored_errors_total`.
+    /// The component that failed. The raw value is the label of `apus_ignored_errors_total`.
     enum Source: String, CaseIterable {
         case clusterKey = "cluster_key"
         case datagram
@@ -24,21 +24,25 @@ final class IgnoredErrors: Sendable {
     private struct Entry {
         var count: UInt64 = 0
         var loggedAt: Instant?
-        /// Since that line.
+        /// Errors since the last log line.
         var unlogged = 0
-        /// What a person should know of the last one; when it came, and the first one of those that came since without a pause.
+        /// The latest error that raises a warning: its text, its time, and the start of the current unbroken series of
+        /// errors.
         var last: (text: String, at: Instant, since: Instant)?
     }
 
     private let logger: Logger
-    private let entries = Mutex<[Source: Entry]>([:])  // Bound: places.
+    private let entries = Mutex<[Source: Entry]>([:])  // Bound: one entry per source.
 
     init(logger: Logger) { self.logger = logger }
 
+    /// Counts an error and logs it, subject to the rate limit.
+    ///
     /// - Parameters:
-    ///   - reason: the error.
-    ///   - effect: what is missing now, and until when.
-    ///   - isComplaint: `status` tells of it if it goes on. Not if it does so by other words.
+    ///   - reason: The error text.
+    ///   - effect: The consequence of the error, and how long it lasts.
+    ///   - raisesWarning: Whether `apus status` shows the error if it persists. False if another warning covers the
+    ///     problem.
     func record(_ reason: String, at source: Source, _ effect: String, raisesWarning: Bool, now: Instant) {
         let text = "\(reason); \(effect)"
         let unlogged = entries.withLock { entries -> Int? in
@@ -65,12 +69,13 @@ final class IgnoredErrors: Sendable {
             ])
     }
 
-    /// As the metrics tell them.
+    /// The error count of each source, by metric label.
     var counts: [(String, Double)] {
         entries.withLock { entries in Source.allCases.map { ($0.rawValue, Double(entries[$0]?.count ?? 0)) } }
     }
 
-    /// Of what has not ended by itself: nodes that come and go meet errors for a moment.
+    /// Returns warnings for persistent errors. Short bursts are omitted, because they are normal while nodes join and
+    /// leave.
     func warnings(at now: Instant) -> [String] {
         entries.withLock { entries in
             Source.allCases.compactMap { source in
@@ -84,14 +89,14 @@ final class IgnoredErrors: Sendable {
 }
 
 extension NodeContext {
-    /// Goes on after an error: see `IgnoredErrors`.
+    /// Records a non-fatal error. See `IgnoredErrors`.
     func ignore(_ reason: String, at source: IgnoredErrors.Source, _ effect: String, raisesWarning: Bool = true) {
         ignored.record(reason, at: source, effect, raisesWarning: raisesWarning, now: now)
     }
 
-    /// The value; nil: there is none, and it was told why.
+    /// Returns the value of `result`, or records the error as non-fatal and returns nil.
     ///
-    /// That another node does not answer is no complaint: membership and links tell of it.
+    /// An unresponsive peer raises no warning here, because the membership and link warnings already cover it.
     func valueOrLog<Value, Failure>(
         _ result: Result<Value, Failure>, at source: IgnoredErrors.Source, _ effect: String
     ) -> Value? {
@@ -111,8 +116,8 @@ extension NodeContext {
 }
 
 extension Limits {
-    /// Between two lines of the log about errors of one place; and how long `status` tells of one.
+    /// The minimum time between log lines for one source, and how long `apus status` shows an error.
     fileprivate static let ignoredErrorLogInterval = Duration.seconds(60)
-    /// An error that goes on for so long is told of by `status`.
+    /// How long errors must persist before `apus status` shows them.
     fileprivate static let ignoredErrorWarningDelay = Duration.seconds(10)
 }

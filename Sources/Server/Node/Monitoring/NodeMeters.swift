@@ -4,26 +4,26 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// What a node counts for its metrics, from the start of its process.
+/// The counters behind a node's metrics, accumulated since the process started.
 final class NodeMeters: Sendable {
-    /// What happens on the loop.
+    /// The counters that are updated on the event loop.
     struct LoopMeters: Sendable {
         var tasks: TaskMeter
         var errors = ErrorMeter()
         var retries = RetryTracker()
-        /// Of the queue: see `OwnedQueue+Turns`.
+        /// The number of queue turns. See `OwnedQueue+Turns`.
         var turns: UInt64 = 0
         var failovers: UInt64 = 0
         var recovered: UInt64 = 0
         var lostLedgers: UInt64 = 0
         var suspicions: UInt64 = 0
-        /// From sending entries to a backup until it has them on its disk.
+        /// The time from sending entries to a backup replica until they are durable there.
         var replication = Histogram(bounds: Limits.diskLatencyBuckets)
-        /// How late a timer was.
+        /// The event loop lag, measured by how late a timer fires.
         var delays = Histogram(bounds: [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1])
     }
 
-    /// Why tasks were refused, as clients are told.
+    /// The reasons for rejecting submissions, as reported to clients.
     enum RejectionReason: String, CaseIterable {
         case full
         case keysFull = "keys_full"
@@ -33,7 +33,7 @@ final class NodeMeters: Sendable {
         case invalid
     }
 
-    /// Only on the loop, so that nothing has to guard it.
+    /// Accessed only on the event loop, so no lock is needed.
     nonisolated(unsafe) var onLoop: LoopMeters
     let forwarded = Counter()
     private let rejectionCounters = RejectionReason.allCases.map { _ in Counter() }
@@ -55,7 +55,7 @@ final class NodeMeters: Sendable {
         case .unknownTaskType, .unknownNestedType, .unknownParents, .keyConflict, .late, .callbackUnsigned,
             .olderMember:
             reason = .invalid
-        // They may have been accepted.
+        // Unconfirmed tasks may have been accepted, so they do not count as rejected.
         case .unconfirmed: return
         }
         countRejection(reason, count: count)
@@ -68,7 +68,7 @@ final class NodeMeters: Sendable {
     }
 }
 
-// MARK: - Where it is counted
+// MARK: - Counting
 
 extension NodeService {
     func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
@@ -89,7 +89,7 @@ extension NodeService {
 }
 
 extension OwnedQueue {
-    /// All that was decided since the last time, for the journal.
+    /// Takes the owner's new journal records, and counts them for the metrics and the history.
     func takeUnwrittenRecords() -> [JournalRecord] {
         let records = owner.takeUnwritten()
         for record in records {
@@ -102,7 +102,7 @@ extension OwnedQueue {
         return records
     }
 
-    /// Those of before this process began are nothing new.
+    /// Counts the ledgers that `view` newly gives up. Losses from before this process started are not counted.
     func countLostLedgers(_ view: View, after previous: View?) {
         guard let previous else { return }
         node.meters.onLoop.lostLedgers += UInt64(view.losses.count { !previous.losses.contains($0) })
@@ -110,6 +110,6 @@ extension OwnedQueue {
 }
 
 extension Limits {
-    /// Of histograms of what waits for a disk, in seconds.
+    /// Histogram bucket bounds for disk latencies, in seconds.
     static let diskLatencyBuckets = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5]
 }

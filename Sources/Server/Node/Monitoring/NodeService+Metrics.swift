@@ -4,7 +4,7 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// The metrics of this node. `Monitoring.md` of the manual has them in a table, which a test compares.
+/// Builds this node's metrics. A test compares them with the table in the manual's `Monitoring.md`.
 extension NodeService {
     func metrics() async -> [Metric] {
         var stats = await components.queue.nodeStats()

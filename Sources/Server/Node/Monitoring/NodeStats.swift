@@ -4,20 +4,20 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// All that a node's metrics tell of one moment, taken in one step of the loop.
+/// A consistent snapshot of the values behind a node's metrics, taken in one event loop step.
 struct NodeStats: Sendable {
-    /// What waits, beside what `TaskMeter` has counted.
+    /// The current state of one queue, which complements the counters in `TaskMeter`.
     struct Queue: Sendable {
-        /// By the status's raw value.
+        /// Task counts, indexed by the raw value of `TaskStatus`.
         var depth = [Int](repeating: 0, count: TaskStatus.allCases.count)
         var oldestAge = Duration.zero
         var isPaused = false
     }
 
     var counted: NodeMeters.LoopMeters
-    /// As the queues of `counted.tasks`.
+    /// The queue states, in the same order as the queues of `counted.tasks`.
     var queues: [Queue]
-    /// Queues without counts of their own that have tasks, `Limits.agedQueues` at most.
+    /// The number of queues that share the label `other`, capped at `Limits.queuesSampledForAge`.
     var aggregatedQueueCount: Int
     var tables: [TableStats]
     var counters: TaskOwner.Counters
@@ -31,15 +31,15 @@ struct NodeStats: Sendable {
     var isUnauthenticated: Bool
     var journal: JournalStatus
     var syncTimes: Histogram
-    /// Nil: there is no registry.
+    /// Nil if no registry is configured.
     var isRegistryConnected: Bool?
     var unwrittenResults: Int
     var registryMemoryEstimate: Double
     var links: Int
     var missingLinks: Int
-    /// Large results of its tasks that have too few copies.
+    /// The number of under-replicated large results of owned tasks.
     var underReplicatedResults: Int
-    /// Schedules at home here whose last firing was missed.
+    /// The number of schedules on this node that missed their last firing.
     var lateSchedules: Int
     var resultCapacity: ResultCapacity
     var healthWarnings: [HealthWarning]
@@ -71,10 +71,10 @@ extension OwnedQueue {
             workers: workerStats, waiting: owner.waitingTaskCounts(), backups: backupHealth)
     }
 
-    /// Those without counts of their own are together: paused if all of them are that have ready tasks. The age is that of the
-    /// others, so that a queue that somebody has paused does not look like one that is stuck.
+    /// Returns the state of each metered queue, and the number of queues that share the entry `other`.
     ///
-    /// - Returns: how many these are, too.
+    /// The shared entry counts as paused if all of its queues with ready tasks are paused. Its age ignores paused
+    /// queues, so that a paused queue does not look stuck.
     private func measureQueues() -> (queues: [NodeStats.Queue], together: Int) {
         let settings = view?.settings.queues ?? []
         let paused = Set(settings.lazy.filter(\.isPaused).map(\.name))
@@ -98,25 +98,26 @@ extension OwnedQueue {
                         continue
                     }
                     ready.others += 1
-                    // Enough to see that they wait; all of them could be a million.
+                    // A sample is enough to show a backlog, and there could be a million queues.
                     guard ready.others <= Limits.queuesSampledForAge else { continue }
                 }
                 let age = owner.oldestAge(of: name, at: node.now) ?? .zero
                 update(index) { $0.oldestAge = max($0.oldestAge, age) }
             }
         }
-        // Also those that no task has come to yet. Only now, since one with tasks may have taken the place of one without.
+        // Add configured queues that have no tasks yet. This comes last, because a queue with tasks may have evicted an
+        // idle one.
         for queue in settings {
             let index = node.meters.onLoop.tasks.queueIndex(of: queue.name, isUsed: false)
             if index > 0 { update(index) { $0.isPaused = queue.isPaused } }
         }
         update(0) { $0.isPaused = ready.paused > 0 && ready.others == 0 }
-        update(node.meters.onLoop.tasks.queues.count - 1) { _ in }  // Dropped: no error comes here.
+        update(node.meters.onLoop.tasks.queues.count - 1) { _ in }  // Dropped: no error; pads the array.
         return (queues, together.count)
     }
 }
 
 extension Limits {
-    /// Queues without metrics of their own whose oldest task is looked at.
+    /// The maximum number of queues without their own metrics whose oldest task is examined.
     static let queuesSampledForAge = 1000
 }

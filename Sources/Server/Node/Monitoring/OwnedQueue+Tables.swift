@@ -4,7 +4,8 @@ import ApusTaskLedger
 import ApusViews
 
 extension OwnedQueue {
-    /// All tables of this node that clients, peers or time can fill, ascending by name. `Monitoring.md` of the manual says what they are.
+    /// Statistics for every bounded table that clients, peers or time can fill, sorted by name. The manual's
+    /// `Monitoring.md` describes the tables.
     var tableStats: [TableStats] {
         let actors = node.components
         let meter = node.meters.onLoop.tasks
@@ -21,7 +22,7 @@ extension OwnedQueue {
         return (own + others).sorted { $0.name < $1.name }
     }
 
-    /// Those that all nodes have alike.
+    /// Statistics for the tables that are identical on all nodes.
     private var clusterTableStats: [TableStats] {
         let settings = view?.settings ?? ClusterSettings()
         return [
@@ -47,7 +48,7 @@ extension OwnedQueue {
         ]
     }
 
-    /// What a person should know of tables that refuse. What is the same at all nodes is said in the same words.
+    /// Warnings about full tables that reject entries. A cluster-wide table produces the same text on every node.
     var tableWarnings: [String] {
         let shared = Set(clusterTableStats.map(\.name))
         return tableStats.compactMap {

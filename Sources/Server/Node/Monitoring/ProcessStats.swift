@@ -2,7 +2,7 @@ import ApusService
 import Foundation
 import Glibc
 
-/// What every exporter tells of its process, by the names that it has everywhere.
+/// The standard Prometheus process metrics.
 enum ProcessStats {
     static var metrics: [Metric] {
         [
@@ -22,7 +22,7 @@ enum ProcessStats {
         return Double(time.tv_sec) + Double(time.tv_nsec) / 1e9
     }
 
-    /// Words of a file of the kernel, nil if it cannot be read.
+    /// Returns the space-separated fields of a procfs file, or nil if the file cannot be read.
     private static func readFields(_ path: String) -> [Substring]? {
         FileManager.default.contents(atPath: path).map { String(decoding: $0, as: UTF8.self).split(separator: " ") }
     }
@@ -37,7 +37,7 @@ enum ProcessStats {
         defer { closedir(directory) }
         var count = 0
         while readdir(directory) != nil { count += 1 }
-        // The folder itself, and the two entries that each has.
+        // Exclude the directory's own descriptor and the entries `.` and `..`.
         return Double(count - 3)
     }
 
@@ -47,9 +47,9 @@ enum ProcessStats {
         return Double(limit.rlim_cur)
     }
 
-    /// Found out once: a clock that is set later does not move it.
+    /// The process start time in Unix seconds. Computed once, so that later clock changes do not move it.
     private static let startTime: Double? = {
-        // The second word is the program's name, which may have spaces, in parentheses.
+        // The second field is the program name in parentheses, which may contain spaces.
         guard let text = FileManager.default.contents(atPath: "/proc/self/stat"),
             let rest = String(decoding: text, as: UTF8.self).split(separator: ")").last?.split(separator: " "),
             rest.count > 19, let ticks = Double(rest[19])

@@ -1,20 +1,21 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// What has happened to the tasks of this node's ledgers since its process began, by queue.
+/// Counts the events of this node's tasks by queue, since the process started.
 ///
-/// Whatever an owner decides becomes an entry for its journal, so the entries are what is counted, once each. `limit` queues have counts
-/// of their own, and all others one together: names of queues come from clients. One without tasks for a day makes room for another.
+/// Every decision of an owner becomes a journal entry, so the meter counts each entry once. Clients choose queue names,
+/// so only `limit` queues get their own counters, and the rest share one set. A queue that has had no tasks for a day
+/// can be evicted in favor of another.
 ///
-/// After a takeover the last entries of the owner before may be counted by both.
+/// After a failover, both the old and the new owner may count the old owner's last entries.
 struct TaskMeter: Sendable {
     struct Queue: Sendable {
         let name: String
-        /// When it last had a task.
+        /// The last time at which the queue had a task.
         fileprivate(set) var usedAt = Instant(nanoseconds: .min)
         var accepted: UInt64 = 0
         var started: UInt64 = 0
-        /// By the status's raw value.
+        /// Finished tasks, indexed by the raw value of `TaskStatus`.
         var ended = [UInt64](repeating: 0, count: TaskStatus.allCases.count)
         var attempts = [UInt64](repeating: 0, count: AttemptEnd.allCases.count)
         var waits = Histogram(bounds: [0.005, 0.025, 0.1, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 3600])
@@ -27,26 +28,26 @@ struct TaskMeter: Sendable {
         case completed
         case failed
         case timedOut
-        /// Its executor was lost, or it was given back or cancelled.
+        /// The executor was lost, or the attempt was released or cancelled.
         case interrupted
 
         var name: String { self == .timedOut ? "timed_out" : "\(self)" }
     }
 
-    /// The name of all that have no counts of their own; a queue of this name is among them.
+    /// The label shared by all queues without their own counters, including a queue that is actually named `other`.
     static let other = "other"
 
-    /// The first one is `other`.
+    /// The counters of each queue. Index 0 is `other`.
     private(set) var queues = [Queue(name: Self.other)]
     private(set) var types = TypeMeter()
-    /// What was noted, until the history takes it.
+    /// Counted events that the history recorder has not collected yet.
     var historyEvents: [HistoryEvent] = []
     private var indexByName = [Self.other: 0]  // Bound: `limit`.
     private let limit: Int
     private var now = Instant.zero
-    /// No queue is idle before that, as far as was looked.
+    /// The earliest time at which any queue can become idle, as of the last check.
     private var nextIdleCheck = Instant.zero
-    /// Most entries are of the same queue as the one before.
+    /// Caches the last lookup, because consecutive entries usually belong to the same queue.
     private var last = (name: Self.other, place: 0)
 
     init(limit: Int) {
@@ -54,17 +55,18 @@ struct TaskMeter: Sendable {
         _ = queueIndex(of: "default")
     }
 
-    /// Before anything is noted or looked up of that moment.
+    /// Sets the current time. Must be called before counting or looking up anything at that time.
     mutating func advance(to now: Instant) {
         self.now = now
         types.advance(to: now)
     }
 
-    /// Gives the queue counts of its own, if there is room.
+    /// Returns the index of the queue's counters, allocating them if there is capacity. Returns 0 for the shared
+    /// counters.
     ///
-    /// - Parameter isUsed: it has tasks. Others take no place that was ever taken.
+    /// - Parameter isUsed: Whether the queue has tasks. A queue without tasks never evicts another queue.
     mutating func queueIndex(of queue: String, isUsed: Bool = true) -> Int {
-        // Without a place it may get one now.
+        // A queue that shares index 0 may get its own counters now.
         if queue != last.name || last.place == 0 {
             let index = indexByName[queue] ?? allocateIndex(isUsed: isUsed)
             if let index, indexByName[queue] == nil {
@@ -91,11 +93,13 @@ struct TaskMeter: Sendable {
         return idlest
     }
 
-    /// - Parameter task: as it is after all of these entries.
+    /// Counts the events in the records.
+    ///
+    /// - Parameter task: Returns a task's state after all of these records.
     mutating func countEntries(_ records: some Sequence<JournalRecord>, at now: Instant, task: (TaskID) -> TaskRecord?)
     {
         advance(to: now)
-        // Two parents may have ended at once.
+        // Two parents may finish at once, but their dependent task must count only once.
         var endedByParents: Set<TaskID> = []
         for case .entries(_, _, let entries, _) in records {
             for entry in entries {
@@ -122,10 +126,10 @@ struct TaskMeter: Sendable {
                     if let record = task(id) { countAttemptEnd(record, token, .interrupted, at: end) }
                 case .cancelled(let id, let end):
                     guard let record = task(id) else { continue }
-                    // Of the attempt that was asked to stop, if there was one.
+                    // Count the attempt that the cancellation stopped, if there was one.
                     if let token = record.finalToken { countAttemptEnd(record, token, .interrupted, at: end) }
                     countFinished(record, .cancelled)
-                // It arrived, and perhaps ended, in another cluster or long ago.
+                // A restored task was accepted, and may have finished, in another cluster or long ago.
                 case .restored: break
                 case .expired(let id, _):
                     if let record = task(id) { countFinished(record, .expired) }
@@ -142,7 +146,7 @@ struct TaskMeter: Sendable {
         }
     }
 
-    // A workflow is no task: it is in no queue, and nobody runs it.
+    // Workflows are not counted, because they belong to no queue and never run.
 
     private mutating func countAccepted(_ acceptance: Acceptance) {
         guard !acceptance.spec.isWorkflow else { return }
@@ -159,7 +163,8 @@ struct TaskMeter: Sendable {
     private mutating func countStarted(_ record: TaskRecord, _ token: FencingToken, at now: Instant) {
         let index = queueIndex(of: record.spec.queue)
         queues[index].started += 1
-        // Of what waited for other tasks, or was changed, nobody knows how long it has been ready.
+        // The wait is measured only for a first attempt. It is unknown when a changed task or a task with dependencies
+        // became ready.
         guard token.run == 1, token.attempt == record.unstartedLeases + 1, record.changes == 0,
             record.spec.dependencies.isEmpty
         else { return historyEvents.append(HistoryEvent(.started(wait: nil), of: record.spec)) }
@@ -173,7 +178,7 @@ struct TaskMeter: Sendable {
         _ record: TaskRecord, _ token: FencingToken, _ end: AttemptEnd, at time: Timestamp
     ) {
         let begin = Self.startTime(of: token, record)
-        // A lease that ends before anybody has begun is no attempt.
+        // A lease that ends before its handler starts is not an attempt.
         if begin == nil, end == .interrupted { return }
         let index = queueIndex(of: record.spec.queue)
         queues[index].attempts[end.rawValue] += 1
@@ -181,7 +186,7 @@ struct TaskMeter: Sendable {
         let failure = end == .failed || end == .timedOut ? record.failure : nil
         historyEvents.append(HistoryEvent(.attemptEnded(end, run: run, failure), of: record.spec))
         if begin == nil {
-            // The message that it had begun was lost.
+            // The start notification was lost, so count the start now.
             queues[index].started += 1
             historyEvents.append(HistoryEvent(.started(wait: nil), of: record.spec))
         }
@@ -190,10 +195,10 @@ struct TaskMeter: Sendable {
         types.countAttemptEnd(record.spec.type, hasFailed: end != .completed, after: run)
     }
 
-    /// Nil: it never began, as far as the owner knows.
+    /// Returns the attempt's start time, or nil if the owner does not know that it started.
     private static func startTime(of token: FencingToken, _ record: TaskRecord) -> Timestamp? {
         if token.run == record.run, token.attempt == record.attempts { return record.startedAt }
-        // The next one was given out in the same turn.
+        // The next attempt was leased in the same turn, so this one is already in the task's history.
         return record.history.steps.last { $0.token == token }?.startedAt
     }
 }
@@ -203,6 +208,6 @@ extension TaskMeter.AttemptEnd {
 }
 
 extension Limits {
-    /// A queue without tasks for so long gives its metrics to another one.
+    /// How long a queue must be without tasks before another queue can take over its metrics.
     static let idleQueueMetricsTimeout = Duration.seconds(86_400)
 }

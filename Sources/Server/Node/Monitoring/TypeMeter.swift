@@ -1,18 +1,20 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// What has happened to the tasks of this owner in the last minute, by type.
+/// Statistics of this node's tasks over the last minute, by task type.
 struct TypeMeter: Sendable {
-    /// Nil: nothing was ever measured.
+    /// Nil until the first measurement.
     private var recent: SlidingWindow<[String: TypeStats]>?  // Bound: `Limits.meteredTypes`.
 
-    /// Before anything is noted of that moment.
+    /// Sets the current time. Must be called before counting anything at that time.
     mutating func advance(to now: Instant) {
         if recent == nil { recent = SlidingWindow(start: now, empty: [:]) }
         recent?.advance(to: now)
     }
 
-    /// - Parameter wait: from when the task was due; nil: it is not its first start.
+    /// Counts a task's first start.
+    ///
+    /// - Parameter wait: The time from when the task was due until it started.
     mutating func countStarted(_ type: String, after wait: Duration) { updateStats(type) { $0.waits.add(wait) } }
 
     mutating func countAttemptEnd(_ type: String, hasFailed: Bool, after run: Duration) {
@@ -22,7 +24,8 @@ struct TypeMeter: Sendable {
         }
     }
 
-    /// Beyond the limit, types that come first in the next part are measured.
+    /// Updates a type's statistics in the current interval. Only the first `Limits.meteredTypes` types of each interval
+    /// are measured.
     private mutating func updateStats(_ type: String, _ change: (inout TypeStats) -> Void) {
         recent?.record { stats in
             guard stats.count < Limits.meteredTypes || stats[type] != nil else { return }
@@ -30,7 +33,9 @@ struct TypeMeter: Sendable {
         }
     }
 
-    /// - Parameter running: attempts that run now, by type.
+    /// Returns the statistics of each type, ordered by the number of running attempts.
+    ///
+    /// - Parameter running: The number of currently running attempts, by type.
     func stats(running: [String: UInt64], at now: Instant) -> [TypeStats] {
         let (parts, span) = recent?.snapshot(at: now) ?? ([], .zero)
         var sums: [String: TypeStats] = [:]

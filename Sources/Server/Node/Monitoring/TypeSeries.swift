@@ -1,7 +1,8 @@
 import ApusPrimitives
 import ApusService
 
-/// Attempts and run times by type, for the metrics. The first `Limits.typesWithMetrics` types have series of their own.
+/// Attempt counts and run times by task type, for the metrics. The first `Limits.typesWithMetrics` types get their own
+/// series.
 struct TypeSeries: Sendable {
     private struct Series {
         var attempts = [UInt64](repeating: 0, count: TaskMeter.AttemptEnd.allCases.count)
@@ -13,7 +14,7 @@ struct TypeSeries: Sendable {
         }
     }
 
-    private var series = [TaskMeter.other: Series()]  // Bound: `Limits.typesWithMetrics`, and `other`.
+    private var series = [TaskMeter.other: Series()]  // Bound: `Limits.typesWithMetrics`, plus `other`.
 
     mutating func add(_ end: TaskMeter.AttemptEnd, run: Duration?, of type: String) {
         let hasCapacity = series.count <= Limits.typesWithMetrics || series[type] != nil

@@ -1,23 +1,26 @@
 import ApusPrimitives
 import DequeModule
 
-/// Who waits for a commit, by the number of a request. Each is told once: whether it is committed.
+/// The callbacks that wait for a commit, by request number. Each is called once, with whether the request was
+/// committed.
 ///
-/// A class, since who is told may wait anew from within that call.
+/// This type is a class because a callback may register another waiter while it runs.
 final class CommitWaiters {
-    private var waiting: [UInt64: (Bool) -> Void] = [:]  // Bound: requests that wait for a commit.
+    private var waiting: [UInt64: (Bool) -> Void] = [:]  // Bound: one entry per request that waits for a commit.
     private var deadlines: Deque<(request: UInt64, at: Instant)> = []
     private var lastRequest: UInt64 = 0
 
     var isEmpty: Bool { waiting.isEmpty }
 
-    /// A number for what is about to be appended to ledgers.
+    /// Returns a new number for a request that is about to append ledger entries.
     func nextRequestNumber() -> UInt64 {
         lastRequest += 1
         return lastRequest
     }
 
-    /// - Parameter deadline: not before that of an earlier call.
+    /// Registers a callback for a request.
+    ///
+    /// - Parameter deadline: Must not be earlier than the deadline of any previous call.
     func wait(for request: UInt64, until deadline: Instant, _ done: @escaping (Bool) -> Void) {
         waiting[request] = done
         deadlines.append((request, deadline))
@@ -25,7 +28,8 @@ final class CommitWaiters {
 
     func complete(_ request: UInt64, isCommitted: Bool) { waiting.removeValue(forKey: request)?(isCommitted) }
 
-    /// Without a majority, or while the disk hangs, nothing is committed: a client that waits is told, and may ask again later.
+    /// Fails the requests whose deadline has passed, so that their clients can retry. Without a quorum, or while the
+    /// disk hangs, nothing commits.
     func failExpired(at now: Instant) {
         while let first = deadlines.first, waiting[first.request] == nil || first.at <= now {
             deadlines.removeFirst()

@@ -2,11 +2,11 @@ import ApusEventLoop
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Clients that wait for the ends of tasks. Each is told once.
+/// The clients that wait for tasks to finish. Each client is notified once.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class OutcomeWaiters: @unchecked Sendable {
-    /// Nil: the task is not here any more, or nothing can be told of it now.
+    /// Receives the task, or nil if the task is no longer on this node or its state is not visible yet.
     typealias Completion = @Sendable (TaskRecord?) -> Void
 
     private struct Waiter {
@@ -15,12 +15,14 @@ final class OutcomeWaiters: @unchecked Sendable {
     }
 
     private let scheduler: any Scheduler
-    private var waiting: [TaskID: [UInt64: Waiter]] = [:]  // Bound: clients that wait.
+    private var waiting: [TaskID: [UInt64: Waiter]] = [:]  // Bound: one entry per waiting client.
     private var lastKey: UInt64 = 0
 
     init(on scheduler: any Scheduler) { self.scheduler = scheduler }
 
-    /// - Parameter latest: what is told when `limit` has passed.
+    /// Waits for a task to finish.
+    ///
+    /// - Parameter latest: Returns the value to report if `limit` passes first.
     func wait(
         for id: TaskID, atMost limit: Duration, _ done: @escaping Completion,
         latest: @escaping @Sendable () -> TaskRecord?
@@ -42,7 +44,7 @@ final class OutcomeWaiters: @unchecked Sendable {
         }
     }
 
-    /// Who waits for one of these tasks has to ask elsewhere.
+    /// Completes the waiters of the matching tasks with nil, so that they retry at another node.
     func cancelWaits(where isGone: (TaskID) -> Bool = { _ in true }) {
         for id in waiting.keys.sorted() where isGone(id) { notifyWaiters(id, nil) }
     }

@@ -6,7 +6,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Carries out what the owner's machine wants: messages to replicas, executors and voters, and their answers.
+/// Performs the effects of the `TaskOwner` state machine: sends messages to replicas, executors and voters, and handles
+/// their responses.
 extension OwnedQueue {
     func perform(_ effects: [OwnerEffect]) {
         var settled: [NodeID: [AttemptID]] = [:]
@@ -43,7 +44,8 @@ extension OwnedQueue {
             if failovers.awaitsFirstStart {
                 failovers.recordTaskStarts(in: starts.lazy.map(\.ledger), at: node.timestamp)
             }
-            // What ends this process has left a trace elsewhere then, although nobody waits for the commit of its start.
+            // Send the leases now, so that peers have a record of a task that crashes this process before its lease
+            // commits.
             if node.suspects != nil,
                 starts.contains(where: { node.components.slots.isolableTypes.contains($0.spec.type) })
             {
@@ -73,15 +75,15 @@ extension OwnedQueue {
         }
     }
 
-    /// Only the process that has the listed store may answer for it: what a restarted node with an empty one acknowledges
-    /// would count for what is lost.
+    /// Sends a replication request, but only to the process that has the listed store. A node that restarted with an
+    /// empty store must not acknowledge entries on behalf of the lost replica.
     private func sendToReplica<Request>(
         _ holder: StoreHolder, _ call: Call<Request, ReplicaReply>, _ request: Request, of ledger: LedgerID,
         _ epoch: UInt32, within limit: Duration
     ) {
         let name = holder.name
         guard let id = node.peers[name], node.store(of: name) == holder.store else {
-            // Not at once: the request would be made again in this very turn.
+            // Delay the failure, or the request would be repeated in the same turn.
             _ = node.scheduler.schedule(after: Limits.maintenanceInterval) { [self] in
                 onLoop { $0.owner.handleRequestFailure(of: ledger, to: name, epoch: epoch, at: $0.node.now) }
             }
@@ -97,7 +99,7 @@ extension OwnedQueue {
                     return queue.handleReplicaReply(result, of: ledger, name, epoch)
                 }
                 queue.recordReplicaRejection(ledger, by: name, remoteError.reason)
-                // Not at once: the same would be refused again in this very turn.
+                // Delay the failure, or the same request would be rejected again in the same turn.
                 _ = node.scheduler.schedule(after: Limits.maintenanceInterval) {
                     self.onLoop { $0.handleReplicaReply(result, of: ledger, name, epoch) }
                 }
@@ -105,9 +107,9 @@ extension OwnedQueue {
         }
     }
 
-    /// The next view lists another backup, and does not say why.
+    /// Logs why a backup replica is being replaced, because the next view does not record the reason.
     private func logReplicaReplacement(_ name: NodeName, of ledger: LedgerID, in view: UInt64) {
-        // It is asked for until there is such a view.
+        // The replacement is requested repeatedly until the view changes, so log it once per view.
         guard replacedReplicas[name] != view else { return }
         replacedReplicas = replacedReplicas.filter { $0.value == view }
         replacedReplicas[name] = view
@@ -120,9 +122,10 @@ extension OwnedQueue {
             ])
     }
 
-    /// A replica cannot read what this node writes: the ledger has a copy less, and no other replica may be able to.
+    /// Records that a replica cannot decode this node's entries. The ledger then lacks a replica, and other nodes may
+    /// have the same problem.
     private func recordReplicaRejection(_ ledger: LedgerID, by name: NodeName, _ reason: String) {
-        // One of the two has an old view, which no upgrade cures.
+        // This rejection means that one of the two nodes has an old view, which is not a version problem.
         guard !reason.contains(RPCDispatcher.membersOnlyPhrase) else { return }
         if replicaRejections.value(of: name, at: node.now) == nil {
             node.logger.error(
@@ -132,7 +135,7 @@ extension OwnedQueue {
         replicaRejections.set(name, to: (ledger, reason), at: node.now)
     }
 
-    /// What a person should know of that, as long as it goes on.
+    /// Warnings about replicas that currently reject this node's entries.
     var replicaRejectionWarnings: [String] {
         replicaRejections.unexpiredEntries(at: node.now).sorted { $0.key < $1.key }.map {
             name, rejection in
@@ -148,13 +151,15 @@ extension OwnedQueue {
                 reply, of: ledger, from: name, epoch: epoch, at: node.now, into: &effects)
             demoteDeposedLedgers()
         } else {
-            // No answer, or none that makes sense: what arrived is found out when the replica is located anew.
+            // There was no valid response. The primary finds out what arrived when it next queries the replica's
+            // position.
             owner.handleRequestFailure(of: ledger, to: name, epoch: epoch, at: node.now)
         }
         if case .success(.held) = result { handleAcknowledgement() } else { scheduleTurn() }
     }
 
-    /// A ledger's only copy here must not wait for the end of the turn: the next view may give it back.
+    /// Hands deposed ledgers to `Replicas` immediately instead of at the end of the turn, because the next view may
+    /// assign them to this node again.
     func demoteDeposedLedgers() {
         guard effects.contains(where: { if case .deposed = $0 { true } else { false } }) else { return }
         writeToJournal()
@@ -162,7 +167,8 @@ extension OwnedQueue {
         effects.removeAll { if case .deposed = $0 { true } else { false } }
     }
 
-    /// After a stop of all nodes a view may give a ledger to the one node that cannot read its copy: another one is to have it.
+    /// Reports to the voters that this node cannot read a ledger that the view assigns to it, so that another replica
+    /// becomes the primary. This can happen after all nodes have stopped.
     func reportClosedLedgers(_ view: View) {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         for ledger in view.ledgers where ledger.primary == me && !ledger.backups.isEmpty {
@@ -204,6 +210,6 @@ extension OwnedQueue {
 }
 
 extension Limits {
-    /// How long a refusal counts that is not repeated.
+    /// How long a replica's rejection is reported if it does not recur.
     static let replicaRejectionRetention = Duration.seconds(10)
 }

@@ -3,23 +3,24 @@ import ApusPrimitives
 import ApusViews
 import ApusWire
 
-/// What this node may do now, and why not: for people, so every reason says what has to happen and what will.
+/// Reports whether this node is ready. Each reason is written for an operator, and states what must happen next.
 extension OwnedQueue {
     var readiness: NodeStatus.Readiness {
         NodeStatus.Readiness(mayStart: !owner.isPaused, reachesMajority: hasPermit, notReadyReason: notReadyReason)
     }
 
-    /// A majority of the voters has answered what this node asked in the last moments.
+    /// Whether a majority of the voters has recently granted this node a permit.
     private var hasPermit: Bool { node.fence.isValid }
     private var isConfirmed: Bool { node.views.isConfirmed }
 
-    /// Whether it may tell of its tasks: a node that may have replaced it tells nothing newer yet (`Resting`).
+    /// Whether this node's state is known to be current. While it is, any node that has replaced this one is still in
+    /// its fencing delay and serves nothing newer.
     var isAuthoritative: Bool { isConfirmed && hasPermit }
 
     /// See `ClusterService.currentSettings`.
     var currentSettings: ClusterSettings? { isAuthoritative ? view?.settings : nil }
 
-    /// Why this node takes no submissions; nil: it does.
+    /// Why this node does not accept submissions, or nil if it does.
     var notReadyReason: String? {
         if isDraining { return "\(node.name) is draining and accepts no new tasks; use another node" }
         return notAuthoritativeReason
@@ -28,7 +29,7 @@ extension OwnedQueue {
                 : nil)
     }
 
-    /// Where it comes from.
+    /// An explanation of how this node will get a ledger.
     private var ledgerAssignmentHint: String {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         if let id = successors.first(where: { $0.value == me })?.key, let ledger = view?.ledger(id) {
@@ -43,9 +44,9 @@ extension OwnedQueue {
             + "letters or delayed tasks. To free a ledger, purge its dead letters and cancel its delayed tasks. Alternatively, restart a removed node with its data directory"
     }
 
-    /// Why "there is no such task" would mean nothing if this node said it; nil: it would.
+    /// Why this node cannot state that a task does not exist, or nil if it can.
     ///
-    /// A node that is cut off does not know what the others have accepted, or taken over, since.
+    /// A partitioned node does not know which tasks the other nodes have since accepted or taken over.
     var notAuthoritativeReason: String? {
         guard let voters else {
             let blocker = node.components.registry.onLoop { $0.discoveryBlocker }
@@ -84,12 +85,12 @@ extension OwnedQueue {
     private struct VoterAvailability {
         var available: [NodeName] = []
         var missing: [NodeName] = []
-        /// Running, but with another disk than the one that voted.
+        /// Voters that are running with a different disk than the view lists.
         var replaced: [NodeName] = []
         var needed: Int
     }
 
-    /// Of the view that is installed: with their disks here, as far as gossip is sure of it, or not; nil without a view.
+    /// The voters of the installed view, grouped by their availability according to gossip. Nil if there is no view.
     private var voters: VoterAvailability? {
         guard let view = node.view else { return nil }
         let members = node.components.membership.onLoop { $0.members }

@@ -5,9 +5,9 @@ import ApusViews
 import ApusWire
 import DequeModule
 
-/// What clients and peers ask the owner.
+/// Handles submissions, lookups, cancellations and status requests from clients and peers.
 extension OwnedQueue {
-    /// Priority of the best ready task; 0 if there is none.
+    /// The priority of the best ready task, or 0 if no task is ready.
     var headPriority: UInt8 { owner.headPriority?.rawValue ?? 0 }
 
     // MARK: Submission
@@ -18,12 +18,13 @@ extension OwnedQueue {
         }
     }
 
-    /// `done` with the accepted tasks once they are committed; with `notAnOwner` if this node ceased to be their owner.
+    /// Accepts tasks into this node's ledger, and calls `done` once they are committed. Fails with `notAnOwner` if the
+    /// node cannot own tasks now, and with `unconfirmed` if the commit is uncertain.
     func accept(
         _ specs: [TaskSpec], ids: [TaskID]?, _ done: @escaping (Result<[AcceptedTask], OwnerRejection>) -> Void
     ) {
         guard !isDraining, !owner.isPaused, hasMinimumReplicas(owner.home) else { return done(.failure(.notAnOwner)) }
-        // What room there is belongs to the outcomes of what runs.
+        // The remaining disk space is reserved for the outcomes of running tasks.
         guard !node.ledgerWriter.isFull else { return done(.failure(.diskFull)) }
         guard !node.ledgerWriter.isCongested else {
             logDiskCongestion()
@@ -48,7 +49,7 @@ extension OwnedQueue {
         }
     }
 
-    /// Clients are told what they can do: ask again. That it is not for a lack of room is for who runs the node.
+    /// Logs the real cause for the operator. Clients only see a retryable capacity error.
     func logDiskCongestion() {
         node.ignore(
             "the disk of \(node.name) cannot keep up with writes", at: .disk,
@@ -56,11 +57,12 @@ extension OwnedQueue {
         )
     }
 
-    /// Accepts a part of a large batch. The last one's commit is that of all: they are in one ledger, one after the other.
+    /// Accepts the next part of a large batch. The parts are appended to one ledger in order, so committing the last
+    /// part commits them all.
     func acceptNextBatchPart() {
         guard var batch = batches.popFirst() else { return }
         guard owner.home == batch.home, !owner.isPaused else {
-            // What was accepted of it may stay, in a ledger that is another node's by now.
+            // The parts that were already accepted may survive in a ledger that another node now owns.
             owner.releaseReservation(batch.specs)
             return batch.done(.failure(.unconfirmed(batch.accepted + batch.ids)))
         }
@@ -85,7 +87,7 @@ extension OwnedQueue {
         }
     }
 
-    /// Says what was accepted, a part at a time as well.
+    /// Builds the receipts of a committed batch, one part per step, and then completes the batch.
     private func sendReceipts(_ batch: SubmissionBatch, _ receipts: Receipts) {
         receipts.tasks += makeReceipts(
             for: batch.accepted.dropFirst(receipts.tasks.count).prefix(Limits.acceptedPerTurn))
@@ -106,12 +108,13 @@ extension OwnedQueue {
         }
     }
 
-    /// A brief task ends with the commit that accepts it. A receipt has no result, so its client is to ask for the end as for any other.
+    /// Returns the status for a task's receipt. An inline task finishes in the commit that accepts it, but a receipt
+    /// has no result, so the client must fetch the outcome as for any other task.
     private func statusOnReceipt(_ record: TaskRecord) -> TaskStatus {
         (record.status == .completed ? record.withoutOutcome : visibleRecord(record)).status
     }
 
-    /// Another node was full, or draining: this one accepts, under ids that the other has chosen.
+    /// Accepts tasks that a full or draining node forwarded, under the IDs that the sender chose.
     func handleForwardedTasks(_ specs: [TaskSpec], ids: [TaskID], _ reply: @escaping @Sendable (ForwardReply?) -> Void)
     {
         accept(specs, ids: ids) { [self] result in
@@ -125,25 +128,26 @@ extension OwnedQueue {
             case .failure(.queueFull): reply(.queueFull(fitting: UInt32(clamping: owner.countWithinQueueLimits(specs))))
             case .failure(.diskFull): reply(.diskFull(directory: node.configuration.dataDirectory))
             case .failure(.notAnOwner): reply(.unavailable)
-            // They may yet be adopted: without an answer the asker knows that nobody knows.
+            // The tasks may still be adopted. Sending no reply signals to the caller that the outcome is unknown.
             case .failure(.unconfirmed): reply(nil)
             }
         }
     }
 
-    /// How many of these tasks, from the first on, there is room for; none while too much is on its way to disks.
+    /// Returns how many of these tasks, counted from the first, this node can accept. Returns 0 while the journal is
+    /// congested.
     func capacity(for specs: [TaskSpec]) -> Int {
         node.ledgerWriter.isCongested ? 0 : owner.countWithinCapacity(specs)
     }
 
     func retryAfter(_ specs: [TaskSpec]) -> Int { owner.retryAfter(specs) }
 
-    /// Ids for tasks that another node's ledger is to accept.
+    /// Generates IDs for tasks that another node's ledger will accept.
     func makeIDs(for ledger: LedgerID, count: Int) -> [TaskID] {
         owner.makeIDs(for: ledger, count: count, microseconds: node.scheduler.microsecondsSince1970)
     }
 
-    // MARK: Looking
+    // MARK: Lookup and cancellation
 
     func lookup(_ id: TaskID, wait limit: Duration, _ reply: @escaping @Sendable (LookupReply) -> Void) {
         guard let record = owner.task(id) else {
@@ -151,7 +155,7 @@ extension OwnedQueue {
             if node.replicas.isRecovering(id) { return reply(.unsettled) }
             return reply(.unknown(viewNumber: servesAllAssignedLedgers ? view?.number ?? 0 : 0))
         }
-        // A node that was stopped or cut off may have been replaced, and others may have told a later state.
+        // A paused or partitioned node may have been replaced, and the new owner may already have served a later state.
         guard isAuthoritative else { return reply(.unsettled) }
         if record.spec.workflow != nil, owner.isKeptOnlyForWorkflow(record, at: wallClock) { return reply(.evicted) }
         let isEnding = !owner.isVisible(record)
@@ -163,16 +167,17 @@ extension OwnedQueue {
         }
     }
 
-    /// Whether it serves every ledger that its view gives it, or gave to the store that it has lost: else "unknown" means
-    /// nothing.
+    /// Whether this node serves every ledger that the view assigns to its name, including those of a store that it has
+    /// lost. If not, an "unknown" reply proves nothing.
     private var servesAllAssignedLedgers: Bool {
         view?.ledgers.allSatisfy { $0.primary.name != node.name || owner.term(of: $0.id) != nil } ?? false
     }
 
-    /// What may be told of it now: nothing of an end that is not committed (rule R5).
+    /// Returns the task as clients may see it, without an outcome that is not committed yet (rule R5).
     func visibleRecord(_ record: TaskRecord) -> TaskRecord { owner.isVisible(record) ? record : record.withoutOutcome }
 
-    /// The task; if it has ended, once that is committed. Nil: it is not here, or that cannot be told in time.
+    /// Replies with the task, after waiting for its outcome to commit if it has one. The reply is nil if the task is
+    /// not on this node or the commit times out.
     func whenVisible(_ id: TaskID, _ reply: @escaping @Sendable (TaskRecord?) -> Void) {
         guard let record = owner.task(id), !owner.isVisible(record) else { return reply(owner.task(id)) }
         wait(for: id, atMost: Limits.outcomeCommitTimeout, reply)
@@ -184,7 +189,7 @@ extension OwnedQueue {
         let sendReply = { @Sendable (record: TaskRecord?) in reply(CancelReply(decision: decision, record: record)) }
         switch decision {
         case .cancelled, .requested:
-            // Not committed: the task has another owner now, and the answer names no record.
+            // If the commit fails, the task has another owner now, so the reply omits the record.
             whenCommitted(number) { isCommitted in
                 if isCommitted { self.whenVisible(id, sendReply) } else { sendReply(nil) }
             }
@@ -193,7 +198,7 @@ extension OwnedQueue {
         }
     }
 
-    // MARK: Telling
+    // MARK: Load and status
 
     func publishLoad() {
         let load = load()
@@ -275,7 +280,7 @@ extension OwnedQueue {
             workBytes: node.workFiles?.sizes.bytes.reduce(0) { $0 + $1.bytes })
     }
 
-    /// What this node still serves, and how much of it has no outcome.
+    /// The ledgers that this node owns, with the number of unfinished tasks in each.
     var servedLedgers: [NodeStatus.Ledger] {
         owner.ownedLedgers.map { NodeStatus.Ledger(id: $0, unfinished: UInt64(owner.unfinishedCount(of: $0) ?? 0)) }
     }
@@ -284,14 +289,14 @@ extension OwnedQueue {
     var completedCount: UInt64 { owner.counters.completed }
 }
 
-/// Of a large batch, as far as they are made. Only on the loop.
+/// The receipts built so far for a large batch. Accessed only on the event loop.
 private final class Receipts: @unchecked Sendable {
     var tasks: [AcceptedTask] = []
 }
 
-/// Tasks that are accepted a part at a time: one step would take too long for all. Only on the loop.
+/// A submission that is too large for one step and is accepted in parts. Accessed only on the event loop.
 struct SubmissionBatch: @unchecked Sendable {
-    /// The ledger that takes all of it.
+    /// The ledger that accepts the whole batch.
     let home: LedgerID?
     var specs: ArraySlice<TaskSpec>
     var ids: ArraySlice<TaskID>
@@ -300,10 +305,10 @@ struct SubmissionBatch: @unchecked Sendable {
 }
 
 extension Limits {
-    /// Tasks of a batch that one turn accepts.
+    /// The maximum number of tasks of a batch that are accepted in one turn.
     static let acceptedPerTurn = 250
-    /// How long an outcome that is about to be committed is waited for before it is told.
+    /// How long a read waits for a task's uncommitted outcome to commit.
     static let outcomeCommitTimeout = Duration.seconds(2)
-    /// How long a request waits for its commit: a backup that does not answer is replaced long before.
+    /// How long a request waits for its commit. An unresponsive backup replica is replaced much sooner.
     static let commitDeadline = Duration.seconds(10)
 }

@@ -4,21 +4,24 @@ import ApusTaskLedger
 import ApusViews
 import ApusWorkStealing
 
-/// What follows from events is done at the end of a turn of the loop, in two phases.
+/// Processes the consequences of events at the end of an event loop turn, in two phases.
 ///
-/// 1. *Decide:* outcomes of own slots are taken, and ready tasks get leases. Brief ones run at once, and lead to another decision.
-/// 2. *Tell:* new entries go to the journal and the backups, and what is committed takes effect.
+/// 1. *Decide:* collects the outcomes of local slots and leases ready tasks. Inline tasks run immediately and trigger
+///    another decide phase.
+/// 2. *Dispatch:* sends new entries to the journal and the backup replicas, and performs the effects of committed
+///    entries.
 ///
-/// So a brief task is accepted, leased and ended in one record. Of the answers of disk and backups only the last one causes work.
+/// An inline task is therefore accepted, leased and finished in one journal record. Of the acknowledgements from the
+/// disk and the backup replicas, only the last one causes work.
 extension OwnedQueue {
-    /// Something has happened.
+    /// Schedules the decide phase for the end of the current event loop turn. Call this after any state change.
     func scheduleTurn() {
         guard !isDecisionDue, !isStopped else { return }
         isDecisionDue = true
         node.scheduler.execute(in: .decide) { [self] in onLoop { $0.runDecidePhase() } }
     }
 
-    /// The disk or a backup holds more than before.
+    /// Schedules the dispatch phase if an acknowledgement from the disk or a backup replica has produced work.
     func handleAcknowledgement() {
         if !effects.isEmpty || owner.hasPendingWork { scheduleDispatchPhase() }
     }
@@ -26,10 +29,10 @@ extension OwnedQueue {
     private func runDecidePhase() {
         guard !isStopped else { return }
         let slots = node.components.slots
-        // Outcomes come first: they share a record with the leases that follow them.
+        // Collect outcomes first, so that they share a journal record with the leases that follow.
         slots.onLoop { $0.notifyOwners() }
         isDecisionDue = false
-        // The permit may have ended since somebody was last told.
+        // The permit may have expired since the last notification.
         updateReadiness()
         acceptNextBatchPart()
         if owner.isRecovering { owner.continueRecoveryScan(at: node.now) }
@@ -42,7 +45,7 @@ extension OwnedQueue {
         var starts: [OwnerEffect] = []
         owner.startReadyTasks(at: node.now, timestamp: node.timestamp, into: &starts)
         for case .start(let assignment) in starts where !slots.runsInline(assignment.spec) {
-            // Its lease is on its way to the backups before it begins: it may end this process.
+            // The task may crash this process, so send its lease to the backup replicas before it starts.
             effects += starts
             return runDispatchPhase()
         }
@@ -63,23 +66,23 @@ extension OwnedQueue {
         if owner.readyCount > 0 { updateReadiness() }
         serveThieves()
         notifyWorkers()
-        // What has just started may have used the last credit of its queue.
+        // A task that just started may have used its queue's last credit.
         claimCredits(for: startCapacity)
         let ready = owner.readyCount
         flushEntries(copies: true)
-        // Commits without backups, and what they led to, are seen at once.
+        // A ledger without backup replicas can commit immediately, so repeat until no effects remain.
         while !effects.isEmpty {
             perform(exchange(&effects, with: []))
             if owner.hasPendingWork { flushEntries(copies: false) }
         }
         setAlarm()
-        // What has ended may have been waited for here.
+        // A finished task may have unblocked local dependents.
         if owner.readyCount > ready || hasMoreToDecide { scheduleTurn() }
         node.components.slots.onLoop { $0.reportAndSteal() }
         speedUpMaintenance()
     }
 
-    /// Tasks that could start now, here or elsewhere.
+    /// The number of tasks that could start now in local slots, on thieves or on workers.
     private var startCapacity: Int { owner.freeSlots + parking.wanted + waitingWorkerNodes.wanted }
 
     var hasMoreToDecide: Bool {
@@ -88,7 +91,8 @@ extension OwnedQueue {
             || owner.hasSignalLookups || owner.isRecovering || owner.hasMoreToCopy
     }
 
-    /// The disk and the backups work at the same time.
+    /// Sends new entries to the journal and the backup replicas in parallel, and collects the effects of committed
+    /// entries.
     private func flushEntries(copies: Bool) {
         writeToJournal()
         owner.flush(isLinked: { node.isLinked($0) }, copies: copies, into: &effects)
@@ -96,7 +100,8 @@ extension OwnedQueue {
         node.history.commit { owner.copy(of: $0)?.committed }
     }
 
-    /// Hands what is new to the journal. Before anybody else may write about the same ledgers.
+    /// Writes the owner's new records to the journal. Must be called before any other component writes records for the
+    /// same ledgers.
     func writeToJournal() {
         let records = takeUnwrittenRecords()
         if !records.isEmpty { node.ledgerWriter.write(records) }
@@ -114,13 +119,15 @@ extension OwnedQueue {
     private func serveThieves() {
         var unserved: [StealRequestQueue.Request] = []
         while let (request, limit) = parking.nextRequest(ready: owner.readyCount, at: node.now) {
-            // Only a member's lease is revoked when it dies. A thief that is about to be one waits; it asked only once.
+            // Only a member's leases are revoked when it dies. A joining thief sends its request only once, so the
+            // request stays parked.
             guard let member = view?.member(request.thief) else {
                 parking.remove(request.thief)
                 unserved.append(request)
                 continue
             }
-            // One that has not said what it serves is of a version that tells nobody: it has what all have.
+            // A thief that has not advertised its task types runs an older release, which is assumed to have the same
+            // types as this node.
             let types = node.taskTypes(of: request.thief) ?? ownTypes
             let count = owner.grantTasks(
                 to: request.thief, slots: Int(member.profile.slots), limit: limit,
@@ -128,7 +135,7 @@ extension OwnedQueue {
                 timestamp: node.timestamp, queues: node.queues(of: request.thief), serves: types.contains)
             parking.recordGrant(count, remaining: owner.readyCount)
             if count == 0 {
-                // What is ready is not for this thief; its request waits for what comes.
+                // No ready task suits this thief, so its request stays parked.
                 parking.remove(request.thief)
                 unserved.append(request)
             }

@@ -10,9 +10,10 @@ import ApusWire
 import ApusWorkStealing
 import DequeModule
 
-/// The tasks that this node owns: carries out what the owner's machine wants, and answers clients and peers about them.
+/// The priority queue of the tasks that this node owns. Drives the `TaskOwner` state machine, and serves requests about
+/// those tasks from clients and peers.
 ///
-/// Events are handled as they come; what follows from them is in `OwnedQueue+Turns`.
+/// Events are applied as they arrive. Their consequences are processed at the end of the turn; see `OwnedQueue+Turns`.
 actor OwnedQueue {
     nonisolated let node: NodeContext
     nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
@@ -26,44 +27,45 @@ actor OwnedQueue {
     var isDispatchDue = false
     let alarm: Alarm<Instant>
     private var maintenanceTimer: (any ScheduledAction)?
-    /// Nothing was under way when the upkeep was last set, so that it comes later.
+    /// Whether the maintenance timer uses the longer interval because the node was idle when the timer was set.
     private var isMaintenanceSlow = false
-    /// See `logConcerns`.
-    var loggedWarningKinds: Set<HealthWarning.Kind> = []  // Bound: kinds.
+    /// The kinds of health warnings that are currently logged as active. See `logHealthWarnings`.
+    var loggedWarningKinds: Set<HealthWarning.Kind> = []  // Bound: one entry per kind.
     var nextWarningCheck: Instant?
-    /// For the test that follows each kind to where people look: the simulator cannot bring all of them about.
+    /// Warnings injected by the test that checks that every kind reaches operators. The simulator cannot trigger all
+    /// kinds.
     var injectedWarnings: [HealthWarning] = []
 
-    /// See `acceptMore`.
+    /// Large submissions that are being accepted in parts. See `acceptNextBatchPart`.
     var batches: Deque<SubmissionBatch> = []
-    /// Those that wait for their next step. See `inSteps`.
+    /// Searches that wait for their next step. See `runInSteps`.
     var searches: Deque<() -> Bool> = []
     let commits = CommitWaiters()
     let outcomeWaiters: OutcomeWaiters
     var failovers = FailoverHistory()
-    /// Nodes whose tasks wait for tasks of this one. See `OwnedQueue+Parents`.
+    /// Nodes whose tasks depend on tasks of this node. See `OwnedQueue+Parents`.
     var watchers = ParentWatchers()
-    /// Who is to go on with which ledger of one who has gone, as the view says.
-    private(set) var successors: [LedgerID: StoreHolder] = [:]  // Bound: ledgers of the view.
-    /// Replicas that cannot read what is written here, and what they said last.
+    /// The successor that the view assigns to each ledger of a departed node.
+    private(set) var successors: [LedgerID: StoreHolder] = [:]  // Bound: one entry per ledger of the view.
+    /// Replicas that cannot decode this node's entries, with the latest reason.
     var replicaRejections = Table<NodeName, (ledger: LedgerID, reason: String)>(
         "refusing_replicas", limit: Limits.members, age: Limits.replicaRejectionRetention, whenFull: .dropOldest)
-    /// Why replicas did not take what they were sent last; and those that a view is to replace, by the view of which that was asked.
-    var replicaErrors: [NodeName: PeerError] = [:]  // Bound: members.
-    var replacedReplicas: [NodeName: UInt64] = [:]  // Bound: members of the view.
+    /// The latest replication error of each replica, and the view in which each replica's replacement was requested.
+    var replicaErrors: [NodeName: PeerError] = [:]  // Bound: one entry per member.
+    var replacedReplicas: [NodeName: UInt64] = [:]  // Bound: one entry per member.
     let lender: CreditLender
     /// Nodes at which workers wait for tasks.
     var waitingWorkerNodes = WaitingWorkerNodes()
     /// The schedules whose home this node is.
     var timetable = Timetable()
     let scheduleAlarm: Alarm<Timestamp>
-    /// Effects that were caused by an event and wait for the turn.
+    /// Effects that events have produced and that the dispatch phase will perform.
     var effects: [OwnerEffect] = []
 
-    /// How far the ledgers had come when the journal was last asked to say that it holds them.
+    /// The ledger positions for which a durability notification was last requested from the journal.
     var durabilityMarks: [DurabilityMark] = []
 
-    /// Who may hold copies, as of a view and a state of the membership.
+    /// The members that can hold replicas, cached for one view number and membership version.
     struct Candidates {
         var view: UInt64
         var version: UInt64
@@ -74,16 +76,18 @@ actor OwnedQueue {
     var publishedLoad: LoadDigest?
     let ownTypes: Set<String>
     private var stableClock = StableWallClock()
-    /// The wall clock, ignoring jumps that have not lasted: the time by which data is deleted.
+    /// The wall clock used for deleting data. It ignores recent forward jumps.
     var wallClock: Timestamp { stableClock.timestamp(node.timestamp, boottime: node.scheduler.boottime) }
-    /// Until then, submissions wait for the first replicas of this node's ledger. Nil once it has had them.
+    /// The time until which submissions wait for the first replicas of this node's ledger. Nil once the wait is over.
     var startupDeadline: Instant?
-    /// Ledgers that a view has just given up, and until when a copy of each is expected to turn up.
+    /// Recently lost ledgers, with the time until which a replica of each may still appear.
     var recentLosses: [LedgerID: Instant] = [:]  // Bound: `Limits.lostLedgers`.
-    /// For leases of workers.
+    /// Generates the random holder IDs of worker leases.
     var leaseSecrets: SeededGenerator
 
-    /// - Parameter taskTypes: what this node can run.
+    /// Creates the queue in the paused state.
+    ///
+    /// - Parameter taskTypes: The task types that this node's slots can run.
     init(_ node: NodeContext, taskTypes: Set<String>, seed: UInt64) {
         self.node = node
         alarm = Alarm(on: node.scheduler)
@@ -122,9 +126,10 @@ actor OwnedQueue {
         outcomeWaiters.cancelWaits()
     }
 
-    // MARK: Upkeep
+    // MARK: Maintenance
 
-    /// What is done whether or not anything happens.
+    /// Runs periodic work: maintains replicas, verifies doubtful leases, expires requests and data, and publishes the
+    /// load.
     private func runMaintenance() {
         guard !isStopped else { return }
         if let view {
@@ -132,7 +137,7 @@ actor OwnedQueue {
             let replicas = replicaCandidates(in: view)
             owner.performMaintenance(
                 candidates: replicas.alive, suspects: replicas.suspect, successors: successors,
-                // Who leaves hands over to a backup, so it needs one in any case.
+                // A draining node hands over to a backup replica, so it needs one even with a replica count of 1.
                 copies: max(Int(view.settings.copies), isDraining ? 2 : 1), at: node.now, isLinked: isLinked,
                 roundTripAllowance: { self.node.roundTripTimes.allowance(to: $0) }, into: &effects)
             demoteDeposedLedgers()
@@ -155,7 +160,7 @@ actor OwnedQueue {
         scheduleMaintenance()
     }
 
-    /// Something may be under way now.
+    /// Switches to the short maintenance interval if the node is no longer idle.
     func speedUpMaintenance() { if isMaintenanceSlow, !isIdle { scheduleMaintenance() } }
 
     private func scheduleMaintenance() {
@@ -168,14 +173,14 @@ actor OwnedQueue {
         }
     }
 
-    /// Nothing is under way on this node: whatever changes that causes a turn.
+    /// Whether no work is in progress on this node. Any event that changes this triggers a turn.
     private var isIdle: Bool {
         commits.isEmpty && effects.isEmpty && !isDraining && owner.isIdle { node.isLinked($0) }
             && !node.components.slots.onLoop { $0.isBusy }
             && !owner.hasExpiredOutcomes(by: node.timestamp + Limits.idleMaintenanceInterval)
     }
 
-    /// Members that may hold a copy, those with the fewest first; and those of whom that is not sure now.
+    /// Returns the live and the suspect members that can hold a replica, each ordered by fewest replicas held.
     func replicaCandidates(in view: View) -> Candidates {
         let (members, version) = node.components.membership.onLoop { ($0.members, $0.version) }
         if let candidates, candidates.view == view.number, candidates.version == version { return candidates }
@@ -192,7 +197,7 @@ actor OwnedQueue {
         return found
     }
 
-    // MARK: Standing
+    // MARK: Views and readiness
 
     func install(_ view: View, after previous: View?) {
         self.view = view
@@ -224,7 +229,7 @@ actor OwnedQueue {
             copies: { id in node.replicas.takeCopy(of: id) }, into: &effects
         )
         demoteDeposedLedgers()
-        // A client that waits for a task of another node now has to ask there.
+        // Clients that wait for a task that has moved must retry at its new owner.
         outcomeWaiters.cancelWaits { owner.task($0) == nil }
         if let gone = watchers.retain(only: owner.ownedLedgers) { node.discard(DeferredRelease(gone)) }
         for failover in newFailovers {
@@ -245,7 +250,8 @@ actor OwnedQueue {
         return Limits.rememberedLedgers
     }
 
-    /// Whether this node may start tasks: a current view lists it, a majority of the voters lets it, and it is not draining.
+    /// Reevaluates whether this node may start tasks, and schedules a turn. Starting requires a confirmed view, a
+    /// permit, and that the node is not draining.
     func handleReadinessChange() {
         updateReadiness()
         scheduleTurn()
@@ -263,16 +269,17 @@ actor OwnedQueue {
         node.fence.fencedUntil(ledger)
     }
 
-    /// Somebody who was waited for starts nothing any more.
+    /// Shortens the fencing delays after a deposed node is known to start no more tasks.
     func handleFencingDelayChange() {
         owner.shortenFencingDelays({ fencedUntil($0) }, at: node.now)
         scheduleTurn()
     }
 
-    /// Takes no more work. Its ledgers go to their backups by a view, since gossip says that it drains.
+    /// Stops accepting work. Gossip announces the drain, and a new view then moves the ledgers to their backup
+    /// replicas.
     func drain() {
         isDraining = true
-        // Nothing begins here any more before anybody hears of it: who takes over does not wait then.
+        // Stop starting tasks before any peer learns of the drain, because the new primary skips the fencing delay.
         node.fence.drain()
         node.components.slots.onLoop { $0.drain() }
         publishLoad()
@@ -299,8 +306,9 @@ actor OwnedQueue {
 
     // MARK: Waiting
 
-    /// `done` is called once what was appended under this number is committed (true), cannot be any more here, or still is not
-    /// after `Limits.commitDeadline`. In the turn in which it was appended: commits are looked at when that ends.
+    /// Calls `done` with true once the request's entries are committed, or with false if they can no longer commit here
+    /// or `Limits.commitDeadline` passes. Must be called in the turn that appended the entries, because commits are
+    /// checked when that turn ends.
     func whenCommitted(_ request: UInt64, _ done: @escaping (Bool) -> Void) {
         commits.wait(for: request, until: node.now + Limits.commitDeadline, done)
     }
@@ -311,7 +319,7 @@ actor OwnedQueue {
         }
     }
 
-    // MARK: News from executors and thieves
+    // MARK: Messages from executors and thieves
 
     func handleStealRequest(_ request: StealRequest, from thief: NodeID) {
         parking.park(thief, wanted: request.wanted, minimumPriority: request.minimumPriority.rawValue, at: node.now)
@@ -319,7 +327,8 @@ actor OwnedQueue {
     }
 
     func handleAttemptReports(_ reports: [AttemptReport], from executor: NodeID) {
-        // What comes again could not be committed in a second.
+        // A repeated report means that its outcome has not committed within a second. Acknowledge it so that the
+        // executor keeps waiting.
         let noted = reports.map(\.attempt).filter { owner.isOutcomeUncommitted($0) }
         if !noted.isEmpty { node.notify(.outcomesReceived, noted, to: executor) }
         for report in reports {
@@ -336,7 +345,8 @@ actor OwnedQueue {
         scheduleTurn()
     }
 
-    /// `reply` is called with true once what was adopted is committed: the copy that offers it may be the last one.
+    /// Adopts the entries that another replica offers. Replies with true only after the commit, because that replica
+    /// may be the last copy.
     func handleOffer(_ request: OfferRequest, _ reply: @escaping @Sendable (Bool) -> Void) {
         guard owner.term(of: request.ledger) != nil else { return reply(false) }
         let number = commits.nextRequestNumber()
@@ -350,7 +360,7 @@ actor OwnedQueue {
 
     func handleOutcomesStored(_ outcomes: [(id: TaskID, token: FencingToken)]) {
         for outcome in outcomes { owner.handleOutcomeStored(outcome.id, under: outcome.token) }
-        // What a ledger forgets by that is written with the next entries, or by the upkeep.
+        // Evicting these outcomes creates entries, which are written in the next turn or maintenance run.
         if hasMoreToDecide { scheduleTurn() } else { speedUpMaintenance() }
     }
 
@@ -361,8 +371,8 @@ actor OwnedQueue {
 }
 
 extension Limits {
-    /// How often replicas, doubtful leases and the own load are looked after.
+    /// The interval at which replicas, doubtful leases and the published load are maintained.
     static let maintenanceInterval = Duration.milliseconds(100)
-    /// The same while nothing is under way.
+    /// The maintenance interval while the node is idle.
     static let idleMaintenanceInterval = Duration.milliseconds(500)
 }

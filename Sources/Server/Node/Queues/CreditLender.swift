@@ -2,11 +2,11 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// This node as the home of queues with a rate or a limit on concurrency: carries out what `QueueHome` decides.
+/// Lends credits for the rate-limited and concurrency-limited queues whose home is this node, by driving `QueueHome`.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class CreditLender: @unchecked Sendable {
-    /// Who waits for the answer to a claim, and about which queue.
+    /// The queue and the owner of a pending credit claim.
     private struct Claimant: Hashable {
         var queue: String
         var owner: NodeID
@@ -17,9 +17,9 @@ final class CreditLender: @unchecked Sendable {
     private let node: NodeContext
     private let alarm: Alarm<Instant>
     private var home = QueueHome()
-    /// In which terms this node serves the ledgers that make it a home.
-    private var homeTerms: [LedgerID: Term] = [:]  // Bound: ledgers of the view.
-    private var claimants: [Claimant: (number: UInt64, reply: Reply)] = [:]  // Bound: settings.
+    /// The terms of the ledgers that make this node the home of a queue.
+    private var homeTerms: [LedgerID: Term] = [:]  // Bound: one entry per ledger of the view.
+    private var claimants: [Claimant: (number: UInt64, reply: Reply)] = [:]  // Bound: one entry per configured queue and owner.
 
     init(_ node: NodeContext) {
         self.node = node
@@ -38,8 +38,8 @@ final class CreditLender: @unchecked Sendable {
         sendLoans(decisions)
     }
 
-    /// The limits of queues whose home this node is. It begins anew with every term of the ledger: what an earlier one knew is
-    /// void.
+    /// Returns the limits of the queues whose home is this node. Resets the home if a ledger's term changed, because
+    /// state from an earlier term is invalid.
     private func updateHomeRules(for view: View) -> [String: QueueHome.Rules] {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         var rules: [String: QueueHome.Rules] = [:]
@@ -52,7 +52,8 @@ final class CreditLender: @unchecked Sendable {
             rules[queue.name] = QueueHome.Rules(rate: queue.rate, concurrency: queue.concurrency)
         }
         if terms != homeTerms {
-            // Rarely, and then for all: a home that knows nothing is only slow for a moment.
+            // Resetting all queues is acceptable, because term changes are rare and an empty home is only briefly
+            // slower.
             if terms.contains(where: { homeTerms[$0.key] != nil && homeTerms[$0.key] != $0.value }) { clearHome() }
             homeTerms = terms
         }

@@ -3,7 +3,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Settings of queues, as they bind this node: as an owner of tasks, and as the home of queues.
+/// Applies queue and task type settings to this node, both as an owner of tasks and as the home of queues.
 extension OwnedQueue {
     func installSettings(of view: View) {
         owner.setQueueRules(queueRules(in: view))
@@ -11,9 +11,9 @@ extension OwnedQueue {
         lender.install(view)
     }
 
-    /// The length and the bytes that a queue may have are split evenly between the members that take work: no node has to ask
-    /// another one before it accepts a task; who has none left forwards to one that has. What a node takes over counts to
-    /// its share, so for a while the queue may hold less than it might.
+    /// Returns this node's rules for each configured queue. Length and size limits are split evenly among the members
+    /// that are not draining, so a node can accept tasks without coordination, and forwards them once its share is used
+    /// up. Tasks inherited in a failover count toward the share, so a queue may temporarily hold less than its limit.
     private func queueRules(in view: View) -> [String: QueueRules] {
         let members = view.members.filter { !$0.isDraining }
         let rank = members.firstIndex { $0.id.name == node.name }
@@ -44,11 +44,13 @@ extension OwnedQueue {
             }, uniquingKeysWith: { first, _ in first })
     }
 
-    // MARK: The home
+    // MARK: Lending credits
 
-    /// A peer, or this node itself, asks for credits. `reply` is called once, within `Limits.creditWait` or so.
+    /// Handles a credit claim from a peer or from this node. `reply` is called once, within about
+    /// `Limits.creditWaitTimeout`.
     ///
-    /// A node that cannot vouch for being the home, or serves a ledger that still rests, lends nothing: another one may lend.
+    /// A node lends nothing unless it is certain to be the home and the ledger's fencing delay has ended, because
+    /// another node may still be lending.
     func handleCreditRequest(
         _ claim: CreditRequest, from owner: NodeID, _ reply: @escaping @Sendable (CreditGrant) -> Void
     ) {
@@ -59,9 +61,11 @@ extension OwnedQueue {
         lender.lend(for: claim, to: owner, reply)
     }
 
-    // MARK: The owner
+    // MARK: Claiming credits
 
-    /// - Parameter spare: tasks that could start now.
+    /// Requests credits from the homes of the limited queues that have ready tasks.
+    ///
+    /// - Parameter spare: The number of tasks that could start now.
     func claimCredits(for spare: Int) {
         guard let view else { return }
         let sent = node.now
@@ -84,7 +88,7 @@ extension OwnedQueue {
                     onLoop { $0.handleCreditLoan(loan, of: queue, number, sent) }
                 }
             }
-            // In a turn of its own if this is the home: the answer may come at once, in the middle of this one.
+            // Defer a claim to this node itself, because the reply could otherwise arrive in the middle of this turn.
             if home == node.identity { node.scheduler.execute(sendClaim) } else { sendClaim() }
         }
     }

@@ -1,20 +1,21 @@
 import ApusPrimitives
 import Synchronization
 
-/// How long a message takes to each other node and back, as gossip has measured it lately.
+/// The recent round-trip time to each peer, as measured by gossip.
 ///
-/// Whoever waits for an answer gives the other side its time, and the way its own: `allowance`. So the limits of questions hold
-/// between neighbours and between continents.
+/// A request's timeout is the peer's processing time plus the network `allowance`, so the same timeouts work within a
+/// data center and between continents.
 final class RoundTripTimes: Sendable {
-    /// Round trips that a question and its answer take. Large ones take more than one, since TCP begins slowly.
+    /// Round trips allowed for one request and its response. Large messages need more than one because of TCP slow
+    /// start.
     private static let tripsPerRequest = 4
 
-    private let roundTrips = Mutex<[NodeName: Duration]>([:])  // Bound: members.
+    private let roundTrips = Mutex<[NodeName: Duration]>([:])  // Bound: one entry per member.
 
-    /// A longer way counts at once, a shorter one gradually.
+    /// Records a measurement. An increase applies immediately, and a decrease is smoothed.
     func record(_ duration: Duration, to name: NodeName) {
         roundTrips.withLock { trips in
-            // Nodes may have a new name each time that they start.
+            // Nodes may use a new name on each start, so the table must be bounded.
             if trips.count >= Limits.members, trips[name] == nil { trips = [:] }
             trips[name] = max(duration, ((trips[name] ?? .zero) * 7 + duration) / 8)
         }
@@ -22,7 +23,7 @@ final class RoundTripTimes: Sendable {
 
     func roundTrip(to name: NodeName) -> Duration { roundTrips.withLock { $0[name] ?? .zero } }
     func allowance(to name: NodeName) -> Duration { roundTrip(to: name) * Self.tripsPerRequest }
-    /// For whom it is not known yet.
+    /// The longest round-trip time, for requests whose recipient is not yet known.
     var longest: Duration { roundTrips.withLock { $0.values.max() ?? .zero } }
     var longestAllowance: Duration { longest * Self.tripsPerRequest }
 }

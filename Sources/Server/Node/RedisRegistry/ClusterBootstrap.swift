@@ -1,25 +1,26 @@
 import ApusPrimitives
 import ApusRegistry
 
-/// A node without a view founds a cluster if the registry lets it, or, without a registry, if it is the first of its
-/// seeds (or has none), most of the seeds are there, and it has heard of no cluster for a while.
+/// Decides whether a node without a view bootstraps a new cluster.
 ///
-/// Most of them, since a first seed that comes back with an empty disk to a network that is cut must not take the
-/// silence for a beginning.
+/// With a registry, the node must win the founder claim. Without one, the node must have no seeds, or else it must be
+/// the first seed, reach a majority of the seeds, and have seen no cluster for a while. The majority prevents a first
+/// seed that restarts with an empty disk during a partition from bootstrapping a second cluster.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class ClusterBootstrap: @unchecked Sendable {
     private let node: NodeContext
     private var hasJoined = false
     let candidate: ClusterID
     private let startedAt: Instant
     private var hasSeenCluster = false
-    /// When this node may have got the claim that it has; nil: it has asked for none.
+    /// The earliest time at which this node may have won its current claim. Nil if it has no claim.
     private var claimedAt: Instant?
-    /// The cluster that the registry names, as long as none of its members has answered.
+    /// The cluster that the registry lists, until this node has joined it.
     private var awaitedCluster: ClusterID?
     private(set) var hasLoggedAwaitedCluster = false
-    /// No cluster is founded by the registry's word before that: it may have been emptied under one that runs.
+    /// The earliest time for a founder claim. The registry may have been emptied while a cluster is running, and its
+    /// members need time to register again.
     private var earliestClaim = Instant.distantFuture
 
     init(_ node: NodeContext, candidate: ClusterID) {
@@ -32,7 +33,8 @@ final class ClusterBootstrap: @unchecked Sendable {
         earliestClaim = node.now + Limits.registryRepopulationDelay
     }
 
-    /// The registry lists a member of it. That is not forgotten if the registry is emptied.
+    /// Records that the registry lists a member of an existing cluster. The record persists even if the registry is
+    /// emptied.
     func recordExistingCluster(_ cluster: ClusterID?) {
         hasSeenCluster = true
         if !hasJoined { awaitedCluster = cluster }
@@ -68,7 +70,8 @@ final class ClusterBootstrap: @unchecked Sendable {
 
     private func bootstrapCluster() { node.views.bootstrapCluster(candidate) }
 
-    /// Somebody is in a cluster already, even if nothing has been heard of it for a while: this node will be asked into it.
+    /// Whether any node has been seen in a cluster, however long ago. If so, this node waits to be added to that
+    /// cluster.
     private var knowsCluster: Bool {
         if !hasSeenCluster {
             hasSeenCluster = node.components.membership.onLoop { $0.members }.contains {
@@ -81,13 +84,13 @@ final class ClusterBootstrap: @unchecked Sendable {
     private func handleClaimResult(_ result: Result<FounderClaim, RegistryError>) {
         switch result {
         case .success(let claim) where claim.id == candidate:
-            // The claim of a node that was stopped meanwhile may be about to end.
+            // If this process was paused, its claim may be about to expire.
             if !knowsCluster, let claimedAt, node.now - claimedAt < Limits.founderClaimValidity { bootstrapCluster() }
         case .success(let claim):
             claimedAt = nil
-            // Its founder may end before it has founded: then somebody else may, once the claim has.
+            // The other founder may exit before it bootstraps. Another node can then claim once its claim has expired.
             guard claim.isConfirmed else { return }
-            // It is not forgotten if the registry is.
+            // Remember the cluster even if the registry loses its data.
             hasSeenCluster = true
             awaitedCluster = claim.id
         case .failure(let error): node.components.registry.onLoop { $0.recordWriteResult(.cluster, .failure(error)) }
@@ -107,13 +110,13 @@ final class ClusterBootstrap: @unchecked Sendable {
 }
 
 extension Limits {
-    /// How long a founder has to found before another may.
+    /// How long a founder claim lasts before another node may claim.
     static let founderTTL = Duration.seconds(10)
-    /// How long a founder may take to found, of that time.
+    /// The part of `founderTTL` during which the founder may still bootstrap.
     static let founderClaimValidity = Duration.seconds(5)
-    /// How long the members of a cluster may need to find a registry that comes back, or to notice that it was emptied, and to
-    /// write themselves down there again. See `RedisRegistry.Settings`.
+    /// How long a cluster's members may need to reconnect to the registry, or to notice that it was emptied, and
+    /// register again. See `RedisRegistry.Settings`.
     static let registryRepopulationDelay = Duration.seconds(2)
-    /// How long the first seed listens for an existing cluster before it founds one.
+    /// How long the first seed listens for an existing cluster before it bootstraps one.
     static let bootstrapDelay = Duration.seconds(2)
 }

@@ -1,10 +1,10 @@
 import ApusPrimitives
 import DequeModule
 
-/// Ended tasks whose outcomes the registry is still to be given, in the order in which they ended.
+/// The finished tasks whose outcomes have not been written to the registry yet, in order of completion.
 ///
-/// A registry may be away for days. Ledgers give up the oldest outcomes then, and those are left out here as well: beyond
-/// `limit` two old ones are looked at for each new one, so there are at most twice as many as ledgers hold.
+/// The registry may be down for days. Ledgers then evict their oldest outcomes, and this queue drops those IDs too.
+/// Above `limit`, each append checks two old IDs, so the queue holds at most twice as many outcomes as the ledgers.
 struct OutcomeQueue {
     private var ids: Deque<TaskID> = []
     private let limit: Int
@@ -14,7 +14,9 @@ struct OutcomeQueue {
     var isEmpty: Bool { ids.isEmpty }
     var count: Int { ids.count }
 
-    /// - Parameter isHeld: whether a ledger still has the task.
+    /// Appends a task.
+    ///
+    /// - Parameter isHeld: Returns whether a ledger still holds a task.
     mutating func append(_ id: TaskID, isHeld: (TaskID) -> Bool) {
         ids.append(id)
         guard ids.count > limit else { return }
@@ -23,7 +25,7 @@ struct OutcomeQueue {
         }
     }
 
-    /// What was taken and could not be written.
+    /// Appends tasks whose outcomes could not be written.
     mutating func requeue(_ some: some Sequence<TaskID>) { ids.append(contentsOf: some) }
 
     mutating func popFirst() -> TaskID? { ids.popFirst() }

@@ -5,15 +5,13 @@ import ApusRegistry
 import ApusService
 import ApusTaskLedger
 
-/// Stores outcomes in the registry, once their ledger has committed them.
+/// Writes committed outcomes to the registry.
 ///
-/// At most `Limits.registryWrites` are under way; those that fail wait until the registry is back. They stay in the ledger until they
-/// are written.
+/// Outcomes are written in batches, up to 20 ms after their commit, with at most `Limits.registryWrites` in flight.
+/// Failed writes are retried when the registry is back. An outcome stays in its ledger until it is written, and does
+/// not count against the node's task capacity in the meantime.
 ///
-/// Outcomes are written in batches, up to 20 ms after their commit. Outcomes that wait in a ledger while Redis is down
-/// do not count against the node's capacity for tasks.
-///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class OutcomeWriter: @unchecked Sendable {
     private let node: NodeContext
     var cluster: ClusterID?
@@ -21,9 +19,9 @@ final class OutcomeWriter: @unchecked Sendable {
     private var isBatching = false
     private var waiting: OutcomeQueue
     private(set) var writesInFlight = 0
-    /// Workflows whose steps are not known yet: tried again at the next look.
+    /// Workflows whose steps are not indexed yet. Retried in the next maintenance run.
     private var incompleteWorkflows: [TaskID] = []
-    /// Those whose results are kept by nodes that could not be asked: tried again as well.
+    /// Tasks whose large result could not be fetched. Retried in the next maintenance run.
     private var awaitingResult: [TaskID] = []
     private var written: [(id: TaskID, token: FencingToken)] = []
     private(set) var memoryEstimate = RegistryMemoryEstimate()
@@ -35,7 +33,7 @@ final class OutcomeWriter: @unchecked Sendable {
 
     func stop() { isStopped = true }
 
-    /// Results that cannot be had do not count.
+    /// Whether outcomes remain to be written, not counting those whose result is unavailable.
     var hasMore: Bool { !waiting.isEmpty || !incompleteWorkflows.isEmpty }
 
     func retryDeferred() {
@@ -50,7 +48,8 @@ final class OutcomeWriter: @unchecked Sendable {
         scheduleWrite()
     }
 
-    /// Nobody waits for the registry, so the outcomes of a moment travel together: each write wakes it, and then this node.
+    /// Writes after a short delay, or immediately if a batch is full. No client waits for the registry, and batching
+    /// saves wakeups on both sides.
     private func scheduleWrite() {
         guard waiting.count < Limits.outcomeBatchSize else { return writeQueued() }
         guard !waiting.isEmpty, !isBatching else { return }
@@ -78,14 +77,15 @@ final class OutcomeWriter: @unchecked Sendable {
         }
     }
 
-    /// Whether the steps are known, if it is a workflow: after a takeover that takes a while.
+    /// Returns false for a workflow whose steps are not indexed yet, which takes a while after a failover.
     private func areStepsKnown(_ id: TaskID) -> Bool {
         node.components.queue.onLoop { queue in
             queue.owner.task(id)?.spec.isWorkflow != true || queue.owner.workflowRecords(id) != nil
         }
     }
 
-    /// Of the latest run, if it is committed. If not, it comes by itself once it is.
+    /// Returns the task if the outcome of its latest run is committed. Otherwise, the task is enqueued again after the
+    /// commit.
     private func committedRecord(of id: TaskID) -> TaskRecord? {
         node.components.queue.onLoop { queue in
             guard let record = queue.owner.task(id), record.status.isFinal else { return nil }
@@ -93,7 +93,7 @@ final class OutcomeWriter: @unchecked Sendable {
         }
     }
 
-    /// The registry is given the whole document, also if the result is kept elsewhere.
+    /// Loads a detached result, because the registry stores the complete document.
     private func fetchResult(_ record: TaskRecord) {
         let service = NodeService(node)
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
@@ -113,7 +113,7 @@ final class OutcomeWriter: @unchecked Sendable {
             writeOutcome(record, nil, cluster)
         case .unreachable:
             writesInFlight -= 1
-            // The node that keeps it may come back.
+            // The node that stores the result may come back.
             awaitingResult.append(record.id)
         }
     }
@@ -145,7 +145,7 @@ final class OutcomeWriter: @unchecked Sendable {
             waiting.requeue([id])
             switch error {
             case .refused, .overloaded, .unsupported:
-                // It is there and does not want more: full, read-only, or too busy. Not again before the next look.
+                // The registry is reachable but full, read-only or overloaded, so wait for the next maintenance run.
                 return
             case .unavailable, .timedOut, .disconnected, .malformed, .stopped:
                 break
@@ -160,11 +160,11 @@ final class OutcomeWriter: @unchecked Sendable {
         node.components.queue.onLoop { $0.handleOutcomesStored(outcomes) }
     }
 
-    /// As `GET /api/tasks/{id}` shows it, with the cluster's id before it.
+    /// Returns the document that `GET /api/tasks/{id}` would return, with the cluster ID as its first field.
     private func document(_ record: TaskRecord, _ result: TaskResult?, _ cluster: ClusterID) -> [UInt8] {
         let view = node.view
         var snapshot = TaskSnapshot(record, owner: node.name, in: view, at: node.now, timestamp: node.timestamp)
-        // In the registry it is whole, or lost.
+        // A result in the registry is either inline or lost, never detached.
         if let bytes = result?.inline {
             snapshot.result = bytes
             snapshot.detached = nil
@@ -178,7 +178,7 @@ final class OutcomeWriter: @unchecked Sendable {
             let complete =
                 documentPrefix(cluster) + JSONWriter.bytes(of: TaskDocument(snapshot), reserving: size).dropFirst()
             guard complete.count > Limits.registryDocumentBytes else { return complete }
-            // The result is what it is kept for. An earlier version took payloads that leave no room for it.
+            // Drop the payload in favor of the result. Earlier releases accepted payloads that leave no space for it.
             snapshot.spec.payload = Array("null".utf8)
             return documentPrefix(cluster) + JSONWriter.bytes(of: TaskDocument(snapshot)).dropFirst()
         }
@@ -192,9 +192,9 @@ final class OutcomeWriter: @unchecked Sendable {
 }
 
 extension Limits {
-    /// Outcomes that are written together, and how long the first of them waits for the others.
+    /// The batch size for outcome writes, and how long the first outcome waits for the batch to fill.
     static let outcomeBatchSize = 64
     static let outcomeBatchDelay = Duration.milliseconds(20)
-    /// Results on their way to the registry at a time.
+    /// The maximum number of outcome writes in flight.
     static let registryWrites = 256
 }

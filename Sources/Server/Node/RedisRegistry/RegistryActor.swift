@@ -2,22 +2,23 @@ import ApusEventLoop
 import ApusPrimitives
 import ApusRegistry
 
-/// The node's side of the registry: says that the node is there, and finds others. `Founding` and `OutcomeWriter` work for it.
+/// Registers this node in the Redis registry and discovers other nodes there. Also drives `ClusterBootstrap` and
+/// `OutcomeWriter`.
 actor RegistryActor {
     nonisolated let node: NodeContext
     nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
 
     private var cluster: ClusterID?
-    /// What the registry has refused last, by the kind of write; one that it takes again is no more among them.
-    private var rejections: [Write: RegistryError] = [:]  // Bound: kinds of writes.
+    /// The latest rejection for each kind of write. A successful write clears its entry.
+    private var rejections: [Write: RegistryError] = [:]  // Bound: one entry per kind of write.
     private var isStarted = false
     private var isStopped = false
     private var timer: (any ScheduledAction)?
     private let bootstrap: ClusterBootstrap
     nonisolated let outcomes: OutcomeWriter
-    /// Why the registry cannot be reached; nil: it can, or has not been tried.
+    /// Why the registry is unreachable. Nil if it is connected or no connection has been attempted.
     private var outage: String?
-    /// The registry says that its cluster is another one.
+    /// The cluster ID stored in the registry, if it differs from this node's cluster.
     private var otherCluster: ClusterID?
 
     init(_ node: NodeContext, candidate: ClusterID) {
@@ -26,20 +27,21 @@ actor RegistryActor {
         outcomes = OutcomeWriter(node)
     }
 
-    /// Nothing waits for the registry, or it could not be written now. Nobody waits for results that cannot be had.
+    /// Whether no outcome is in flight and no other outcome can be written now. Outcomes whose result is unavailable
+    /// are ignored.
     var isIdle: Bool {
         outcomes.writesInFlight == 0 && (!outcomes.hasMore || !node.registry.isConnected || rejections[.result] != nil)
     }
 
-    /// Whether the registry does what it is for: one that refuses writes is of no more use than one that is away.
+    /// Whether the registry is connected and accepts writes. Nil if no registry is configured.
     var isConnected: Bool? {
         node.registry.storesResults ? node.registry.isConnected && rejections.isEmpty : nil
     }
 
-    /// Why it is not, in the registry's own words.
+    /// The error that makes the registry unusable, or nil if there is none.
     var problem: String? { outage ?? Write.allCases.lazy.compactMap { self.rejections[$0] }.first?.description }
 
-    /// What keeps a node without a cluster from finding one by the registry; nil: nothing is known.
+    /// Why a node without a cluster cannot find one, or nil if no reason is known.
     var discoveryBlocker: String? {
         problem.map { "Redis is unavailable (\($0))" }
             ?? (bootstrap.hasLoggedAwaitedCluster
@@ -47,7 +49,7 @@ actor RegistryActor {
             ?? (node.registry.storesResults ? nil : node.seedBlocker)
     }
 
-    /// What is wrong with a registry that is there; see also `Registry.caution`.
+    /// A warning about a registry that is reachable but misconfigured. See also `Registry.warning`.
     var warning: String? {
         otherCluster.map {
             "Redis is registered to a different cluster with the same name (\($0)), so new nodes join that cluster; "
@@ -65,7 +67,7 @@ actor RegistryActor {
         isStopped = true
         outcomes.stop()
         timer?.cancel()
-        // A node that failed during startup never registered, and neither does a node without Redis.
+        // A node that failed during startup never registered, so it has nothing to remove.
         guard isStarted else { return }
         node.registry.unregister(node.identity) { [node] result in
             if case .failure(.unsupported) = result { return }
@@ -135,13 +137,13 @@ actor RegistryActor {
         }
     }
 
-    /// Takes note of what the registry refuses. Each write is repeated.
+    /// Records whether the registry accepted a write. Every failed write is retried later.
     func recordWriteResult(_ write: Write, _ result: Result<Bool, RegistryError>) {
         switch result {
         case .success: rejections[write] = nil
         case .failure(let error):
             if case .refused = error { rejections[write] = error }
-            // `status` says that the registry is not connected.
+            // No extra warning is needed, because `apus status` already reports the registry as disconnected.
             node.ignore("\(error)", at: .registry, write.effect, raisesWarning: false)
         }
     }
@@ -169,9 +171,10 @@ actor RegistryActor {
         }
     }
 
-    // MARK: The cluster
+    // MARK: Cluster ID
 
-    /// A view of this cluster was installed.
+    /// Stores the cluster's ID in the registry and registers this node under it. Called when a view of the cluster is
+    /// installed.
     func handleClusterJoined(_ cluster: ClusterID) {
         self.cluster = cluster
         outcomes.cluster = cluster
@@ -185,7 +188,7 @@ actor RegistryActor {
         node.registry.confirmCluster(cluster) { [self] result in
             onLoop { link in
                 link.recordWriteResult(.cluster, result.map { _ in true })
-                guard case .success(let other) = result else { return }  // Dropped: it was told.
+                guard case .success(let other) = result else { return }  // Dropped: recorded above.
                 let hasChanged = link.otherCluster != other
                 link.otherCluster = other == cluster ? nil : other
                 if other != cluster, hasChanged {
@@ -205,7 +208,7 @@ actor RegistryActor {
 
     // MARK: Outcomes
 
-    /// The document of a task that no ledger holds any more.
+    /// Reads the document of a task that no ledger holds any more. The value is nil if the registry has none.
     func readResult(_ id: TaskID) async -> Result<[UInt8]?, RegistryError> {
         guard node.registry.storesResults else { return .success(nil) }
         guard node.registry.isConnected else { return .failure(.unavailable("not connected to Redis")) }
@@ -216,7 +219,7 @@ actor RegistryActor {
 }
 
 extension RegistryActor {
-    /// What is written into the registry.
+    /// The kinds of data that a node writes to the registry.
     enum Write: CaseIterable {
         case member, cluster, result
 
@@ -231,6 +234,6 @@ extension RegistryActor {
 }
 
 extension Limits {
-    /// How often a node says that it is there, and looks who else is.
+    /// The interval at which a node renews its registration and discovers other nodes.
     static let registryInterval = Duration.seconds(3)
 }

@@ -1,8 +1,9 @@
 import ApusPrimitives
 
-/// How much memory outcomes take in the registry, if they go on ending as in the last minute: each stays for its `result_ttl`.
+/// Estimates the registry memory that outcomes need if tasks keep finishing at the last minute's rate. Each outcome is
+/// stored for its `result_ttl`.
 struct RegistryMemoryEstimate: Sendable {
-    /// Bytes times seconds.
+    /// The sum of size times TTL, in byte-seconds.
     private var recent: SlidingWindow<Double>?
 
     mutating func record(_ byteCount: Int, for ttl: Duration, at now: Instant) {
@@ -17,6 +18,6 @@ struct RegistryMemoryEstimate: Sendable {
 }
 
 extension Limits {
-    /// Bytes that Redis takes for an outcome beside its document: two keys, a token, and their times.
+    /// The bytes that Redis needs for an outcome in addition to its document: two keys, a token and their expiry times.
     static let registryOverhead = 500
 }

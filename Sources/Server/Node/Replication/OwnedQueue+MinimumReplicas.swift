@@ -2,11 +2,11 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Readiness and responses to clients while a ledger has too few copies.
+/// Controls readiness and submission responses while a ledger has too few replicas.
 ///
-/// - With `minCopies`, a ledger with fewer copies accepts nothing.
-/// - After a start, the node is not ready and holds its responses until its ledger has the replicas that its peers can provide.
-///   This does not apply later: the loss of one node would otherwise make the remaining ones unready.
+/// - A ledger with fewer than `minCopies` replicas accepts no tasks.
+/// - After a start, the node is not ready and holds its responses until its ledger has the replicas that its peers can
+///   provide. This does not apply later, because the loss of one node would otherwise make the remaining nodes unready.
 extension OwnedQueue {
     func hasMinimumReplicas(_ ledger: LedgerID?) -> Bool {
         node.configuration.minCopies <= 1
@@ -25,7 +25,7 @@ extension OwnedQueue {
 
     var notAcceptingReason: String { notReadyReason ?? replicaShortage ?? "cluster membership is changing; try again" }
 
-    /// This node is leaving, and another one that stays can take its submissions.
+    /// Whether this node is draining and another live node can take its submissions.
     var isHandingOver: Bool {
         isDraining && view.map { !replicaCandidates(in: $0).alive.allSatisfy { $0.name == node.name } } == true
     }
@@ -44,7 +44,8 @@ extension OwnedQueue {
         if deadline <= node.now || owner.holders().count >= Int(view.settings.copies) { startupDeadline = nil }
     }
 
-    /// Like `whenCommitted`, for submissions. `done` gets false if the tasks ended up with fewer than `minCopies` copies.
+    /// Waits for the commit of a submission, like `whenCommitted`. `done` receives false if the tasks ended up with
+    /// fewer than `minCopies` replicas.
     func whenReplicated(_ request: UInt64, in ledger: LedgerID?, _ done: @escaping (Bool) -> Void) {
         guard startupDeadline != nil || node.configuration.minCopies > 1 else { return whenCommitted(request, done) }
         whenCommitted(request) { [self] isCommitted in
@@ -54,7 +55,9 @@ extension OwnedQueue {
         }
     }
 
-    /// `@unchecked`: only touched on the loop.
+    /// A submission response that is held until the ledger has its first replicas.
+    ///
+    /// `@unchecked`: accessed only on the event loop.
     private struct HeldResponse: @unchecked Sendable {
         let ledger: LedgerID?
         let deadline: Instant
@@ -78,7 +81,7 @@ extension OwnedQueue {
         }
     }
 
-    /// Whether the task belongs to a ledger that was given up so recently that "not found" may be wrong.
+    /// Returns whether the task belongs to a ledger that was given up so recently that "not found" may be wrong.
     func mayBeRecovered(_ task: TaskID) -> Bool {
         recentLosses.contains { TaskID.tag(of: $0.key) == task.ledgerTag && node.now < $0.value }
     }
@@ -87,8 +90,9 @@ extension OwnedQueue {
 extension Limits {
     /// How long after its start a node waits for the first replicas of its ledger.
     static let startupReplicationWindow = Duration.seconds(30)
-    /// The longest delay of one response during that time. It is below the timeout of a node that forwards a submission.
+    /// The maximum delay of one response during the startup window. It is shorter than the timeout of a node that
+    /// forwards a submission.
     static let startupResponseDelay = Duration.milliseconds(1500)
-    /// How long a node that holds a copy of a lost ledger is given to start offering it.
+    /// How long a node with a replica of a lost ledger has to start offering its tasks.
     static let lostLedgerGrace = Duration.seconds(15)
 }

@@ -3,15 +3,16 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Copies that nobody counts on any more, though what they hold may be nowhere else: all of it is offered to the ledgers that
-/// there are, and nothing is dropped before they have it.
+/// Recovers orphaned replicas, which no view lists but which may hold the only copy of some tasks. All their tasks are
+/// offered to the existing ledgers, and a replica is dropped only after those ledgers have committed them.
 ///
-/// - Every listed copy of a ledger is lost, so that the view has given it up. What this node holds was released before, and is
-///   all that is left.
-/// - A view was forced by nodes that may not have known what was decided last. The ledger went on with the copy that they had, or
-///   they knew nothing of it.
+/// A replica is orphaned in two cases:
+/// - All listed replicas of its ledger were lost, so the view gave the ledger up. This node's replica was released
+///   earlier and is all that remains.
+/// - A view was forced by nodes that may have missed the latest decisions. They continued the ledger from their own
+///   replica, or did not know of the ledger.
 ///
-/// Two nodes may do so with the same tasks: a ledger that has them, or has had them, passes them over.
+/// Two nodes may offer the same tasks. A ledger skips the tasks that it has or once had.
 extension Replicas {
     func recoverStrandedReplicas(_ view: View) {
         for id in replicas.keys.sorted() where orphans[id] == nil && isStranded(id, view) {
@@ -20,12 +21,12 @@ extension Replicas {
                 "recovering tasks from a local replica that the cluster no longer tracks",
                 metadata: ["ledger": "\(id)", "tasks": "\(tasks.count)"])
             orphans[id] = OrphanedCopy()
-            // A step for each: there may be many.
+            // Use a separate step for each replica, because there may be many.
             node.scheduler.execute { [self] in offerNextOrphanPart(id) }
         }
     }
 
-    /// Whether a copy that is being offered to other ledgers has the task.
+    /// Returns whether the task is in an orphaned replica that is being offered to other ledgers.
     func isRecovering(_ task: TaskID) -> Bool { orphans.keys.contains { replicas[$0]?.copy.state[task] != nil } }
 
     private func isStranded(_ id: LedgerID, _ view: View) -> Bool {
@@ -36,19 +37,20 @@ extension Replicas {
         return !ledger.isHeld(by: node.name) && Self.isForced(ledger.term, after: lastTerm(of: copy))
     }
 
-    /// The last term in which the ledger had all that the copy here holds, as far as this process knows.
+    /// Returns the last term in which the ledger is known to have held everything in the local replica.
     private func lastTerm(of copy: LedgerCopy) -> Term {
         return max(copy.last.term, reconciled[copy.id] ?? Term(0))
     }
 
-    /// Whether a forced view lies between two terms of a ledger. Two views that were forced at the same time differ by less than a
-    /// jump, and by more than there are takeovers.
+    /// Returns whether a forced view lies between two terms of a ledger. The threshold is below a full jump, to detect
+    /// two views that were forced concurrently, and above any plausible number of failovers.
     private static func isForced(_ term: Term, after other: Term) -> Bool {
         term.rawValue >= other.rawValue &+ Limits.forcedFailoverTermGap
     }
 
-    /// A forced view lists nothing that was made after the one that it follows. The copies are marked as stranded by a term that
-    /// they have never had: it is in the journal, should this process end before others have what they hold.
+    /// Marks the replicas that a forced view omits as orphaned. Such a view lists no ledger that was created after its
+    /// predecessor. The mark is a term that the ledger never had, and is journaled in case this process exits before
+    /// the tasks are adopted.
     func markUnlisted(by view: View, after previous: View?) {
         guard let previous, view.number >= previous.number &+ Limits.forcedFailoverTermGap else { return }
         var records: [JournalRecord] = []
@@ -59,7 +61,8 @@ extension Replicas {
         write(records)
     }
 
-    /// Whether the copy here is to be offered first: the view that will say so has not come yet.
+    /// Returns whether the local replica must be offered before it follows `term`, but the view that triggers the offer
+    /// has not arrived yet.
     func awaitsView(_ id: LedgerID, from term: Term) -> Bool {
         guard let copy = replicas[id]?.copy, !copy.state.tasks.isEmpty, Self.isForced(term, after: lastTerm(of: copy))
         else {
@@ -68,7 +71,6 @@ extension Replicas {
         return view?.ledger(id).map { $0.term < term } ?? true
     }
 
-    /// Offers the next part.
     private func offerNextOrphanPart(_ id: LedgerID) {
         guard var orphan = orphans[id], let copy = replicas[id]?.copy, let view else { return }
         let items = orphan.nextItems(
@@ -83,7 +85,7 @@ extension Replicas {
             guard let successor = successor(of: item, view) else { return retryOrphanOffer(id) }
             parts[successor, default: []] += item.events.map { LedgerEntry(position: copy.last, event: $0) }
         }
-        // All are there, or none is asked: else this part would be offered again for more than one reason.
+        // Send the requests only if all primaries are known, so that a part is not retried for several reasons at once.
         var requests: [(primary: NodeID, request: OfferRequest)] = []
         for (successor, tail) in parts.sorted(by: { $0.key < $1.key }) {
             guard let primary = view.ledger(successor).flatMap({ node.nodeID(named: $0.primary.name) }) else {
@@ -99,7 +101,7 @@ extension Replicas {
         }
     }
 
-    /// Of the requests for one part. Only on the loop.
+    /// Counts the outstanding responses for one part. Accessed only on the event loop.
     private final class PendingResponses: @unchecked Sendable {
         var remaining: Int
         init(remaining: Int) { self.remaining = remaining }
@@ -117,11 +119,12 @@ extension Replicas {
         guard pending.remaining == 0 else { return }
         guard !next.isDone else { return finishOrphanRecovery(id) }
         orphans[id] = next
-        // A node that adopts its own answers at once.
+        // Defer the next part, because a node that adopts its own orphan responds synchronously.
         node.scheduler.execute { [self] in offerNextOrphanPart(id) }
     }
 
-    /// Others have all that the copy here holds. The ledger's primary may count on it nevertheless, by what it was told before.
+    /// Ends the recovery once other ledgers hold all tasks of the replica. The replica is kept if its primary may still
+    /// rely on its earlier acknowledgements.
     private func finishOrphanRecovery(_ id: LedgerID) {
         orphans[id] = nil
         pendingOffers.remove(id)
@@ -129,13 +132,13 @@ extension Replicas {
         reconciled[id] = ledger.term
     }
 
-    /// The same part again.
+    /// Offers the same part again after a delay.
     private func retryOrphanOffer(_ id: LedgerID) {
         _ = node.scheduler.schedule(after: .milliseconds(500)) { [self] in offerNextOrphanPart(id) }
     }
 
-    /// Who is to have it: the ledger that has accepted it, if there is one, since that may have it already; else all nodes choose
-    /// the same one.
+    /// Returns the ledger that should adopt the task. The ledger that originally accepted the task is preferred,
+    /// because it may still hold it. Otherwise, the task's shard decides, so that all nodes choose the same ledger.
     private func successor(of item: OrphanedCopy.Item, _ view: View) -> LedgerID? {
         view.ledgers.first { TaskID.tag(of: $0.id) == item.id.ledgerTag }?.id
             ?? view.home(of: OrphanedCopy.shard(of: item.id, item.spec))?.id

@@ -3,30 +3,33 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// The ledgers that this node backs up, and those that it has lost and still has something of.
+/// The backup replicas on this node, including the remaining data of ledgers that it used to own.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class Replicas: @unchecked Sendable {
     let node: NodeContext
 
-    /// By number; never iterated without sorting.
-    private(set) var replicas: [LedgerID: Replica] = [:]  // Bound: ledgers of the view, and old copies.
-    /// Copies of ledgers that this node was primary of: what only they may hold is offered to the new primary.
-    var pendingOffers: Set<LedgerID> = []  // Bound: `replicas`.
-    /// Up to where the tail was offered to the present primary.
-    private var offeredUpTo: [LedgerID: UInt64] = [:]  // Bound: `replicas`.
-    /// Copies all of which is offered: see `Replicas+Orphans`.
-    var orphans: [LedgerID: OrphanedCopy] = [:]  // Bound: `replicas`.
-    /// In which term the ledger is known to have had all that the copy here holds.
-    var reconciled: [LedgerID: Term] = [:]  // Bound: ledgers of the view.
-    /// Ledgers of which the journal holds what cannot be read, until a whole copy comes. See `StoredJournal`.
-    private var closed: [LedgerID: StoredLedgers.Unreadable]  // Bound: what the journal had.
+    /// The replicas by ledger ID. Sort the keys before iterating, to keep the order deterministic.
+    private(set) var replicas: [LedgerID: Replica] = [:]  // Bound: the view's ledgers, plus old replicas.
+    /// Replicas of ledgers that this node was the primary of. Entries that may exist only here are offered to the new
+    /// primary.
+    var pendingOffers: Set<LedgerID> = []  // Bound: the keys of `replicas`.
+    /// The last sequence number of each tail that was offered to the current primary.
+    private var offeredUpTo: [LedgerID: UInt64] = [:]  // Bound: the keys of `replicas`.
+    /// Orphaned replicas, whose entire contents are being offered. See `Replicas+Orphans`.
+    var orphans: [LedgerID: OrphanedCopy] = [:]  // Bound: the keys of `replicas`.
+    /// The last term in which each ledger is known to have held everything in the local replica.
+    var reconciled: [LedgerID: Term] = [:]  // Bound: one entry per ledger of the view.
+    /// Ledgers with an unreadable journal record. They stay offline until a full copy arrives. See `StoredJournal`.
+    private var closed: [LedgerID: StoredLedgers.Unreadable]  // Bound: the ledgers in the journal.
     private(set) var view: View?
-    /// When the last part of a whole copy came.
-    private var receivedAt: [LedgerID: Instant] = [:]  // Bound: `replicas`.
+    /// The arrival time of the latest part of each incoming full copy.
+    private var receivedAt: [LedgerID: Instant] = [:]  // Bound: the keys of `replicas`.
 
-    /// - Parameter recovered: what the journal held. This node may have been primary of some: what only it may hold is
-    ///   offered, as after a takeover.
+    /// Creates the replicas.
+    ///
+    /// - Parameter recovered: The replicas recovered from the journal. This node may have been the primary of some, so
+    ///   their tails are offered as after a failover.
     init(_ node: NodeContext, recovered: [LedgerCopy], closed: [StoredLedgers.Unreadable]) {
         self.node = node
         self.closed = Dictionary(closed.map { ($0.ledger, $0) }, uniquingKeysWith: { first, _ in first })
@@ -36,10 +39,10 @@ final class Replicas: @unchecked Sendable {
         }
     }
 
-    /// Whether the copy here is not to be served: it would lack what was accepted.
+    /// Returns whether the local replica is unreadable and must not be served, because it may lack accepted tasks.
     func isClosed(_ id: LedgerID) -> Bool { closed[id] != nil }
 
-    /// What a person should know of them.
+    /// Warnings about unreadable replicas.
     var warnings: [String] {
         closed.keys.sorted().compactMap { id in
             closed[id].map {
@@ -52,9 +55,9 @@ final class Replicas: @unchecked Sendable {
     var ledgers: [LedgerID] { replicas.keys.sorted() }
     var copies: [LedgerCopy] { ledgers.compactMap { replicas[$0]?.copy } }
     func copy(of id: LedgerID) -> LedgerCopy? { replicas[id]?.copy }
-    /// About how many bytes the copies take.
+    /// The approximate size of all replicas, in bytes.
     var liveCost: Int { replicas.values.reduce(0) { $0 + $1.copy.state.liveCost } }
-    /// A primary is sending a whole copy. One that has sent nothing for long has given up.
+    /// Whether a primary is sending a full copy. Reading this property also abandons transfers that have timed out.
     var isReceiving: Bool {
         for id in receivedAt.keys.sorted() {
             guard let at = receivedAt[id], node.now - at > Limits.incomingCopyTimeout else { continue }
@@ -68,9 +71,9 @@ final class Replicas: @unchecked Sendable {
         if !records.isEmpty { node.ledgerWriter.write(records) }
     }
 
-    // MARK: Requests of primaries
+    // MARK: Requests from primaries
 
-    /// `reply` is called once what it says is durable.
+    /// Appends entries to a replica, and calls `reply` once the acknowledged state is durable.
     func handle(_ request: AppendRequest, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
         guard mayFollow(request.ledger, in: request.term) else { return }
         let response = updateReplica(request.ledger, forTerm: request.term) { $0.handle(request, into: &$1) }
@@ -86,15 +89,16 @@ final class Replicas: @unchecked Sendable {
         whenDurable(response, reply)
     }
 
-    /// The copy has what the primary has, which counts on it from now on: there is nothing to offer, and nothing to be dropped.
+    /// Records that the replica matches its primary, which now relies on it. The replica has nothing to offer and must
+    /// not be dropped.
     private func markReconciled(_ id: LedgerID, in term: Term) {
         closed[id] = nil
         pendingOffers.remove(id)
         reconciled[id] = term
     }
 
-    /// A disk that does not keep up: silence, so that the primary looks for another backup. So it does while others are to
-    /// have what the copy here holds.
+    /// Returns whether to process a primary's request. The request is ignored if the disk is congested or the replica
+    /// is orphaned, so that the primary picks another backup replica.
     private func mayFollow(_ id: LedgerID, in term: Term) -> Bool {
         guard orphans[id] == nil, !awaitsView(id, from: term) else { return false }
         guard node.ledgerWriter.isCongested else { return true }
@@ -109,24 +113,25 @@ final class Replicas: @unchecked Sendable {
         case .held, .sealed, .mismatch:
             node.ledgerWriter.whenDurable { reply(response) }
         case .copying:
-            // Nothing counts before the last part: the primary may go on sending, but not faster than the disk writes. What
-            // this node acknowledges to other primaries would wait behind it, and they would release it.
+            // Only the last part needs to be durable, but the primary must not send faster than the disk writes.
+            // Otherwise, acknowledgements to other primaries would be delayed, and they would replace this node.
             let isBehind = node.ledgerWriter.isBehind
             if isBehind { node.ledgerWriter.whenDurable { reply(response) } } else { reply(response) }
         }
     }
 
-    /// - Parameter term: of who asks.
+    /// Applies a primary's request to a replica, creating the replica if needed, and journals the resulting records.
+    ///
+    /// - Parameter term: The term of the requesting primary.
     private func updateReplica(
         _ id: LedgerID, forTerm term: Term, _ change: (inout Replica, inout [JournalRecord]) -> ReplicaReply
     ) -> ReplicaReply {
-        // The primary of a ledger does not follow another one: a view makes it step down first.
+        // A primary never follows another primary. A view must depose it first.
         if let own = node.components.queue.onLoop({ $0.term(of: id) }) { return .sealed(own) }
-        // A ledger that the view does not list any more is gone for good, and so is a node that still serves it.
+        // A ledger that the view no longer lists is permanently gone, so a node that still serves it is outdated.
         if let view, view.ledger(id) == nil, id < view.nextLedger { return .sealed(term.next) }
-        // A copy that begins here is bound by the view like one that was there when it was installed: a late primary must
-        // not commit by it.
-        // In place: a second reference would copy the whole ledger at every append.
+        // Seal a new replica with the view's term, so that a deposed primary cannot commit through it. Mutate the
+        // replica in place, because a second reference would copy the whole ledger on every append.
         var records: [JournalRecord] = []
         defer { write(records) }
         if replicas[id] == nil {
@@ -152,9 +157,9 @@ final class Replicas: @unchecked Sendable {
 
     // MARK: Views
 
-    /// The view of the process before this one, maybe long out of date: what it bound the copies to still binds them, and
-    /// what was not there any more then is not there now. A late primary of before must not commit by a copy here. What the
-    /// copies are good for the present view will tell.
+    /// Restores the previous process's view, which may be outdated. Its terms and ledger removals still apply, so that
+    /// a deposed primary cannot commit through a local replica. The current view later decides which replicas are
+    /// needed.
     func restoreView(_ view: View) {
         self.view = view
         seal(by: view)
@@ -172,7 +177,8 @@ final class Replicas: @unchecked Sendable {
         write(records)
     }
 
-    /// Seals what the view gives a higher term, and forgets what it does not list any more once it was offered.
+    /// Seals the replicas with the view's terms, and drops the replicas that the view no longer lists once they have
+    /// been offered.
     func install(_ view: View) {
         markUnlisted(by: view, after: self.view)
         self.view = view
@@ -183,15 +189,15 @@ final class Replicas: @unchecked Sendable {
         for id in replicas.keys.sorted() where view.ledger(id) == nil && id < view.nextLedger && orphans[id] == nil {
             drop(id)
         }
-        // Once others have enough copies nobody misses what cannot be read here.
+        // An unreadable replica no longer matters once other nodes have enough replicas.
         closed = closed.filter { id, _ in view.ledger(id).map { mayBeNeeded($0, view) } ?? (id >= view.nextLedger) }
-        // A new primary may not have adopted what the old one took.
+        // A new primary may not have the entries that the old primary adopted.
         offeredUpTo.removeAll()
         for id in pendingOffers.sorted() { offerTail(id) }
         dropUnlisted(view)
     }
 
-    /// A copy that no view lists, and that has nothing to offer, is of no use once there are enough others.
+    /// Drops the unlisted replicas that have nothing to offer and whose ledgers have enough other replicas.
     private func dropUnlisted(_ view: View) {
         for id in replicas.keys.sorted() where !pendingOffers.contains(id) && orphans[id] == nil {
             guard let ledger = view.ledger(id), !mayBeNeeded(ledger, view) else { continue }
@@ -199,28 +205,29 @@ final class Replicas: @unchecked Sendable {
         }
     }
 
-    /// Whether somebody counts on the copy here, or soon may.
+    /// Returns whether a primary relies on the local replica, or may soon do so.
     func mayBeNeeded(_ ledger: LedgerAssignment, _ view: View) -> Bool {
         if ledger.isHeld(by: node.name) || isSpare(ledger, view) { return true }
-        // A learner in transit is not listed yet: its primary may count on what it was told in this term.
-        // Or in a later one, if this view is late.
+        // A learner is not listed yet, but its primary may rely on its acknowledgements from this term, or from a later
+        // term if this view is outdated.
         return replicas[ledger.id].map { $0.followedTerm >= ledger.term } ?? false
     }
 
-    /// Whether the copy here, which no view lists any more, may be the last one soon: the ledger has fewer than it should have.
-    /// As a learner this node would lack little.
+    /// Returns whether the ledger is under-replicated. An unlisted local replica is then worth keeping: it may soon be
+    /// the last one, and it would catch up quickly as a learner.
     private func isSpare(_ ledger: LedgerAssignment, _ view: View) -> Bool {
         ledger.replicas.count < Int(view.settings.copies)
     }
 
-    /// This node's copy of a ledger that it is primary of from now on; an empty one if it has none.
+    /// Removes and returns the replica of a ledger that this node becomes the primary of. Returns an empty copy if
+    /// there is none.
     func takeCopy(of id: LedgerID) -> LedgerCopy {
         pendingOffers.remove(id)
         orphans[id] = nil
         return replicas.removeValue(forKey: id)?.copy ?? LedgerCopy(id: id)
     }
 
-    /// A ledger that this node served has another primary.
+    /// Turns a ledger that now has another primary into a backup replica, and offers its tail to that primary.
     func handleDeposed(_ copy: LedgerCopy) {
         replicas[copy.id] = Replica(copy)
         pendingOffers.insert(copy.id)
@@ -228,13 +235,14 @@ final class Replicas: @unchecked Sendable {
         offerTail(copy.id)
     }
 
-    /// Offers what may be known here only to the ledger's primary, until it says that it has it.
+    /// Offers the entries that may exist only here to the ledger's primary, and retries until the primary confirms
+    /// them.
     private func offerTail(_ id: LedgerID) {
         guard let replica = replicas[id], orphans[id] == nil, let ledger = view?.ledger(id),
             ledger.primary.name != node.name
         else { return }
         if ledger.isHeld(by: node.name) {
-            // Listed as a backup: the primary's own requests find the difference, and take the tail.
+            // The primary of a listed backup replica detects the difference itself, and takes the tail.
             pendingOffers.remove(id)
             return
         }
@@ -247,7 +255,7 @@ final class Replicas: @unchecked Sendable {
         }
     }
 
-    /// A long tail takes several rounds.
+    /// Handles the primary's response to an offer. A long tail takes several rounds.
     private func handleOfferResponse(
         _ id: LedgerID, upTo end: UInt64, isComplete: Bool, _ result: Result<Bool, PeerError>
     ) {
@@ -272,7 +280,7 @@ final class Replicas: @unchecked Sendable {
         }
     }
 
-    /// How long the copies are, for a takeover.
+    /// Returns the log positions of the local replicas, which a failover uses to choose the new primary.
     func positions(of ledgers: [LedgerID]) -> [ReplicaPosition] {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         return ledgers.compactMap { id in
@@ -283,6 +291,6 @@ final class Replicas: @unchecked Sendable {
 }
 
 extension Limits {
-    /// A whole copy of which no part has come for so long will not be finished.
+    /// How long an incoming full copy may stall before it is abandoned.
     static let incomingCopyTimeout = Duration.seconds(60)
 }

@@ -1,17 +1,18 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// What the results that a node keeps as files take on its disk, and what they may.
+/// The disk usage and the limit of the large results that a node stores as files.
 ///
-/// They may take half of the room that there would be without them: the journal needs the rest, and a full disk takes no tasks.
-/// Nobody refuses results in the long run for that: each owner lets go of outcomes that the registry has before those of its
-/// tasks take more than its share of the cluster's disks.
+/// Results may use half of the space that would be free without them. The journal needs the rest, because a node with a
+/// full disk accepts no tasks. The limit does not cause lasting rejections: each owner evicts outcomes that are already
+/// in the registry before its results exceed its share of the cluster's disks.
 struct ResultCapacity: Sendable {
     var count = 0
     var bytes = 0
-    /// Bytes that the disk has left; nil: it does not say.
+    /// The free disk space, or nil if the volume does not report it.
     private var freeBytes: Int?
-    /// The greatest limit so far; nil: this process has only seen a disk without room, which says nothing of what there was.
+    /// The highest limit so far. Nil if this process has only seen a nearly full disk, which does not reveal the normal
+    /// capacity.
     private var highestLimit: Int?
 
     mutating func recordFreeBytes(_ freeBytes: Int?) {
@@ -23,14 +24,16 @@ struct ResultCapacity: Sendable {
 
     func fits(_ byteCount: Int) -> Bool { count < Limits.storedResults && bytes + byteCount <= limit }
 
-    /// There may be none for the next result.
+    /// Whether the next result may not fit.
     var isNearlyFull: Bool { !fits(max(Limits.resultBytes, limit / 16)) }
 
-    /// What the results of this node's tasks may take, each of which has so many copies. Other nodes are taken to have as much room.
+    /// Returns the budget for the results of this node's tasks, given the number of replicas of each. Assumes that
+    /// other nodes have the same capacity.
     ///
-    /// - Parameter isArchived: the registry has them, too. If not, what others take from the disk costs no results.
+    /// - Parameter isArchived: Whether the registry also stores the results. If not, the budget does not shrink when
+    ///   other data fills the disk, because eviction would lose results.
     func share(copies: Int, isArchived: Bool) -> TaskOwner.FileQuota {
-        // Holders hear only after a while that one is not needed any more.
+        // Leave a quarter as headroom, because holders learn only after a delay that a result is no longer needed.
         TaskOwner.FileQuota(
             count: Limits.storedResults / 4 * 3 / copies,
             bytes: (isArchived ? limit : highestLimit ?? .max) / 4 * 3 / copies)
@@ -38,8 +41,8 @@ struct ResultCapacity: Sendable {
 }
 
 extension Limits {
-    /// Results that a node keeps as files; beyond, others are asked to keep more.
+    /// The maximum number of result files on one node. Further results are stored on other nodes.
     static let storedResults = 100_000
-    /// Their bytes, where the disk does not say how much room it has.
+    /// The size limit for result files if the volume does not report its free space.
     static let storedResultBytes = 8 << 30
 }

@@ -3,9 +3,10 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Results of this node's tasks that lack copies, and those who have kept them and are gone.
+/// Tracks under-replicated results of this node's tasks, and holders that have left the cluster.
 extension ResultStore {
-    /// What a person should know, above all before another node goes.
+    /// Returns warnings about under-replicated or unavailable results, which an operator must see before removing
+    /// another node.
     func replicationWarnings() -> [String] {
         var warnings: [String] = []
         if underReplicatedCount > 0 {
@@ -30,7 +31,8 @@ extension ResultStore {
         }
     }
 
-    /// Whether somebody who does not answer will not do so any more: no view has listed this store for long.
+    /// Returns whether an unresponsive holder counts as permanently lost, because no view has listed its store for
+    /// `Limits.resultHolderTimeout`.
     func isGone(_ holder: StoreHolder) -> Bool {
         let (view, isAuthoritative) = node.components.queue.onLoop { ($0.view, $0.isAuthoritative) }
         guard let view, isAuthoritative, view.member(holder.name)?.replica != holder else {
@@ -44,6 +46,6 @@ extension ResultStore {
 }
 
 extension Limits {
-    /// Who keeps a result, and is no member for so long, is taken for lost.
+    /// How long a result's holder may be absent from the view before it counts as lost.
     fileprivate static let resultHolderTimeout = Duration.seconds(600)
 }

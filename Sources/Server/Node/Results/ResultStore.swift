@@ -6,47 +6,48 @@ package import ApusTaskLedger
 import ApusWire
 import DequeModule
 
-/// The detached results that this node keeps, each as a file in its folder.
+/// Stores detached results on this node, each as a file in the data directory.
 ///
-/// A file appears under its name when all of it is durable; what was not finished is removed at the next start. Nobody tells
-/// a node to remove one: from time to time it asks those who own the tasks whether they still need it, and removes it when
-/// one of them says that they do not, or when none of them knows the task. So a lost message, or an executor that dies
-/// between keeping a result and reporting it, costs some disk for a while, and nothing else.
+/// A file gets its final name once it is durable, and unfinished files are deleted at the next start. There is no
+/// delete request. Instead, the store periodically queries the tasks' owners, and deletes a result that its owner no
+/// longer needs or that no owner knows. A lost message, or an executor that dies between storing a result and reporting
+/// it, therefore only wastes disk space for a while.
 ///
-/// The same round looks after the results of this node's own tasks: if somebody who kept one has left, drains, or came back
-/// with an empty disk, another node is given it, and the ledger is told (`NodeService.mend`). And it has the copies read and
-/// compared with their checksums now and then (`ScrubPlan`): one that is damaged, or gone, is replaced in the same way.
+/// The same maintenance run repairs the results of this node's own tasks. If a holder has left, is draining or has
+/// restarted with an empty disk, the result is copied to another node and the ledger is updated
+/// (`NodeService.repairResult`). Replicas are also verified against their checksums periodically (`ScrubPlan`), and a
+/// corrupt or missing replica is replaced in the same way.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class ResultStore: @unchecked Sendable {
     let node: NodeContext
 
     private struct StoredEntry {
         var byteCount: Int
-        /// When its owner is asked (again) whether it is needed.
+        /// The time of the next check with the owner whether the result is still needed.
         var nextCheck: Instant
-        /// When it came, or was handed over again, or when this process began: what nobody knows for long after that is
-        /// removed.
+        /// The time at which the result was last received, or the process start time. A result that no owner knows long
+        /// after this time is deleted.
         var since: Instant
     }
 
-    /// What comes from another node, part by part.
+    /// A result that is arriving in parts from another node.
     private struct Incoming {
         var byteCount: Int
         var bytes: [UInt8] = []
         var at: Instant
     }
 
-    /// As long as all of this is the same, nothing is missing.
+    /// The state that determines whether any result needs repair. While it is unchanged, no new repair is needed.
     private struct RepairBasis: Equatable {
         var members: ResultHolders
         var copies: Int
         var changes: Int
     }
 
-    private var stored: [ResultID: StoredEntry] = [:] { didSet { capacity.count = stored.count } }  // Bound: `Limits.keptResults`.
+    private var stored: [ResultID: StoredEntry] = [:] { didSet { capacity.count = stored.count } }  // Bound: `Limits.storedResults`.
     private var incoming: [ResultID: Incoming] = [:]  // Bound: `Limits.incomingResults`.
-    /// With what is on its way to the disk.
+    /// The disk usage of results, including writes in progress.
     private(set) var capacity = ResultCapacity()
     private var lastPart: UInt64 = 0
     private var loads = 0
@@ -55,24 +56,27 @@ final class ResultStore: @unchecked Sendable {
     private var isStopped = false
     private var isQueryingOwners = false
     private var isRepairing = false
-    /// Results of this node's tasks that are being given to others, who are no holders yet.
-    private(set) var repairing: Set<ResultID> = []  // Bound: one batch.
-    /// Results of this node's tasks that have too few copies, though some.
+    /// Results of this node's tasks that are being copied to nodes that are not yet recorded as holders.
+    private(set) var repairing: Set<ResultID> = []  // Bound: one repair batch.
+    /// The number of results of this node's tasks that have some, but too few, replicas.
     var underReplicatedCount = 0
-    /// Those of which no member has one, and who has.
-    var stranded: (count: Int, holders: Set<StoreHolder>) = (0, [])  // Bound: results that are kept.
-    /// Holders that are no members, and since when that is known.
-    var absences: [StoreHolder: Instant] = [:]  // Bound: members.
-    /// What things were like when all results of this node's tasks had their holders.
+    /// The number of results that no current member holds, and the absent holders of those results.
+    var stranded: (count: Int, holders: Set<StoreHolder>) = (0, [])  // Bound: the holders of retained results.
+    /// Holders that are no longer members, with the time at which this node noticed.
+    var absences: [StoreHolder: Instant] = [:]  // Bound: one entry per member.
+    /// The state in which all results of this node's tasks were last fully replicated.
     private var lastHealthyBasis: RepairBasis?
-    /// The last one that was given to others, or was to be: some cannot be mended any more, and must not keep the rest from it.
+    /// The last result of the previous repair batch. The next batch starts after it, so that unrepairable results do
+    /// not starve the others.
     private var lastRepaired: ResultID?
     private var plan: ScrubPlan
     private var scrubsFirst = false
-    /// Copies that are being compared with their checksums, and how often.
-    private var scrubsInProgress: [ResultID: Int] = [:]  // Bound: requests of owners.
+    /// The number of checksum verifications in progress for each result.
+    private var scrubsInProgress: [ResultID: Int] = [:]  // Bound: one entry per pending scrub request.
 
-    /// - Parameter files: the names that were found in the folder.
+    /// Creates the store.
+    ///
+    /// - Parameter files: The names of the files in the data directory.
     init(_ node: NodeContext, files: [String]) {
         self.node = node
         let now = node.now
@@ -96,9 +100,9 @@ final class ResultStore: @unchecked Sendable {
         timer?.cancel()
     }
 
-    // MARK: Keeping
+    // MARK: Storing
 
-    /// A part of a result, from the node that has run the task.
+    /// Receives one part of a result from another node, and stores the result after the last part.
     func receivePart(_ request: StoreResultRequest, reply: @escaping @Sendable (Bool) -> Void) {
         guard scrubsInProgress[request.id] == nil else { return reply(false) }
         if stored[request.id] != nil {
@@ -121,8 +125,10 @@ final class ResultStore: @unchecked Sendable {
         reply(true)
     }
 
-    /// - Parameter completion: false: there is no room for it, the disk fails, or the copy that is here may turn out to be
-    ///   damaged just now.
+    /// Writes a result to disk.
+    ///
+    /// - Parameter completion: Receives false if there is no space, the write fails, or the existing replica is being
+    ///   verified and may be corrupt.
     func store(_ bytes: [UInt8], as id: ResultID, completion: @escaping @Sendable (Bool) -> Void) {
         guard !isStopped, scrubsInProgress[id] == nil, capacity.fits(bytes.count) else { return completion(false) }
         lastPart += 1
@@ -157,7 +163,7 @@ final class ResultStore: @unchecked Sendable {
         }
     }
 
-    /// Somebody counts on it from now on: what owners said before does not hold any more.
+    /// Restarts a result's retention because a sender now relies on it. Earlier responses from owners no longer apply.
     private func renew(_ id: ResultID) {
         stored[id]?.since = node.now
         stored[id]?.nextCheck = node.now + Limits.resultCheckInterval
@@ -182,7 +188,8 @@ final class ResultStore: @unchecked Sendable {
 
     // MARK: Reading
 
-    /// A part of a result from `offset` on; nil: it is not here. A disk that cannot be read now says nothing about that.
+    /// Reads the part of a result that starts at `offset`. The value is nil if the result is not stored here. A read
+    /// error does not imply that it is missing.
     func read(_ id: ResultID, from offset: Int, completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void)
     {
         guard let file = stored[id], offset < file.byteCount else { return completion(.success(nil)) }
@@ -197,13 +204,14 @@ final class ResultStore: @unchecked Sendable {
         }
     }
 
-    /// Few results are brought together at a time, since each may be large. Has to be followed by `endLoad`.
+    /// Waits until another result may be loaded into memory. Concurrency is limited because results can be large. Each
+    /// call must be paired with `endLoad`.
     func beginLoad(on _: isolated NodeLoop) async {
         guard loads >= Limits.resultLoads else {
             loads += 1
             return
         }
-        // Unchecked: of a node that ends nobody waits any longer.
+        // The continuation is unchecked, because a stopped node never resumes its waiters.
         await withUnsafeContinuation { waiting.append($0) }
     }
 
@@ -211,7 +219,7 @@ final class ResultStore: @unchecked Sendable {
         if let next = waiting.popFirst() { next.resume() } else { loads -= 1 }
     }
 
-    // MARK: From time to time
+    // MARK: Maintenance
 
     private func runMaintenance() {
         guard !isStopped else { return }
@@ -221,7 +229,8 @@ final class ResultStore: @unchecked Sendable {
         }
         measureDiskSpace()
         queryOwners()
-        // One of them at a time: neither keeps the other from its turn, though there may always be something to mend.
+        // Scrubbing and repair exclude each other. Alternate which goes first, so that constant repairs cannot starve
+        // scrubbing.
         scrubsFirst.toggle()
         if scrubsFirst { scrub() }
         repairResults()
@@ -240,7 +249,7 @@ final class ResultStore: @unchecked Sendable {
         }
     }
 
-    /// What a person should know of it.
+    /// A warning if there is almost no disk space for more results.
     var warnings: [String] {
         guard capacity.isNearlyFull else { return [] }
         let remedy =
@@ -256,7 +265,7 @@ final class ResultStore: @unchecked Sendable {
 
     private func queryOwners() {
         let isLeaving = node.components.queue.onLoop { $0.isDraining }
-        // Owners may have let go of some for that.
+        // Check sooner when space is low, because owners may have evicted results for that reason.
         let latest =
             node.now + (capacity.isNearlyFull ? Limits.resultCheckInterval - Limits.lowSpaceResultCheckInterval : .zero)
         let due = stored.filter { $0.value.nextCheck <= latest || isLeaving }.keys.sorted().prefix(
@@ -279,14 +288,15 @@ final class ResultStore: @unchecked Sendable {
                 guard let file = stored[id], file.since < queriedAt else { return false }
                 switch needs[id] {
                 case .obsolete: return true
-                // An outcome that names it may still be on its way to the task's next owner.
+                // An outcome that references the result may still be on its way to the task's next owner.
                 case .unknown: return node.now - file.since > Limits.unknownResultRetention
                 case .needed, nil: return false
                 }
             })
     }
 
-    /// Nil: there is no view, or nothing has changed since nothing was missing.
+    /// The current repair basis. Nil if there is no view, or if nothing has changed since all results were fully
+    /// replicated.
     private var basisToRepair: RepairBasis? {
         let now = node.components.queue.onLoop { queue in
             queue.resultHolders.map {
@@ -302,14 +312,15 @@ final class ResultStore: @unchecked Sendable {
         }
     }
 
-    /// What `short` will be in the next round.
+    /// Returns the value that `underReplicatedCount` will have after the next maintenance run.
     func countUnderReplicated() -> Int {
         basisToRepair.map { now in
             underReplicated(now).count { $0.result.holders.contains(where: now.members.contains) }
         } ?? 0
     }
 
-    /// Only when something has changed among those who may keep results, or could not be mended before.
+    /// Starts repairing a batch of under-replicated results, if the basis has changed or an earlier repair is
+    /// incomplete.
     private func repairResults() {
         guard !isRepairing, let now = basisToRepair else { return }
         let (members, copies) = (now.members, now.copies)
@@ -327,9 +338,10 @@ final class ResultStore: @unchecked Sendable {
         }
     }
 
-    /// One after the other. Who keeps them, and is asked meanwhile whether that is needed, is told so.
+    /// Processes the results one at a time. In the meantime, any holder that checks whether they are needed gets a
+    /// positive response.
     ///
-    /// - Parameter work: returns who keeps a result now, if those are others than before.
+    /// - Parameter work: Returns a result's new holders, or nil if they are unchanged.
     private func repairBatch(
         _ batch: [(id: ResultID, result: DetachedResult)],
         by work: @escaping @Sendable (ResultID, DetachedResult) async -> [StoreHolder]?
@@ -358,7 +370,7 @@ final class ResultStore: @unchecked Sendable {
 
     // MARK: Scrubbing
 
-    /// Somebody was handed a damaged copy of a result of this node's task, or none.
+    /// Schedules the verification of an owned result after a reader found a corrupt or missing replica.
     func scheduleScrub(_ id: ResultID) { plan.markSuspect(id) }
 
     private func scrub() {
@@ -385,7 +397,7 @@ final class ResultStore: @unchecked Sendable {
         }
     }
 
-    /// Reads what is kept here of a result, and gives it up if that is not what it should be.
+    /// Verifies the size and checksum of the local replica of a result, and deletes the replica if it is corrupt.
     func scrub(_ request: ScrubResultRequest, completion: @escaping @Sendable (CopyState) -> Void) {
         guard let file = stored[request.id] else { return completion(.lost) }
         guard file.byteCount == Int(request.byteCount) else {
@@ -420,7 +432,6 @@ final class ResultStore: @unchecked Sendable {
         }
     }
 
-    /// What is left of it is of no use to anybody.
     private func removeCorrupt(_ id: ResultID) {
         guard stored[id] != nil else { return }
         node.logger.error(
@@ -429,17 +440,17 @@ final class ResultStore: @unchecked Sendable {
     }
 }
 
-/// Members that may keep results.
+/// The members that can store results.
 struct ResultHolders: Hashable, Sendable {
-    /// Those that live and do not leave, ascending.
+    /// The members that are alive and not draining, in ascending order.
     var alive: [StoreHolder]
-    /// Those of whom that is not sure now: what they have counts, and they get no more.
+    /// The suspect members. Their replicas still count, but they receive no new ones.
     var suspect: [StoreHolder]
 
     func contains(_ holder: StoreHolder) -> Bool { alive.contains(holder) || suspect.contains(holder) }
 }
 
-/// The names of files with results. They tell the size, so that it need not be looked up.
+/// Formats and parses the names of result files. A name includes the file size, which saves a `stat` call.
 package enum ResultFile {
     package static func checksum(_ bytes: [UInt8]) -> UInt32 { CRC32C.checksum(of: bytes) }
 
@@ -452,7 +463,7 @@ package enum ResultFile {
 
     static func partName(_ number: UInt64) -> String { "\(prefix)\(number)\(unfinished)" }
 
-    /// Something that was not finished when the process ended.
+    /// Returns whether the file is an unfinished write of a previous process.
     static func isLeftOver(_ name: String) -> Bool { name.hasPrefix(prefix) && name.hasSuffix(unfinished) }
 
     package static func parse(_ name: String) -> (id: ResultID, byteCount: Int)? {
@@ -467,27 +478,28 @@ package enum ResultFile {
 }
 
 extension Limits {
-    /// Results that come from other nodes at a time, each up to `resultBytes`.
+    /// The maximum number of results that a node receives concurrently, each up to `resultBytes`.
     static let incomingResults = 8
-    /// The next part has to come within this.
+    /// How long an incoming result waits for its next part.
     static let incomingResultTimeout = Duration.seconds(30)
-    /// Results that are brought together at a time.
+    /// The maximum number of results that are loaded into memory concurrently.
     static let resultLoads = 8
-    /// How often a node looks after what it keeps, and after the results of its tasks.
+    /// The interval at which a node checks its stored results and repairs the results of its own tasks.
     static let resultMaintenanceInterval = Duration.seconds(2)
-    /// How often an owner is asked whether a result is needed; and how long after it came for the first time.
+    /// The interval between checks with the owner whether a result is still needed, and the delay before the first
+    /// check.
     static let resultCheckInterval = Duration.seconds(60)
-    /// The same where there is little room.
+    /// The check interval when disk space is low.
     static let lowSpaceResultCheckInterval = Duration.seconds(5)
-    /// What nobody knows is kept for so long: longer than a report of its outcome may be under way.
+    /// How long a result that no owner knows is retained. It is longer than an outcome report can be in transit.
     static let unknownResultRetention = Duration.seconds(180)
-    /// Results that are given to other nodes in one round.
+    /// The maximum number of results repaired in one maintenance run.
     static let repairedResults = 64
-    /// All large results of a node's tasks are compared with their checksums once in so long.
+    /// The interval in which all large results of a node's tasks are verified against their checksums.
     static let scrubInterval = Duration.seconds(86_400)
-    /// In one round; after the result that reaches the bytes there is no other one.
+    /// The limits for one scrub batch. The batch ends with the result that reaches the byte limit.
     static let scrubbedResults = 100
     static let scrubbedBytes = 8 << 20
-    /// A holder has so long to read one result.
+    /// How long a holder may take to verify one result.
     static let scrubTimeout = Duration.seconds(30)
 }

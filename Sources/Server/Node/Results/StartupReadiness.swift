@@ -4,10 +4,11 @@ import ApusService
 import ApusWire
 import Synchronization
 
-/// A node that has just started tells probes that it is not ready while large results of the cluster lack copies. Whoever replaces
-/// nodes one by one would else take the last copies away with the next one. It takes tasks all the same.
+/// Keeps a newly started node unready for probes while the cluster has under-replicated large results. Otherwise, a
+/// rolling replacement could remove the last replicas along with the next node. The node accepts tasks in the meantime.
 ///
-/// It does not wait if no other node is ready, since clients need one. It never waits again, nor for longer than `Limits.arrival`.
+/// The node does not wait if no other node is ready, because clients need one. It waits only once, for at most
+/// `Limits.startupRepairWait`.
 final class StartupReadiness: Sendable {
     private let hasEnded = Atomic(false)
 
@@ -15,11 +16,11 @@ final class StartupReadiness: Sendable {
     func isOver(after time: Duration) -> Bool { hasEnded.load(ordering: .relaxed) || time > Limits.startupRepairWait }
 }
 
-/// What a node tells one that arrives.
+/// The repair state that a node reports to a newly started peer.
 struct RepairStatus: Hashable, Sendable {
-    /// Large results of its tasks that have too few copies, though some.
+    /// The number of the node's large results that have some, but too few, replicas.
     var underReplicated: UInt64
-    /// It tells probes that it is ready.
+    /// Whether the node reports ready to probes.
     var isReady: Bool
 }
 
@@ -55,7 +56,7 @@ extension NodeService {
         let responses = await concurrentMap(names) { [self] name -> RepairStatus? in
             switch await node.call(.repairStatus, (), at: name, within: Limits.statusTimeout) {
             case .success(let repairStatus): return repairStatus
-            // Dropped: nodes of an earlier version do not know the question, and who is silent cannot be waited for.
+            // Dropped: older releases do not support this request, and an unresponsive node is not worth waiting for.
             case .failure: return nil
             }
         }.compactMap(\.self)
@@ -71,6 +72,6 @@ extension NodeService {
 }
 
 extension Limits {
-    /// How long after its start a node may wait for copies of large results.
+    /// How long after its start a node may wait for large results to be re-replicated.
     fileprivate static let startupRepairWait = Duration.seconds(300)
 }

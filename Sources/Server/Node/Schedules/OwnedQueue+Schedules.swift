@@ -6,11 +6,12 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// The schedules whose home this node is: the primary of the ledger that has the shard of their tasks' ordering key.
+/// Fires the schedules whose home is this node. A schedule's home is the primary of the ledger that holds the shard of
+/// its ordering key.
 ///
-/// `Timetable` says which time is to be decided next; `TaskOwner.fire` decides, as an entry of that ledger. They fire by this
-/// node's wall clock: an alarm comes when the next is due, and at least every `Limits.scheduleAlarm`, since that clock may be
-/// set.
+/// `Timetable` determines the next firing, and `TaskOwner` records the decision as an entry of that ledger. Schedules
+/// follow this node's wall clock. The alarm fires when the next schedule is due, and at least every
+/// `Limits.scheduleAlarm` in case the clock was changed.
 extension OwnedQueue {
     func installSchedules(of view: View) {
         let me = StoreHolder(name: node.name, store: node.profile.store)
@@ -46,7 +47,7 @@ extension OwnedQueue {
 
     private func fireDueSchedules() {
         let now = node.timestamp
-        // The others in a turn of their own.
+        // Any remaining firings are handled in a later turn.
         for _ in 0..<Limits.firingsPerTurn {
             guard let due = timetable.nextDue(at: now) else { break }
             if let problem = fireSchedule(due) {
@@ -71,7 +72,7 @@ extension OwnedQueue {
         }
     }
 
-    /// What a person should know: whose last firing was missed. The next one that fires ends it.
+    /// A warning about schedules that missed their last firing. A schedule's next successful firing clears it.
     var scheduleWarnings: [String] {
         let late = timetable.late
         guard let first = late.first, let time = first.times.last else { return [] }
@@ -84,7 +85,7 @@ extension OwnedQueue {
         ]
     }
 
-    /// Returns what is in the way; nil: it is decided.
+    /// Decides one firing. Returns nil on success, or the reason why the firing is blocked.
     private func fireSchedule(_ due: Timetable.Due) -> String? {
         guard let view, let schedule = view.settings.schedule(due.name), let home = view.home(ofSchedule: due.name)
         else { return "the schedule no longer exists" }
@@ -99,7 +100,7 @@ extension OwnedQueue {
         view.settings.queue(spec.queue).applyDefaults(schedule.inherited, to: &spec)
         let jitter = DueFirings.jitter(
             of: due.time, schedule: due.name, version: due.version, upTo: UInt64(schedule.jitter))
-        // Of what is late only what is left.
+        // A late firing waits only for the remainder of its jitter.
         let late = UInt64(max(0, node.timestamp.milliseconds - due.time.milliseconds))
         spec = spec.task(
             of: Firing(schedule: due.name, version: due.version, time: due.time),
@@ -133,7 +134,7 @@ extension OwnedQueue {
         }
     }
 
-    /// Of one schedule, or of all whose home this is.
+    /// Returns the status of the named schedule or, if `name` is nil, of all schedules whose home is this node.
     func scheduleStatuses(_ name: String?) -> [ScheduleStatus] {
         timetable.states(of: name).map {
             ScheduleStatus(name: $0.name, version: $0.version, recent: $0.recent, problem: $0.problem)
@@ -142,7 +143,7 @@ extension OwnedQueue {
 }
 
 extension View {
-    /// The ledger whose primary decides about a schedule's firings.
+    /// Returns the ledger whose primary fires the schedule.
     func home(ofSchedule name: String) -> LedgerAssignment? {
         let shard = KeyShard(of: TaskSpec.scheduleOrderingKey(for: name), in: .ordering)
         return ledger(shards[Int(shard.rawValue)])
@@ -150,8 +151,8 @@ extension View {
 }
 
 extension Limits {
-    /// How late it may be noticed that the wall clock was set.
+    /// The maximum delay before a change of the wall clock is noticed.
     static let scheduleAlarm = Duration.seconds(10)
-    /// Firings that one turn of the loop decides.
+    /// The maximum number of schedule firings in one turn of the event loop.
     static let firingsPerTurn = 256
 }

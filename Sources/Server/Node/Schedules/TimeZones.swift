@@ -4,9 +4,9 @@ import ApusSchedules
 import ApusViews
 
 extension ScheduleTiming {
-    /// When a schedule fires. Reads the file of its time zone, where this system has them.
+    /// Creates the timing of a schedule, loading its time zone from the system's database if needed.
     ///
-    /// - Parameter zones: those that were read before.
+    /// - Parameter zones: A cache of the time zones that are already loaded.
     init(_ schedule: ScheduleSettings, zones: inout [String: TimeZoneRules]) throws(ScheduleError) {
         switch schedule.timing {
         case .interval(let milliseconds):
@@ -25,12 +25,12 @@ extension ScheduleTiming {
 }
 
 extension TimeZoneRules {
-    /// Folders with the files of the IANA time zone database, as systems have them.
+    /// The usual locations of the IANA time zone database.
     private static let directories = [
         "/usr/share/zoneinfo", "/usr/lib/zoneinfo", "/usr/share/lib/zoneinfo", "/etc/zoneinfo",
     ]
 
-    /// As this system knows it. UTC is known everywhere.
+    /// Loads a time zone from the system's database. UTC is available without the database.
     static func load(_ name: String) throws(ScheduleError) -> TimeZoneRules {
         if name == "UTC" || name == "Etc/UTC" { return .utc }
         guard isValid(name) else { throw ScheduleError("\"\(name)\" is not a valid time zone name") }
@@ -50,6 +50,6 @@ extension TimeZoneRules {
 }
 
 extension Limits {
-    /// The file of a time zone: the largest takes 4 KiB.
+    /// The size limit for a time zone file. The largest real file is 4 KiB.
     static let zoneFileBytes = 256 << 10
 }

@@ -1,11 +1,11 @@
 public import ApusPrimitives
 public import ApusSecurity
 
-/// How it stands with the certificate that a node shows to its clients.
+/// The validity of the node's HTTPS certificate.
 public struct CertificateState: Sendable {
     /// The node's own certificate, followed by its intermediate certificates.
     private let chain: [CertificateValidity]
-    /// Why what is in the files now was not taken.
+    /// Why the current certificate files were rejected, or nil if they were loaded.
     private let rejection: String?
 
     public init(_ certificate: ServerCertificate, rejection: String? = nil) {
@@ -28,7 +28,8 @@ public struct CertificateState: Sendable {
             }
             // An intermediate certificate that outlasts the node's own is replaced along with it.
             guard index == 0 || ends < chain[0].notAfter else { return nil }
-            // Programs that renew do it when a third is left, also of certificates that last for a day.
+            // Renewal tools act when a third of the lifetime is left, even for one-day certificates, so warn only in
+            // the last quarter.
             let warning =
                 index == 0 ? min(Limits.certificateWarningPeriod, (ends - begins) / 4) : Limits.certificateWarningPeriod
             return ends - now <= warning ? "\(name) expires at \(ends.rfc3339); \(renew)" : nil
@@ -39,6 +40,6 @@ public struct CertificateState: Sendable {
 }
 
 extension Limits {
-    /// How long before the end of a certificate it is told of.
+    /// How long before a certificate expires the warning starts.
     fileprivate static let certificateWarningPeriod = Duration.seconds(21 * 86_400)
 }

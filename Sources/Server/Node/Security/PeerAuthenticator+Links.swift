@@ -3,7 +3,7 @@ import ApusPeers
 package import ApusPrimitives
 package import ApusSecurity
 
-/// The seal of links: which key a connection takes, and which connections have to be made anew.
+/// Chooses the cluster key for each peer connection, and reconnects links whose key is outdated.
 extension PeerAuthenticator: LinkKeyPolicy {
     package var acceptsPlain: Bool { policy.acceptsPlain }
     package func key(accepting id: KeyID) -> ClusterKey? { policy.key(accepting: id) }
@@ -20,24 +20,25 @@ extension PeerAuthenticator: LinkKeyPolicy {
         case .handshakeFailed(let id, let cause):
             onRejection?("\(other) rejected cluster key \(id) (\(cause))")
             fallthrough
-        // A process that ends does so, too. The links tell of it.
+        // An exiting process also closes the connection during the handshake. The links report that case, so it is not
+        // logged here.
         case .closedInHandshake:
             if let peer { policy.handleDialFailure(peer, at: scheduler.now) }
         }
     }
 
-    /// The links of a node. Without a key nothing stands between them and the network.
+    /// Creates the node's peer links, with TLS if the node has a cluster key.
     func makeLinks(_ settings: PeerLinks.Settings, on network: any StreamNetwork) -> PeerLinks {
         guard policy.ring != nil else { return PeerLinks(settings, on: network, scheduler: scheduler) }
         var settings = settings
-        // A connection counts as made after its handshake, which takes a second round trip.
+        // A connection is established only after the TLS handshake, which takes a second round trip.
         settings.tuning.connectTimeout *= 2
         let secureNetwork = SecureNetwork(sharedKeysOver: network, policy: self, scheduler: scheduler)
         let links = PeerLinks(settings, on: secureNetwork, scheduler: scheduler)
         renewLinks = { [unowned self, weak links] in
             guard let links else { return }
             if !acceptsPlain { links.close { SecureNetwork.connectionInfo(of: $0).map { $0.key == nil } ?? false } }
-            // Few at a time, so that all have had their turn within 30 s: commits wait while a link is made.
+            // Commits wait while a link reconnects, so renew only a few links at a time, but all within 30 s.
             links.close(atMost: 1 + links.count / 60) {
                 SecureNetwork.connectionInfo(of: $0).map(self.isOutdated) ?? false
             }

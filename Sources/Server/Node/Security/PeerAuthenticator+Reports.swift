@@ -5,10 +5,10 @@ import ApusService
 import ApusViews
 import ApusWire
 
-// What people are told of the cluster key.
+// Reports and warnings about cluster keys and unauthenticated ports.
 
 extension Call {
-    /// The ids of the keys in a node's file.
+    /// Returns the IDs of the keys in a node's key file.
     static var keys: Call<Void, [UInt64]> {
         .init(.keys, from: .members, .none, .array(of: .number, upTo: KeyRing.capacity, "keys"), in: \.views) {
             views, _, _ in (views.node.authenticator.policy.ring?.ids ?? []).map { UInt64($0.rawValue) }
@@ -41,12 +41,13 @@ extension NodeService {
 }
 
 extension NodeContext {
-    /// Whether anybody beyond this machine is let in as a node. On the loop.
+    /// Whether other machines can connect as peers without a cluster key. Must be read on the event loop.
     var acceptsUnauthenticatedPeers: Bool {
         authenticator.policy.acceptsPlain && !(configuration.peer.isLoopback && configuration.gossip.isLoopback)
     }
 
-    /// The address at which other machines can use the HTTP API without a token. `TokenGate` enforces the same rule.
+    /// The address at which other machines can use the HTTP API without a token. `TokenAuthenticator` enforces the same
+    /// rule.
     var unauthenticatedAPIAddress: Address? {
         guard !configuration.alwaysRequiresTokens, !(tokenRules?.isRequired ?? (configuration.keys != nil)) else {
             return nil
@@ -64,8 +65,8 @@ extension NodeContext {
             + "silence this warning"
     }
 
-    /// That the peer port is open, unless somebody has said that the network is trusted. It is no concern: clusters that ran before there were keys
-    /// stay healthy.
+    /// A notice that the peer port is unauthenticated, unless the network is declared trusted. It is not a health
+    /// warning, so that clusters that predate cluster keys stay healthy.
     private var unauthenticatedPeerNotice: String? {
         guard acceptsUnauthenticatedPeers, !configuration.isTrustedNetwork else { return nil }
         let remedy =
@@ -113,6 +114,6 @@ extension NodeContext {
 }
 
 extension Address {
-    /// Of a numeric address.
+    /// Whether the host is a loopback address or `localhost`. Other host names are not resolved.
     fileprivate var isLoopback: Bool { host == "::1" || host.hasPrefix("127.") || host == "localhost" }
 }

@@ -4,15 +4,16 @@ import ApusPrimitives
 package import ApusSecurity
 package import ApusViews
 
-/// Who is let in as a node: the `Doorkeeper` with this node's clock, as its views say. It is made before the links, which ask it.
+/// Decides which peers may connect, by combining `PeerAuthPolicy` with this node's clock and view. It is created before
+/// the links, which consult it.
 ///
-/// | the node has | it takes what is not sealed |
+/// | The node has | It accepts unencrypted traffic |
 /// | --- | --- |
 /// | no key | always |
-/// | a key and a view | unless the view says `isSealed` |
-/// | a key and no view | only with `isOpen`: else anybody could lead it into a false cluster |
+/// | a key and a view | unless the view requires the cluster key |
+/// | a key and no view | only with `isTrustedNetwork`, or an attacker could lead it into a fake cluster |
 ///
-/// `@unchecked`: only touched on the loop, but for `init`.
+/// `@unchecked`: accessed only on the event loop, except in `init`.
 package final class PeerAuthenticator: @unchecked Sendable {
     package enum SetupError: Error, CustomStringConvertible {
         case noCipher
@@ -30,17 +31,19 @@ package final class PeerAuthenticator: @unchecked Sendable {
 
     let policy: PeerAuthPolicy
     let scheduler: any Scheduler
-    /// Why the file of the keys is not taken; nil: it is.
+    /// Why the key file was rejected, or nil if it is valid.
     var fileProblem: String?
-    /// Tells of a connection that was refused.
+    /// Called with the reason when a connection is rejected.
     var onRejection: ((String) -> Void)?
-    /// Ends links that are not sealed as they should be now; nil: links have no seal here.
+    /// Closes the links whose encryption no longer matches the current keys. Nil if links are not encrypted.
     var renewLinks: (() -> Void)?
 
-    /// - Parameter view: what the disk has.
+    /// Creates the authenticator.
+    ///
+    /// - Parameter view: The view stored on disk.
     package init(_ configuration: NodeConfiguration, view: View?, scheduler: any Scheduler) throws(SetupError) {
         guard let policy = PeerAuthPolicy(configuration.keys) else { throw .noCipher }
-        // A forgotten setting must not open a cluster.
+        // Omitting the key by mistake must not disable authentication.
         if configuration.keys == nil, view?.settings.requiresClusterKey == true, !configuration.isTrustedNetwork {
             throw .noKey
         }
@@ -57,7 +60,7 @@ package final class PeerAuthenticator: @unchecked Sendable {
 }
 
 extension NodeCore {
-    /// The file of the keys was read again. On the loop.
+    /// Applies a reloaded key file. Must be called on the event loop.
     package func setKeys(_ keys: Result<KeyRing, KeyRing.Invalid>) {
         let authenticator = context.authenticator
         switch keys {
@@ -73,7 +76,7 @@ extension NodeCore {
 }
 
 extension NodeContext {
-    /// To be called now and then.
+    /// Retires removed keys that no member needs any more, and renews outdated links. Called periodically.
     func maintainClusterKeys() {
         if !authenticator.policy.removedKeys.isEmpty {
             authenticator.policy.discardUnneededKeys(for: otherMembers.map(\.address), at: now)
@@ -81,7 +84,7 @@ extension NodeContext {
         authenticator.renewLinks?()
     }
 
-    /// Where the others gossip. Those who are gone are among them: they may be in the middle of a restart.
+    /// The names and gossip addresses of the other members. Dead members are included, because they may be restarting.
     var otherMembers: [(name: NodeName, address: Address)] {
         components.membership.onLoop { $0.members }.filter { $0.id.name != name }.map {
             ($0.id.name, $0.profile.gossip)

@@ -4,13 +4,13 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// The node's journal: writes down what happens to its ledgers, and says when that is durable.
+/// Writes the records of this node's ledgers to the journal, and reports when they are durable.
 ///
-/// One journal holds all ledgers of the node, owned ones and backups alike, so all of them share each sync of the disk.
-/// Now and then everything is written anew, a part at a time and while the ledgers change, so that old segments can go: the
-/// disk follows the live tasks, not the history.
+/// One journal holds all ledgers of the node, both owned ledgers and backup replicas, so they share each disk sync. The
+/// writer periodically writes a snapshot, in parts and while the ledgers change, so that old segments can be deleted.
+/// Disk usage therefore follows the live tasks, not the history.
 ///
-/// `@unchecked`: only touched on the loop.
+/// `@unchecked`: accessed only on the event loop.
 final class LedgerWriter: @unchecked Sendable {
     let node: NodeContext
 
@@ -18,9 +18,9 @@ final class LedgerWriter: @unchecked Sendable {
     private let isNew: Bool
     private var maintenanceTimer: (any ScheduledAction)?
     private var isClosed = false
-    /// A record was not taken: nothing is written after it.
+    /// Whether the journal rejected a record. No later record is written.
     private var hasDroppedRecord = false
-    /// What of the ledgers is still to be written anew.
+    /// The snapshot in progress, or nil if there is none.
     private var snapshot: SnapshotWriter?
 
     init(_ node: NodeContext, recovered: RecoveredJournal) {
@@ -33,7 +33,7 @@ final class LedgerWriter: @unchecked Sendable {
             observe: { [node] event in node.ledgerWriter.handleJournalEvent(event) })
     }
 
-    /// Returns once the journal exists on the disk: before that, nobody may hear of the store.
+    /// Starts the writer, and returns once the journal exists on disk. Peers must not learn of the store before then.
     func open(on _: isolated NodeLoop) async {
         if isNew {
             write([.opened])
@@ -42,7 +42,7 @@ final class LedgerWriter: @unchecked Sendable {
         runMaintenance()
     }
 
-    /// Everything that was handed over is durable when this returns, or the journal has failed.
+    /// Closes the journal. On return, all records are durable unless the journal has failed.
     func close(on _: isolated NodeLoop) async {
         guard !isClosed else { return }
         isClosed = true
@@ -53,18 +53,18 @@ final class LedgerWriter: @unchecked Sendable {
         if !isDurable { node.logger.error("could not flush the journal during shutdown") }
     }
 
-    /// No room on the disk: what is new is refused, while outcomes of what runs still fit.
+    /// Whether the disk is full. New tasks are then rejected, but the outcomes of running tasks still fit.
     var isFull: Bool { journal.isFull }
-    /// So much waits for the disk that others should not add to it what nobody waits for.
+    /// Whether the write backlog is large enough that background writes should wait.
     var isBehind: Bool { journal.status.bufferedBytes > Limits.journalBacklogBytes }
-    /// More waits for the disk than should.
+    /// Whether the write backlog exceeds the journal's congestion threshold.
     var isCongested: Bool { journal.isCongested }
     var status: JournalStatus { journal.status }
 
     private func handleJournalEvent(_ event: JournalEvent) {
         switch event {
         case .failed(let error):
-            // After a failed sync nobody knows what the disk holds: the process must not go on as if it knew.
+            // After a failed sync, the disk's contents are unknown, so the process must not continue.
             node.logger.critical("cannot write the journal", metadata: ["error": "\(error)"])
             node.components.node.requestStop("cannot write the journal: \(error)")
         case .full(let error):
@@ -87,13 +87,14 @@ final class LedgerWriter: @unchecked Sendable {
         for record in records { appendInParts(record) }
     }
 
-    /// `done` once all that was written so far is as durable as the settings demand; never if the journal fails before.
+    /// Calls `done` once all records written so far are durable under the sync policy. Never calls it if the journal
+    /// fails first.
     func whenDurable(_ done: @escaping @Sendable () -> Void) {
         guard !isClosed else { return }
         journal.whenDurable { if $0 { done() } }
     }
 
-    /// Nothing is larger than a record of the journal may be, whatever came in one turn.
+    /// Appends a record, split into parts so that none exceeds the journal's record size limit.
     private func appendInParts(_ record: JournalRecord) {
         switch record {
         case .entries(let id, let target, let entries, let committed):
@@ -120,7 +121,8 @@ final class LedgerWriter: @unchecked Sendable {
         }
     }
 
-    /// What follows a record that was not taken would leave a gap, with which no node starts: so nothing follows.
+    /// Encodes and appends one record. After a rejected record, nothing more is written, because a node cannot start
+    /// from a journal with a gap.
     private func encodeAndAppend(_ record: JournalRecord) {
         guard !hasDroppedRecord else { return }
         var writer = ByteWriter(now: journal.epoch)
@@ -129,7 +131,7 @@ final class LedgerWriter: @unchecked Sendable {
         guard !journal.append(writer.bytes) else { return }
         hasDroppedRecord = true
         guard journal.status.failure == nil else { return }
-        // Memory and journal would part. What was committed is on the disk.
+        // Stop, because memory and the journal would diverge. All committed entries are on disk.
         node.components.node.requestStop(
             writer.bytes.count > Limits.journalRecordBytes
                 ? "a record of \(writer.bytes.count) bytes exceeds the journal's record size limit"
@@ -163,11 +165,12 @@ final class LedgerWriter: @unchecked Sendable {
     }
 
     private func isSnapshotDue() -> Bool {
-        // What cannot be read is in old segments, and nowhere else: a later version may read it.
+        // Unreadable records exist only in old segments, which a snapshot would delete. A later release may be able to
+        // read them.
         guard node.replicas.warnings.isEmpty else { return false }
         let live =
             node.components.queue.onLoop { $0.owner.liveCost } + node.replicas.liveCost
-        // A copy that a primary is sending is in old segments: it would be cut in two.
+        // An incoming replica is partly in old segments, so a snapshot would cut it in two.
         return journal.needsSnapshot(liveBytes: live) && !node.replicas.isReceiving
     }
 
@@ -179,15 +182,16 @@ final class LedgerWriter: @unchecked Sendable {
         writeNextSnapshotPart()
     }
 
-    /// One part, then the next as soon as it is durable: what happens meanwhile comes in between.
+    /// Writes one part of the snapshot, and continues once it is durable. Other records can be written between the
+    /// parts.
     private func writeNextSnapshotPart() {
         guard !isClosed, snapshot != nil else { return }
         guard !journal.isFull else {
-            // What room is left belongs to the outcomes of running work.
+            // The remaining disk space is reserved for the outcomes of running tasks.
             snapshot = nil
             return journal.abandonSnapshot()
         }
-        // The records hold all that has happened: it has to be in the journal before them.
+        // The snapshot reflects all entries so far, so those entries must precede it in the journal.
         node.components.queue.onLoop { $0.writeToJournal() }
         let bound = Bound.journal.limited(to: node.configuration.tasksPerStep)
         let part = snapshot?.nextRecords(ledgers: ledgers, within: bound, copy: { copy(of: $0) })
@@ -210,13 +214,14 @@ final class LedgerWriter: @unchecked Sendable {
 }
 
 extension Bound {
-    /// Entries, tasks or keys of one record of the journal.
+    /// The size limit for the entries, tasks or keys in one journal record.
     static let journal = Bound(bytes: 256 << 10)
 }
 
 extension Limits {
-    /// What may wait for the disk before parts of copies have to: a tenth of a second of a slow one.
+    /// The write backlog above which parts of incoming replicas wait for the disk. It is about 0.1 s of a slow disk's
+    /// throughput.
     static let journalBacklogBytes = 4 << 20
-    /// How often it is asked whether a snapshot is due.
+    /// The interval at which the writer checks whether a snapshot is due.
     static let snapshotInterval = Duration.seconds(1)
 }

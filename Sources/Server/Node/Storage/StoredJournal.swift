@@ -4,13 +4,13 @@ package import ApusPrimitives
 package import ApusTaskLedger
 import ApusWire
 
-/// What the records of a journal add up to: a start and `apus journal inspect` read them in the same way.
+/// Rebuilds the ledgers from the records of a journal. Node startup and `apus journal inspect` share this code.
 ///
-/// A record that cannot be read closes its own ledger, and the others go on. The node then does not serve that ledger, nor does it count as a
-/// copy of it. Its peers give it a new one, if they have one; else an operator decides to go on without the record
-/// (`apus journal repair`), which names it in the file `left-out`.
+/// An unreadable record takes only its own ledger offline. The node then neither serves that ledger nor counts as its
+/// replica. A peer sends a new copy if it has one. Otherwise, an operator can skip the record with `apus journal
+/// repair`, which lists it in the file `left-out`.
 struct StoredJournal {
-    /// Lines with a segment and an offset.
+    /// The file that lists the skipped records, each as a line with a segment number and an offset.
     static let leftOutFile = "left-out"
 
     private(set) var ledgers = StoredLedgers()
@@ -18,7 +18,9 @@ struct StoredJournal {
     private let now: Instant
     private let wallClock: UInt64
 
-    /// - Parameter wallClock: in microseconds since 1970, at `now`.
+    /// Reads the list of skipped records.
+    ///
+    /// - Parameter wallClock: The wall-clock time at `now`, in microseconds since 1970.
     init(_ volume: any Volume, now: Instant, wallClock: UInt64) throws {
         self.now = now
         self.wallClock = wallClock
@@ -31,7 +33,7 @@ struct StoredJournal {
             })
     }
 
-    /// Has the next start go on without these records.
+    /// Marks records to be skipped at the next start.
     static func leaveOut(_ records: [StoredLedgers.Unreadable], of volume: any Volume) throws {
         let known = String(decoding: try volume.read(leftOutFile, upTo: Limits.leftOutBytes) ?? [], as: UTF8.self)
         let lines = records.map { "\($0.segment) \($0.offset)\n" }.joined()
@@ -43,15 +45,16 @@ struct StoredJournal {
         case .snapshotBegan: ledgers.handleSnapshotStart()
         case .snapshotEnded: ledgers.handleSnapshotEnd()
         case .record(let bytes, let format, let writtenAt, let position):
-            // Ages were measured when it was written: this is that moment on the clock of this process.
+            // Ages in the record are relative to its write time, so convert that time to this process's clock.
             let age = Int64(clamping: wallClock).subtractingReportingOverflow(Int64(clamping: writtenAt))
             let then = now - .microseconds(max(0, age.partialValue))
             var reader = ByteReader(bytes, now: then, format: format)
             func ledgerID() -> LedgerID? {
                 var head = ByteReader(bytes, now: then, format: format)
-                return try? head.readJournalRecordLedgerID()  // Dropped: the record is read once more, and judged by that.
+                return try? head.readJournalRecordLedgerID()  // Dropped: the full decode reports the error.
             }
-            // Before it is read: a gap in front of it may be all that is wrong, and its entries are kept.
+            // Mark the ledger before decoding. If the only problem is a gap before this record, its entries are then
+            // kept.
             let isLeftOut = leftOut.contains(position)
             if isLeftOut, let id = ledgerID() { ledgers.allowGap(in: id) }
             do {
@@ -75,30 +78,31 @@ struct StoredJournal {
 }
 
 extension StoredNode {
-    /// The records that a start could not read, and whose ledgers it would close. Changes nothing.
+    /// Returns the unreadable records that would take ledgers offline at startup. Modifies nothing.
     package static func unreadable(in volume: any Volume, owner: StoreHolder) throws -> [StoredLedgers.Unreadable] {
         var stored = try StoredJournal(volume, now: .zero, wallClock: 0)
         try Journal.replayReadOnly(volume, identity: owner) { try stored.replay($0) }
         return stored.ledgers.unreadableLedgers
     }
 
-    /// The next start goes on without these records. Others hold what is missing, perhaps: so the node's copies count no more, under a new
-    /// identity of its store. What no other copy has is offered to the ledgers that there are.
+    /// Makes the next start skip these records. The store gets a new ID, so that its incomplete replicas no longer
+    /// count; other nodes may hold the missing data. Tasks that no other replica has are offered to the existing
+    /// ledgers.
     package static func leaveOut(_ records: [StoredLedgers.Unreadable], of volume: any Volume, seed: UInt64) throws {
         guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes) else { return }
         var identity = try DiskIdentity(bytes)
         identity.journal = identity.journal ?? identity.store
         var random = SeededGenerator(seed: seed)
         identity.store = StoreID(random.next())
-        // First the identity: a copy without a record never counts under the old one.
+        // Write the identity first, so that an incomplete replica never counts under the old store ID.
         try volume.replaceBlocking(identityFile, with: identity.fileBytes())
         try StoredJournal.leaveOut(records, of: volume)
     }
 }
 
 extension Limits {
-    /// The file `node`.
+    /// The size limit for the file `node`.
     static let identityBytes = 4096
-    /// The file `left-out`.
+    /// The size limit for the file `left-out`.
     fileprivate static let leftOutBytes = 1 << 20
 }

@@ -3,20 +3,22 @@ package import ApusPrimitives
 import ApusViews
 import ApusWire
 
-/// Whose data folder it is, without starting a node on it: for tools.
+/// Inspects a data directory without starting a node, for command-line tools.
 extension StoredNode {
-    /// The node and its store, as the file `node` says: the journal has to belong to it. Nil: no node was started here.
+    /// Returns the node name and store ID that the journal must belong to, according to the file `node`. Returns nil if
+    /// the directory has never been used.
     ///
-    /// - Throws: what is wrong with the file.
+    /// - Throws: An error if the file is unreadable or invalid.
     package static func owner(of volume: any Volume) throws -> StoreHolder? {
         guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes) else { return nil }
         let identity = try DiskIdentity(bytes)
         return StoreHolder(name: identity.name, store: identity.journal ?? identity.store)
     }
 
-    /// Whose folder it is, and the newest view that the node has installed; 0: none. Nil: no node was started here.
+    /// Returns the directory's node and cluster, and the number of the last installed view (0 if none). Returns nil if
+    /// the directory has never been used.
     ///
-    /// - Throws: why a node cannot start with it.
+    /// - Throws: The error that would prevent a node from starting with this directory.
     package static func lastUse(of volume: any Volume) throws -> (node: NodeName, cluster: String, view: UInt64)? {
         guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes) else { return nil }
         let identity = try DiskIdentity(bytes)
@@ -25,7 +27,8 @@ extension StoredNode {
         return (identity.name, identity.cluster, record?.view?.number ?? 0)
     }
 
-    /// The files to be set aside with the journal of a folder that was set back: its identities and its vote. Else none.
+    /// Returns the identity and vote files if the directory is an outdated copy, because they must be moved away with
+    /// the journal. Otherwise, returns an empty list.
     package static func outdatedFiles(in volume: any Volume) throws -> [String] {
         guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes), try DiskIdentity(bytes).isOutdated
         else {

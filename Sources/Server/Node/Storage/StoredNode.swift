@@ -6,45 +6,48 @@ package import ApusViews
 import ApusWire
 package import Logging
 
-/// What a node finds in its folder when it starts, and what it writes there before anything else.
+/// The state that a node recovers from its data directory at startup.
 ///
-/// | file | what |
+/// | File | Contents |
 /// | --- | --- |
-/// | `lock` | held by the process that uses the folder |
-/// | `node` | whose folder it is: format, cluster, name, the identities of the disk (who votes) and of the store (who holds copies) |
-/// | `view` | the voter's record: generation, last view, promise, accepted view; checksummed |
-/// | `journal-...` | the ledgers: see `Journal` |
-/// | `result-...` | large results: see `ResultStore` |
-/// | `task-types` | what workers have ever served: see `WorkerTypes` |
-/// | `left-out` | records of the journal that are passed over: see `StoredJournal` |
-/// | `begun` | what runs now, for the process after this one: see `BegunPage` |
+/// | `lock` | held by the process that uses the directory |
+/// | `node` | the format, cluster name, node name, disk ID (identifies the voter) and store ID (identifies the replicas) |
+/// | `view` | the checksummed voter record: generation, last view, promise and accepted view |
+/// | `journal-...` | the ledgers; see `Journal` |
+/// | `result-...` | large results; see `ResultStore` |
+/// | `task-types` | the task types that workers have served; see `WorkerTypes` |
+/// | `left-out` | journal records to skip; see `StoredJournal` |
+/// | `begun` | the running tasks, for the next process; see `InFlightFile` |
 ///
-/// A folder without `node` is a new one. One with `node` whose `view` is missing or damaged is refused: a voter that has
-/// forgotten its promises must not vote under the same identity. A journal that was set aside leaves its store's identity
-/// invalid: the node goes on with a new one, so that nobody counts on copies that are not there.
+/// A directory without `node` is new. A directory with `node` but a missing or corrupt `view` is rejected, because a
+/// voter that has lost its promises must not vote under the same ID. If the journal was removed, the node continues
+/// with a new store ID, so that no primary relies on the missing replicas.
 package struct StoredNode: Sendable {
     package static let identityFile = "node"
     package static let viewFile = "view"
 
     package let disk: StoreID
     package let store: StoreID
-    /// With the generation of this start.
+    /// The voter record, with the generation of this start.
     package let record: VoterRecord
-    /// The last one that the folder knew of before; nil: it was empty.
+    /// The last generation stored before this start, or nil if the directory was new.
     let previousGeneration: Generation?
-    /// The copies that the journal holds.
+    /// The replicas recovered from the journal.
     package let ledgers: [LedgerCopy]
-    /// Ledgers of which it holds what cannot be read.
+    /// The ledgers that have an unreadable journal record.
     package let closed: [StoredLedgers.Unreadable]
     let journal: RecoveredJournal
-    /// The names of files with results.
+    /// The file names in the directory, from which `ResultStore` selects the result files.
     let results: [String]
-    /// Nobody loses a task if it is damaged: a worker that asks again names its types.
+    /// The task types that workers have served. A corrupt file loses no task, because workers send their types with
+    /// each request.
     let workerTypes: WorkerTypes
 
-    /// Reads the folder, makes what is missing, and writes down the generation of this start. Blocks.
+    /// Reads the data directory, creates missing files, and persists the generation of this start. Blocks the calling
+    /// thread.
     ///
-    /// - Throws: `StoredNodeError`, `JournalRefusal`, `VoterRecordError` or `SystemError`: what is wrong, and what to do.
+    /// - Throws: An error that describes the problem with the directory, the journal or the voter record, and how to
+    ///   fix it.
     package init(
         _ configuration: NodeConfiguration, volume: any Volume, on scheduler: any Scheduler, seed: UInt64,
         logger: Logger
@@ -90,12 +93,12 @@ package struct StoredNode: Sendable {
         }
         var recovered = try recover()
         if recovered.isNew, record.view != nil {
-            // It has been a member, and its journal was set aside or is lost: copies that are counted on under the old
-            // identity are not here.
+            // The node has been a member, but its journal was removed or lost. The replicas listed under the old store
+            // ID no longer exist.
             identity.store = StoreID(random.next())
             identity.journal = nil
             try Journal.removePreparedSegments(volume, recovered)
-            // Its places are those of the journal that is gone.
+            // The positions in this file refer to the old journal.
             if try volume.list().contains(StoredJournal.leftOutFile) {
                 try volume.performBlocking([.remove(StoredJournal.leftOutFile), .syncDirectory])
             }
@@ -120,7 +123,7 @@ package struct StoredNode: Sendable {
                     "ledgers": "\(copies.map { "\($0.id) to \($0.last), \($0.state.tasks.count) tasks" })",
                 ])
         }
-        // First the record, then the identity that vouches for it.
+        // Write the voter record first, because the identity file implies that the record exists.
         try volume.replaceBlocking(Self.viewFile, with: record.fileBytes())
         if try volume.read(Self.identityFile, upTo: Limits.identityBytes) != identity.fileBytes() {
             try volume.replaceBlocking(Self.identityFile, with: identity.fileBytes())
@@ -140,21 +143,23 @@ package struct StoredNode: Sendable {
 }
 
 extension StoredNode {
-    /// A folder of before: a copy, or a snapshot of a machine. What it has promised and acknowledged since is not in it.
+    /// The error for a data directory that was restored from a copy or a machine snapshot. Such a directory lacks the
+    /// node's later promises and acknowledgements.
     static let outdatedCopyMessage =
         "the data directory is an outdated copy: the cluster has seen a later start of this node, so its vote and "
         + "replicas cannot be trusted. Run `apus journal repair` to set the data aside and rejoin as an empty node. Never restore a "
         + "data directory from a snapshot or a file backup"
 }
 
-/// A folder that this node cannot use as it is.
+/// An error that prevents the node from using its data directory.
 package struct StoredNodeError: Error, CustomStringConvertible {
     package let description: String
 
     init(_ description: String) { self.description = description }
 }
 
-/// The file `node`: lines of a word and a value. Written once, and again when the store gets a new identity.
+/// The contents of the file `node`, with one key and value per line. The file is written once, and again when the store
+/// gets a new ID.
 struct DiskIdentity: Hashable, Sendable {
     static let format = 1
 
@@ -162,9 +167,9 @@ struct DiskIdentity: Hashable, Sendable {
     var cluster: String
     var disk: StoreID
     var store: StoreID
-    /// Under which the journal was written, if the store has got another identity since; nil: under that of the store.
+    /// The store ID under which the journal was written, or nil if it equals `store`.
     var journal: StoreID?
-    /// See `StoredNode.setBack`.
+    /// Whether the directory is an outdated copy. See `StoredNode.outdatedCopyMessage`.
     var isOutdated: Bool
 
     init(name: NodeName, cluster: String, disk: StoreID, store: StoreID, isOutdated: Bool = false) {

@@ -1,17 +1,18 @@
 public import ApusJournal
 import ApusPrimitives
 
-/// How `--sync` spells the policy: `always`, `interval` (100 ms), `interval:250ms`, `never`.
+/// Parses and formats the value of `--sync`: `always`, `interval` (100 ms), `interval:250ms` or `never`.
 extension SyncPolicy {
-    /// What `interval` means without a time.
+    /// The interval used when `interval` has no explicit duration.
     public static let defaultInterval = Duration.milliseconds(100)
-    /// Times that `interval:TIME` takes. Above it a loss of power costs more than anybody wants to explain.
+    /// The durations that `interval:TIME` accepts. With a longer interval, a power failure would lose too much data.
     public static let intervalRange = Duration.milliseconds(1)...(.seconds(60))
 
-    /// The words of the setting, for help and for errors.
+    /// The keywords of the setting, for help and error messages.
     public static let settings = ["always", "interval", "never"]
 
-    /// Nil: `setting` is none. The time of an interval is whole milliseconds (`250ms`) or seconds (`2s`).
+    /// Parses a setting, and returns nil if it is invalid. An interval is given in whole milliseconds (`250ms`) or
+    /// seconds (`2s`).
     public init?(setting: some StringProtocol) {
         switch setting {
         case "always": self = .always
@@ -33,7 +34,7 @@ extension SyncPolicy {
         }
     }
 
-    /// As it would be said.
+    /// The policy as a value of `--sync`.
     public var setting: String {
         switch self {
         case .always: "always"

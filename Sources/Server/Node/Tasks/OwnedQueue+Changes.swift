@@ -3,10 +3,9 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// What clients want of tasks that this node owns, beyond cancelling: inspecting them, changing them, running them
-/// again.
+/// Handles client requests to inspect, change or retry owned tasks.
 extension OwnedQueue {
-    /// Nil: this node does not own the task, or must not tell of it yet.
+    /// Returns a task's diagnostic state, or nil if this node does not own the task or its state is not visible yet.
     func inspect(_ id: TaskID) -> TaskInspection? {
         guard let record = owner.task(id), owner.isVisible(record) else { return nil }
         return TaskInspection(
@@ -28,7 +27,7 @@ extension OwnedQueue {
             return reply(TaskChangeReply(decision: decision, record: record))
         }
         whenCommitted(number) { isCommitted in
-            // Not committed: the task may have another owner now.
+            // The commit failed, so the task may have another owner now.
             guard isCommitted else { return reply(TaskChangeReply(decision: .unsettled, record: nil)) }
             self.whenVisible(request.task) { reply(TaskChangeReply(decision: .done, record: $0)) }
         }

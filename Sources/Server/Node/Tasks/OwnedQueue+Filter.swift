@@ -3,12 +3,13 @@ import ApusService
 import ApusTaskLedger
 import ApusWire
 
-/// Which tasks fit what somebody looks for.
+/// Matches tasks against the filters of a list request.
 extension OwnedQueue {
-    /// All filters of a request. It reads the owner, so it cannot serve a step that changes tasks.
+    /// Returns a predicate that applies all filters of a request. The predicate reads `owner`, so it cannot be used
+    /// while `owner` is being mutated.
     func makeFilter(for request: ListRequest) -> (TaskRecord, Timestamp) -> Bool {
         let text = request.text.map(TextSearch.init)
-        // The steps of a workflow follow each other.
+        // Cache the last workflow's match, because the steps of a workflow are consecutive.
         var named: (workflow: TaskID, fits: Bool)?
         return { [self] record, now in
             guard request.matches(record, at: now) else { return false }
@@ -28,7 +29,8 @@ extension OwnedQueue {
         }
     }
 
-    /// Nothing marks the workflow of a message, but each of its tasks names topic and subscription. One that nobody wanted has none.
+    /// Returns whether a workflow represents a topic message. Such a workflow has no marker, but each of its tasks has
+    /// topic and subscription labels. A message without subscribers has no tasks.
     private func isTopicMessage(_ root: TaskRecord) -> Bool {
         guard case .root(let plan)? = root.spec.workflow?.role, !plan.stopsOnFailure, plan.callbacks.isEmpty,
             let name = root.spec.labels[WorkflowDraft.nameLabel]
@@ -41,7 +43,7 @@ extension OwnedQueue {
 extension ListRequest {
     var reading: TaskSearch.Scope { readsPayloads ? .payloads : text != nil || group != nil ? .texts : .names }
 
-    /// The filters that the record alone decides.
+    /// Returns whether the task passes the filters that depend only on its record.
     func matches(_ record: TaskRecord, at now: Timestamp) -> Bool {
         guard statuses == 0 || statuses & (1 << record.status.rawValue) != 0,
             queue == nil || record.spec.queue == queue, taskType == nil || record.spec.type == taskType,

@@ -4,9 +4,10 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Tasks with keys whose home this node is, and keys that move from one home to another.
+/// Handles keyed tasks whose home is this node, and moves keys between homes.
 extension OwnedQueue {
-    /// `reply` once the decisions are committed; nil if they may be, and this node cannot tell.
+    /// Accepts or deduplicates keyed tasks, and replies once the decisions are committed. The reply is nil if it is
+    /// unknown whether they were committed.
     func handleKeyedSubmission(_ request: KeyedRequest, _ reply: @escaping @Sendable (KeyedReply?) -> Void) {
         guard !isDraining, !owner.isPaused, hasMinimumReplicas(request.home) else { return reply(.unavailable) }
         guard !node.ledgerWriter.isFull else { return reply(.diskFull(directory: node.configuration.dataDirectory)) }
@@ -35,7 +36,7 @@ extension OwnedQueue {
         }
     }
 
-    /// Another home hands over what it knows of some keys.
+    /// Stores the keys that another home hands over, and replies with whether they were committed.
     func handleKeyShipment(_ shipment: KeyShipment, _ reply: @escaping @Sendable (Bool) -> Void) {
         let number = commits.nextRequestNumber()
         guard owner.receive(shipment, request: number) else { return reply(false) }

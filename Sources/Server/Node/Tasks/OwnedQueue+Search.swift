@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// Going through many tasks for somebody who looks for some: in steps, between which the loop turns.
+/// Lists and searches tasks in steps, yielding to the event loop between steps.
 extension OwnedQueue {
     func listTasks(_ request: ListRequest, _ reply: @escaping @Sendable (ListReply) -> Void) {
         let limit = min(Int(request.limit), Limits.pageTasks + 1)
@@ -26,7 +26,7 @@ extension OwnedQueue {
             if let retry = request.retry { startTrackingRetry(retry, of: tasks) }
             return sendPage(Array(tasks.prefix(limit)))
         }
-        // The dead letters of a ledger that was just taken over are not known apart yet.
+        // The dead letter index is incomplete during the recovery scan that follows a failover.
         if request.isDeadLetterQuery, !owner.isRecovering {
             var search = DeadLetterSearch(before: request.before, since: request.since, limit: limit)
             return runInSteps { [self] in
@@ -58,15 +58,16 @@ extension OwnedQueue {
         }
     }
 
-    /// The ledgers that this node has owned all along since it looked at `terms`.
+    /// Returns the ledgers that this node has owned continuously since `terms` was captured.
     func ledgersOwned(since terms: [LedgerID: Term]) -> Set<LedgerID> {
         Set(terms.filter { owner.term(of: $0.key) == $0.value }.keys)
     }
 
-    /// Calls `step` until it says that it is over. Searches take turns: what else the node does waits for one step, however many
-    /// clients look for something.
+    /// Calls `step` repeatedly until it returns true. Concurrent searches run round-robin, so other work waits for only
+    /// one step, however many searches are active.
     func runInSteps(_ step: @escaping () -> Bool) {
-        // Most find what they want at once. But many that come in one read must not take a step each.
+        // Most searches finish in their first step, so run it now. If other searches are queued, wait, so that a burst
+        // of requests cannot run one step each.
         if searches.isEmpty, step() { return }
         searches.append(step)
         if searches.count == 1 { scheduleNextStep() }

@@ -5,7 +5,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWorkStealing
 
-/// The slots of this node: runs handlers, asks others for work, and reports outcomes until they are settled.
+/// The execution slots of this node. Runs handlers, steals work from busier nodes, and reports each outcome until its
+/// owner confirms the commit.
 actor SlotPool {
     nonisolated let node: NodeContext
     nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
@@ -14,10 +15,10 @@ actor SlotPool {
     private var thief: Thief
     private nonisolated let handlers: [String: any TaskHandler]
     private(set) var view: View?
-    /// The view with which this node last gave back all that it had not begun.
+    /// The number of the view in which this node last released all unstarted leases.
     private var lastReleaseView: UInt64 = 0
-    /// Nothing of these queues begins.
-    private var pausedQueues: Set<String> = []  // Bound: settings.
+    /// The queues whose tasks must not start.
+    private var pausedQueues: Set<String> = []  // Bound: one entry per configured queue.
     private var isDraining = false
     private var isStopped = false
     private var maintenanceTimer: (any ScheduledAction)?
@@ -32,18 +33,18 @@ actor SlotPool {
 
         var startedAt: Instant { attemptStart.time ?? dispatchedAt }
     }
-    private var runs: [AttemptID: Run] = [:]  // Bound: slots, and handlers that do not end.
-    /// When an outcome was first reported to somebody who could take it.
-    private var firstReported: [AttemptID: Instant] = [:]  // Bound: outcomes that are not settled.
-    /// When everything that is not settled is reported again.
+    private var runs: [AttemptID: Run] = [:]  // Bound: one entry per slot, plus hung handlers.
+    /// The time at which each outcome was first sent to a reachable owner.
+    private var firstReported: [AttemptID: Instant] = [:]  // Bound: one entry per unsettled outcome.
+    /// The time at which all unsettled outcomes are reported again.
     private var nextResend = Instant.zero
-    /// Attempts of other owners that began in this turn.
+    /// Stolen attempts that started in this turn.
     private var newlyStarted: [AttemptID] = []
-    /// What handlers have said since owners were told last.
-    var progress: [AttemptID: TaskProgress] = [:]  // Bound: runs.
+    /// Progress that has not been sent to the owners yet.
+    var progress: [AttemptID: TaskProgress] = [:]  // Bound: one entry per running attempt.
     private(set) var stolenCount: UInt64 = 0
-    /// How many tasks of other owners began here. Those that are no members any more are forgotten.
-    private(set) var tasksRunByOwner: [NodeName: UInt64] = [:]  // Bound: members of the view.
+    /// The number of stolen tasks started here, by owner. Former members are removed.
+    private(set) var tasksRunByOwner: [NodeName: UInt64] = [:]  // Bound: one entry per member.
     private var durations = MeanDurations()
 
     init(_ node: NodeContext, handlers: [any TaskHandler], seed: UInt64) {
@@ -58,7 +59,7 @@ actor SlotPool {
     }
 
     nonisolated var taskTypes: [String] { handlers.keys.sorted() }
-    /// Types whose tasks can run in processes of their own.
+    /// The task types that can run in a subprocess.
     nonisolated let isolableTypes: Set<String>
     nonisolated func serves(_ type: String) -> Bool { handlers[type] != nil }
     nonisolated func runsInline(_ spec: TaskSpec) -> Bool { handlers[spec.type]?.runsInline(spec) ?? false }
@@ -66,7 +67,7 @@ actor SlotPool {
     var running: [LeaseHolder.RunningAttempt] { holder.running.compactMap { $0 } }
     var isIdle: Bool { holder.isIdle }
     func isRunning(_ attempt: AttemptID) -> Bool { runs[attempt] != nil }
-    /// Something runs, or is about to.
+    /// Whether any attempt is running or waiting for a slot.
     var isBusy: Bool { holder.runningCount > 0 || holder.heldCount > 0 }
 
     func start() { runMaintenance() }
@@ -74,7 +75,7 @@ actor SlotPool {
     func stop() {
         isStopped = true
         maintenanceTimer?.cancel()
-        // In an order that does not differ from process to process: handlers end in it.
+        // Cancel in a deterministic order, because it determines the order in which handlers finish.
         for attempt in runs.keys.sorted(by: { ($0.id, $0.token) < ($1.id, $1.token) }) {
             runs[attempt]?.task.cancel()
             runs[attempt]?.timer.cancel()
@@ -90,13 +91,13 @@ actor SlotPool {
         }
     }
 
-    /// Begins nothing more.
+    /// Stops starting tasks and releases all unstarted leases.
     func drain() {
         isDraining = true
         releaseUnstarted()
     }
 
-    /// What has not begun goes back to its owner.
+    /// Returns all unstarted leases to their owners.
     func releaseUnstarted() {
         var effects: [LeaseEffect] = []
         holder.releaseHeldAssignments(into: &effects)
@@ -104,7 +105,8 @@ actor SlotPool {
         reportAndSteal()
     }
 
-    /// Without a permit nothing begins here, and what waits is given back, to run elsewhere.
+    /// Resumes or stops starting tasks. Without a permit, unstarted leases are released so that the tasks can run
+    /// elsewhere.
     func handlePermitChange(isValid: Bool) {
         var effects: [LeaseEffect] = []
         holder.setFenced(!isValid, timestamp: node.timestamp, into: &effects)
@@ -123,14 +125,16 @@ actor SlotPool {
             holder.releaseHeldAssignments(into: &effects) { pausedQueues.contains($0.spec.queue) }
             perform(effects)
         }
-        // Owners have changed: what was reported to the old ones may be lost.
+        // Owners may have changed, so reports sent to the old owners may be lost.
         nextResend = node.now
         reportAndSteal()
     }
 
-    /// Who has missed a view may have been removed in it, and listed again since: what it held was given to others then, and
-    /// so is what was granted before and is still on its way. And what this node gave to its own slots from a ledger that it
-    /// has lost may be unknown to the ledger's new primary, which may start it.
+    /// Releases the unstarted leases that a view change may have invalidated.
+    ///
+    /// A node that missed a view may have been removed and listed again, in which case its leases were reassigned,
+    /// including grants that are still in transit. Also, if this node lost a ledger, the new primary may not know of
+    /// the local leases from that ledger, and may start those tasks itself.
     private func releaseStaleLeases(after previous: View?, _ next: View) {
         var effects: [LeaseEffect] = []
         if next.number > (previous?.number ?? 0) &+ 1 {
@@ -159,14 +163,15 @@ actor SlotPool {
 
     // MARK: Assignments
 
-    /// From this node's own ledgers.
+    /// Accepts assignments from this node's own ledgers.
     func acceptAssignments(_ assignments: [Assignment]) {
         var effects: [LeaseEffect] = []
         acceptAssignments(assignments, &effects)
         perform(effects)
     }
 
-    /// What is of a paused queue goes back: its owner did not know that yet, or has waited for a commit meanwhile.
+    /// Accepts assignments, but declines those of paused queues. Their owner had not seen the pause yet, or was waiting
+    /// for a commit.
     private func acceptAssignments(_ assignments: [Assignment], _ effects: inout [LeaseEffect]) {
         guard !pausedQueues.isEmpty else {
             return holder.receive(assignments, timestamp: node.timestamp, into: &effects)
@@ -176,8 +181,8 @@ actor SlotPool {
         holder.receive(remaining, timestamp: node.timestamp, into: &effects)
     }
 
-    /// From another owner. A node that drains, or may not start anything, takes them too, and gives them back at once:
-    /// nothing is lost on the way. Likewise what was granted in a view before it last gave back everything.
+    /// Accepts tasks stolen from another owner. If this node is draining, has no permit, or has released all leases
+    /// since the grant's view, it declines the tasks immediately so that none is lost.
     func handleGrant(_ grant: Grant, from victim: NodeID) {
         stolenCount += UInt64(grant.assignments.count)
         thief.recordGrant(grant.assignments.count, from: victim, load: grant.load)
@@ -210,7 +215,7 @@ actor SlotPool {
             mayCrashProcess = mayCrashProcess || isolableTypes.contains(assignment.spec.type)
         }
         if mayCrashProcess, node.suspects != nil {
-            // Owners blame only what they know to have begun.
+            // Report the starts first, because an owner blames a crash only on attempts that it knows to have started.
             reportStarts()
             node.transport.flush()
         }
@@ -228,8 +233,8 @@ actor SlotPool {
     private func startAttempt(_ assignment: Assignment) {
         let attempt = assignment.attempt
         guard let handler = handlers[assignment.spec.type] else {
-            // Its owner did not know that: it goes to another node. Not from here: the machine is in the middle of handing
-            // out slots.
+            // The owner did not know that this node lacks the handler, so release the task. Defer the release, because
+            // the lease holder is still assigning slots.
             return node.scheduler.execute { [self] in onLoop { $0.releaseAttempt(attempt) } }
         }
         var prepared = TaskAttempt(
@@ -248,7 +253,7 @@ actor SlotPool {
         let attemptStart = AttemptStart()
         let executor = handler.runsInline(assignment.spec) ? scheduler.taskExecutor : node.handlerExecutor
         let task = Task.detached(executorPreference: executor) { [self] in
-            // The loop has checked it; this thread may have been held up since.
+            // The event loop checked the permit, but this thread may have been delayed since.
             let mayStart = gate.isOpen(for: pass, at: scheduler.boottime) && attemptStart.markStarted(at: scheduler.now)
             let outcome =
                 mayStart ? await runHandler(handler, input, attempt, isSuspect: assignment.isSuspect) : .released
@@ -282,14 +287,15 @@ actor SlotPool {
                 isRetryable: true))
     }
 
-    /// One whose handler was not called in all that time goes back: another node may have a thread for it.
+    /// Checks an attempt's timeout. An attempt whose handler was never called is released, because another node may
+    /// have a free thread.
     private func checkTimeout(of attempt: AttemptID, _ spec: TaskSpec) {
         guard let run = runs[attempt] else { return }
         if run.attemptStart.markReleased() {
             node.logger.warning(
                 "no thread was available for a handler, because other handlers are blocking all threads",
                 metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
-            // Its slot stays taken until a thread finds that out.
+            // The slot stays occupied until a thread picks up the attempt and sees the release.
             var effects: [LeaseEffect] = []
             holder.abandonAttempt(attempt, .released, into: &effects)
             return perform(effects)
@@ -302,7 +308,8 @@ actor SlotPool {
             taskType: run.taskType)
     }
 
-    /// The handler is told to end. If it does not, its outcome is reported without it.
+    /// Cancels a handler that timed out. If the handler does not return within the grace period, the timeout is
+    /// reported anyway.
     private func handleTimeout(_ attempt: AttemptID, _ spec: TaskSpec) {
         guard let run = runs[attempt] else { return }
         runs[attempt]?.isTimedOut = true
@@ -330,20 +337,20 @@ actor SlotPool {
         var outcome = outcome
         if let run = runs.removeValue(forKey: attempt) {
             run.timer.cancel()
-            // It was never begun: that took no time, and no time was up.
+            // The handler was never called, so there is no duration to measure and no timeout.
             if case .released = outcome { return releaseAttempt(attempt) }
             let elapsed = node.now - run.startedAt
             thief.recordTaskDuration(elapsed)
             durations.record(elapsed, of: run.taskType)
             if run.isTimedOut, let spec = running.first(where: { $0.assignment.attempt == attempt })?.assignment.spec {
-                // A success that came after its time was up is one all the same: nobody else has begun yet.
+                // A success after the timeout still counts, because no other attempt has started yet.
                 if case .completed = outcome {} else { outcome = timeoutOutcome(for: spec) }
             }
         }
         if case .stopped = outcome,
             holder.running.first(where: { $0?.assignment.attempt == attempt })??.isStopped != true
         {
-            // It was not asked to stop: the handler cancelled itself.
+            // No stop was requested, so the handler cancelled itself.
             outcome = .failed(
                 TaskFailure(
                     type: "handler_error",
@@ -356,7 +363,7 @@ actor SlotPool {
         node.components.queue.onLoop { $0.scheduleTurn() }
     }
 
-    /// The gate was closed when the handler was about to be called.
+    /// Releases an attempt whose handler was never called, for example because the permit expired just before the call.
     private func releaseAttempt(_ attempt: AttemptID) {
         var effects: [LeaseEffect] = []
         holder.handleAttemptEnd(attempt, .released, timestamp: node.timestamp, into: &effects)
@@ -371,7 +378,8 @@ actor SlotPool {
         for attempt in attempts { firstReported[attempt] = nil }
     }
 
-    /// Their owner has them, and cannot commit them now: its disk is full, or it reaches no majority.
+    /// Extends the reporting deadline of outcomes that their owner has received but cannot commit, because its disk is
+    /// full or it has no quorum.
     func handleCommitPending(_ attempts: [AttemptID]) {
         for attempt in attempts where firstReported[attempt] != nil { firstReported[attempt] = node.now }
     }
@@ -379,7 +387,7 @@ actor SlotPool {
     func owner(of ledger: LedgerID) -> NodeName? { view?.ledger(ledger)?.primary.name }
     private func isOwn(_ ledger: LedgerID) -> Bool { owner(of: ledger) == node.name }
 
-    /// Sends what this turn has brought: reports, beginnings, requests for work.
+    /// Reports this turn's starts and outcomes to their owners, and sends steal requests.
     func reportAndSteal() {
         guard !isStopped else { return }
         notifyOwners()
@@ -388,12 +396,12 @@ actor SlotPool {
 
     func notifyOwners() {
         guard !isStopped else { return }
-        // In this order: an attempt that ended in the turn in which it began has a beginning all the same.
+        // Starts come first, so that an attempt that started and ended in the same turn still has a start.
         reportStarts()
         reportOutcomes()
     }
 
-    /// Reports what ended since the last turn; and, each `Limits.reportInterval`, all that is not settled.
+    /// Reports new outcomes, and resends all unsettled outcomes every `Limits.reportInterval`.
     private func reportOutcomes() {
         guard let view else { return }
         let now = node.now
@@ -409,7 +417,7 @@ actor SlotPool {
         for report in reports {
             let attempt = report.attempt
             guard let ledger = view.ledger(attempt.ledger) else {
-                // Numbers are given once: a ledger that is no longer listed is gone for good.
+                // Ledger IDs are never reused, so a ledger that is no longer listed is permanently gone.
                 if attempt.ledger < view.nextLedger { undeliverable.append(attempt) }
                 continue
             }
@@ -421,7 +429,7 @@ actor SlotPool {
         }
         for (name, batch) in due.sorted(by: { $0.key < $1.key }) {
             let isSent = send(batch, to: name)
-            // Its time begins anew when there is an owner that can take it.
+            // The reporting timeout restarts once the owner is reachable again.
             for report in batch { firstReported[report.attempt] = isSent ? firstReported[report.attempt] ?? now : nil }
         }
         if !undeliverable.isEmpty {
@@ -430,7 +438,7 @@ actor SlotPool {
         }
     }
 
-    /// Their tasks run again, if somebody still has them.
+    /// Logs outcomes that are discarded undelivered. Their tasks run again if they still exist.
     private func logUndeliverable(_ attempts: [AttemptID]) {
         for (ledger, attempts) in Dictionary(grouping: attempts, by: \.ledger).sorted(by: { $0.key < $1.key }) {
             let ids = attempts.prefix(Limits.loggedTaskIDs).map { "\($0.id)" }.joined(separator: ", ")
@@ -443,7 +451,7 @@ actor SlotPool {
         }
     }
 
-    /// - Returns: whether it may arrive.
+    /// Sends reports to an owner, and returns false if they certainly will not arrive.
     private func send(_ reports: [AttemptReport], to name: NodeName) -> Bool {
         guard let owner = node.nodeID(named: name) else { return false }
         return node.notify(.reportOutcomes, reports, to: owner, within: .reports, \.cost)
@@ -487,17 +495,17 @@ actor SlotPool {
 }
 
 extension Bound {
-    /// Outcomes in one message.
+    /// The size limit for one message of outcome reports.
     static let reports = Bound(bytes: 4 << 20)
 }
 
 extension Limits {
-    /// An outcome that is not settled is reported again after so long.
+    /// The interval at which unsettled outcomes are reported again.
     static let reportInterval = Duration.seconds(1)
-    /// An outcome of a task that its owner does not know is kept for so long.
+    /// How long an outcome is reported to a reachable owner that does not confirm it.
     static let outcomeReportTimeout = Duration.seconds(120)
-    /// Tasks that one line of the log names.
+    /// The maximum number of task IDs in one log line.
     fileprivate static let loggedTaskIDs = 20
-    /// A handler that was cancelled has so long to end before it is given up.
+    /// How long a cancelled handler has to return before it is abandoned.
     static let cancellationGrace = Duration.seconds(5)
 }

@@ -1,9 +1,12 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Workers, which ask at any node, and tasks of this one.
+/// Leases this node's tasks to workers, which may be connected to any node.
 extension OwnedQueue {
-    /// - Parameter desk: the node at which the worker is. It may only want to hear what this node would give.
+    /// Renews a worker's leases and leases new tasks to it. New leases are returned once they are committed.
+    ///
+    /// - Parameter workerNode: The node that the worker is connected to. That node may request only offers, without any
+    ///   lease.
     func handleLeaseRequest(
         _ leaseRequest: WorkerLeaseRequest, from workerNode: NodeID, _ reply: @escaping @Sendable (WorkerGrant?) -> Void
     ) {
@@ -42,7 +45,8 @@ extension OwnedQueue {
         }
     }
 
-    /// What a worker has chosen may be gone: then its node has to know what there is instead.
+    /// Returns the tasks that this node could lease to the worker. If some of the chosen tasks were gone, offers are
+    /// always included, so that the worker's node can choose again.
     private func offers(for leaseRequest: WorkerLeaseRequest, given: Int = 0) -> Offers? {
         let isShort = !leaseRequest.preferredTasks.isEmpty && given < Int(leaseRequest.wanted)
         let limit = max(leaseRequest.offerLimit, isShort ? Limits.offers.lowerBound : 0)
@@ -54,13 +58,13 @@ extension OwnedQueue {
         scheduleTurn()
     }
 
-    /// Workers wait at that node.
+    /// Records that workers are waiting for tasks at `workerNode`.
     func handleWorkerInterest(_ interest: WorkerInterest, from workerNode: NodeID) {
         waitingWorkerNodes.register(workerNode, for: interest, until: node.now + Limits.workerInterestLifetime)
         scheduleTurn()
     }
 
-    /// Tells nodes whose workers may find something here, or have to hear of something.
+    /// Notifies the nodes whose workers have a pending notification or may find a ready task here.
     func notifyWorkers() {
         for (workerNode, workers) in owner.takeWorkersToNotify() {
             guard let process = node.nodeID(named: workerNode) else { continue }
@@ -73,7 +77,7 @@ extension OwnedQueue {
         }
     }
 
-    /// How attempts of workers ended.
+    /// Records the outcomes that workers report, and replies with a verdict for each once it is committed.
     func handleWorkerReports(_ reports: [WorkerReport], _ reply: @escaping @Sendable ([WorkerVerdict?]?) -> Void) {
         let verdicts = PartCollector([WorkerVerdict?](repeating: nil, count: reports.count), of: reports.count) {
             reply($0)
@@ -95,7 +99,9 @@ extension OwnedQueue {
         scheduleTurn()
     }
 
-    /// - Parameter reply: a checkpoint is committed; nil: this node cannot say what becomes of it.
+    /// Records an attempt's progress or checkpoint.
+    ///
+    /// - Parameter reply: For a checkpoint, called after the commit. Receives nil if the outcome is unknown.
     func handleAttemptUpdate(_ update: ProgressRequest, _ reply: @escaping @Sendable (AttemptUpdate.Response?) -> Void)
     {
         let response = owner.handleAttemptUpdate(
@@ -118,7 +124,8 @@ extension OwnedQueue {
     }
 }
 
-/// What comes one after the other, and is handed on together. Only on the loop.
+/// Accumulates a fixed number of partial results, and then calls a completion with the combined value. Accessed only on
+/// the event loop.
 private final class PartCollector<Value>: @unchecked Sendable {
     private var value: Value
     private var remaining: Int
@@ -138,8 +145,8 @@ private final class PartCollector<Value>: @unchecked Sendable {
 }
 
 extension Limits {
-    /// Tasks that one answer to a worker has, but for a single one that is larger.
+    /// The size limit for the tasks in one lease response. A single larger task is still returned.
     static let leasedBytes = 4 << 20
-    /// How long a node counts on workers that wait at another one without hearing of them.
+    /// How long a node's report of waiting workers stays valid without renewal.
     static let workerInterestLifetime = Duration.seconds(3)
 }

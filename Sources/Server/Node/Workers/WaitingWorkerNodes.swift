@@ -1,10 +1,11 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Nodes at which workers wait, and for what: they are called when there is something, and ask then.
+/// The nodes at which workers wait, and the task types that they wait for. A node is notified when a matching task is
+/// ready, and then requests a lease.
 ///
-/// A call is no grant, so nothing is lost with it: a node says every few seconds again what its workers wait for. Each call uses up
-/// what its node has said.
+/// A notification grants nothing, so losing one is harmless: each node renews its interest every few seconds. A
+/// notification consumes the node's registered interest.
 struct WaitingWorkerNodes {
     private struct Waiting {
         let node: NodeID
@@ -12,10 +13,10 @@ struct WaitingWorkerNodes {
         let until: Instant
     }
 
-    /// Who was called last stands last.
+    /// The waiting nodes. The most recently notified node is last once it registers again.
     private var waiting: [Waiting] = []
 
-    /// Tasks that they would take.
+    /// The total number of tasks that the waiting workers would take.
     var wanted: Int { waiting.reduce(0) { $0 + Int($1.interest.wanted) } }
 
     mutating func register(_ node: NodeID, for interest: WorkerInterest, until: Instant) {
@@ -30,9 +31,9 @@ struct WaitingWorkerNodes {
         }
     }
 
-    /// Whom to call, with the types that he is called for.
+    /// Removes and returns the nodes to notify, each with its matching task types.
     ///
-    /// - Parameter count: how many ready tasks there are: no more nodes are called than that.
+    /// - Parameter count: The number of ready tasks, which limits the number of nodes.
     mutating func takeNodesToNotify(upTo count: Int, at now: Instant, where mayHave: (String) -> Bool) -> [(
         NodeID, [String]
     )] {
@@ -48,7 +49,7 @@ struct WaitingWorkerNodes {
     }
 }
 
-/// What the workers at a node wait for, together.
+/// The combined demand of the workers that wait at one node.
 struct WorkerInterest: Hashable, Sendable {
     var taskTypes: [String]
     var wanted: UInt32

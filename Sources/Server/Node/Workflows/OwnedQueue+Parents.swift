@@ -3,9 +3,9 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// Tasks that wait for tasks of other owners, and tasks that others wait for (`TaskLedger/Releasing`).
+/// Resolves dependencies between tasks that have different owners. See `TaskOwner+Dependencies`.
 extension OwnedQueue {
-    /// What this node's tasks wait for is asked of the nodes that have it.
+    /// Requests the state of the remote parents that this node's tasks wait for.
     func queryParents() {
         let parents = owner.takeParentsToPoll(at: node.now, timestamp: node.timestamp)
         guard !parents.isEmpty else { return }
@@ -42,16 +42,16 @@ extension OwnedQueue {
             case .finished(let outcome): owner.handleParentOutcome(parent, outcome, timestamp: node.timestamp)
             case .unfinished: owner.handleParentFound(parent)
             case .unknown: owner.handleParentNotFound(parent, at: node.now, timestamp: node.timestamp)
-            // It is asked for again.
+            // The parent is queried again later.
             case .unavailable: break
             }
         }
         scheduleTurn()
     }
 
-    /// What this node knows of tasks that others wait for.
+    /// Returns the state of owned tasks that other tasks depend on.
     ///
-    /// - Parameter asker: another node is told when those end that have not.
+    /// - Parameter caller: The requesting node. If it is a peer, it is notified when the unfinished tasks finish.
     func lookUpParents(_ parents: [TaskID], for caller: NodeName) -> [ParentReply] {
         var bytes = 0
         return parents.map { id in
@@ -62,13 +62,13 @@ extension OwnedQueue {
                 return .unfinished
             }
             bytes += outcome.result?.count ?? 0
-            // It can be asked for by itself.
+            // Omit the result to keep the response small. The caller can fetch it separately.
             if bytes > Bound.parentUpdates.bytes { outcome.result = nil }
             return .ended(outcome)
         }
     }
 
-    /// Tasks have ended, committed: those who have asked are told.
+    /// Sends the committed outcomes of tasks to the nodes that watch them.
     func notifyWatchers(of ended: [TaskRecord]) {
         var updates: [NodeName: [ParentUpdate]] = [:]
         for record in ended {
@@ -82,7 +82,7 @@ extension OwnedQueue {
         }
     }
 
-    /// Somebody who was asked tells.
+    /// Applies the parent outcomes that another owner sent.
     func handleParentUpdates(_ updates: [ParentUpdate]) {
         for item in updates { owner.handleParentOutcome(item.parent, item.outcome, timestamp: node.timestamp) }
         scheduleTurn()
@@ -90,6 +90,6 @@ extension OwnedQueue {
 }
 
 extension Bound {
-    /// Ends in one message about tasks that others wait for.
+    /// The size limit for one message of parent outcomes.
     static let parentUpdates = Bound(count: Limits.parentsPerPoll, bytes: 2 << 20)
 }

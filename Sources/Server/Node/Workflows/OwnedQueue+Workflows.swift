@@ -4,9 +4,9 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// What others ask about workflows.
+/// Submits, advances, extends and inspects owned workflows.
 extension OwnedQueue {
-    /// What follows in workflows from what has happened.
+    /// Advances the workflows whose steps have changed.
     func advanceWorkflows() {
         guard owner.hasDirtyWorkflows else { return }
         owner.advanceWorkflows(
@@ -37,21 +37,22 @@ extension OwnedQueue {
         }
     }
 
-    /// Without payloads, results and histories; nil: this node does not own it, or may not tell of it. Ends that are not
-    /// committed are not told.
+    /// Returns a workflow's records without payloads, results, histories and uncommitted outcomes. Returns nil if this
+    /// node does not own the workflow or is not authoritative.
     func workflowRecords(_ id: TaskID) -> [TaskRecord]? {
         guard isAuthoritative, let records = owner.workflowRecords(id) else { return nil }
         return Self.trimmedToFit(records.map(visibleRecord))
     }
 
-    /// In steps. Each looks at workflows until it has seen as many tasks as one may have, or finds out why one lane waits.
+    /// Computes the progress of workflows in steps. Each step either analyzes workflows until it has seen
+    /// `Limits.workflowTasks` tasks, or determines why one lane waits.
     func workflowProgress(of ids: [TaskID], _ reply: @escaping @Sendable ([WorkflowProgress]?) -> Void) {
         var remaining = ids[...]
         var analyses: [WorkflowAnalysis] = []
         var causes: [WorkflowAnalysis.Lane: WaitCause] = [:]
         var unexplained: [TaskRecord] = []
         runInSteps { [self] in
-            // The owner counts the tasks that come before it, which may be many.
+            // Explain only one lane per step, because the owner counts the tasks ahead of it, which may be many.
             while let task = unexplained.popLast() {
                 guard causes[WorkflowAnalysis.Lane(task)] == nil else { continue }
                 causes[WorkflowAnalysis.Lane(task)] = owner.waitCause(of: task, at: node.now)
@@ -75,13 +76,14 @@ extension OwnedQueue {
         }
     }
 
-    /// As much of each as fits a message, or a document of the registry.
+    /// Returns the records with as much detail as fits in a message or a registry document.
     private static func trimmedToFit(_ records: [TaskRecord]) -> [TaskRecord] {
         let summaries = records.map(\.summary)
         return summaries.reduce(0) { $0 + $1.cost } > Limits.frameBytes / 2 ? records.map(\.graphSummary) : summaries
     }
 
-    /// What the registry is to keep of a workflow that has ended; nil: it is not here.
+    /// Returns the snapshot of a finished workflow to store in the registry, or nil if this node does not own the
+    /// workflow.
     func snapshot(ofWorkflow id: TaskID) -> WorkflowSnapshot? {
         owner.workflowRecords(id).flatMap { records in
             WorkflowSnapshot(
@@ -89,7 +91,7 @@ extension OwnedQueue {
         }
     }
 
-    /// Nil: nobody knows whether they were accepted.
+    /// Adds tasks to a workflow. The reply is nil if it is unknown whether they were committed.
     func extendWorkflow(_ wanted: WorkflowExtensionRequest, _ reply: @escaping @Sendable (ExtensionDecision?) -> Void) {
         guard isAuthoritative, !isDraining else { return reply(.unknown) }
         let number = commits.nextRequestNumber()
@@ -101,7 +103,7 @@ extension OwnedQueue {
         scheduleTurn()
     }
 
-    /// Accepts a workflow under ids of this node's ledger.
+    /// Accepts a workflow into this node's ledger, generating its task IDs.
     func submit(_ draft: WorkflowDraft) async -> Result<[AcceptedTask], OwnerRejection> {
         await withCheckedContinuation { continuation in
             guard let home = owner.home else { return continuation.resume(returning: .failure(.notAnOwner)) }
@@ -112,7 +114,9 @@ extension OwnedQueue {
 }
 
 extension WorkflowSnapshot {
-    /// - Parameter records: the workflow's own first; nil is returned if there is none.
+    /// Creates a snapshot, or returns nil if `records` is empty.
+    ///
+    /// - Parameter records: The workflow's root record, followed by its tasks.
     init?(_ records: [TaskRecord], owner: NodeName, in view: View?, at now: Instant, timestamp: Timestamp) {
         guard let root = records.first else { return nil }
         self.init(

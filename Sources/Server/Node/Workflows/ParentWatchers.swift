@@ -1,20 +1,21 @@
 import ApusPrimitives
 
-/// Nodes whose tasks wait for tasks of this one: they are told when those end.
+/// The nodes to notify when an owned task finishes, because their tasks depend on it.
 ///
-/// They stand by the ledger of what they wait for, and leave with it: a view need not go through all of them.
+/// Entries are grouped by the parent's ledger, so that a view change can drop a ledger's entries without visiting each
+/// one.
 struct ParentWatchers: Sendable {
     private var ledgers: [LedgerID: [TaskID: Set<NodeName>]] = [:]  // Bound: `Limits.watchedTasks`.
 
     func isWatched(_ id: TaskID) -> Bool { !ledgers.isEmpty && ledgers.values.contains { $0[id] != nil } }
 
-    /// Beyond the bound somebody new is not noted, and has to ask again.
+    /// Registers a watcher. At the limit, new tasks are not watched, and the watcher must poll.
     mutating func add(_ watcher: NodeName, of id: TaskID, in ledger: LedgerID, limit: Int = Limits.watchedTasks) {
         guard ledgers[ledger]?[id] != nil || ledgers.values.reduce(0, { $0 + $1.count }) < limit else { return }
         ledgers[ledger, default: [:]][id, default: []].insert(watcher)
     }
 
-    /// Ascending.
+    /// Removes and returns the task's watchers, sorted by name.
     mutating func takeWatchers(of id: TaskID) -> [NodeName] {
         for ledger in ledgers.keys.sorted() {
             guard let names = ledgers[ledger]?.removeValue(forKey: id) else { continue }
@@ -24,9 +25,9 @@ struct ParentWatchers: Sendable {
         return []
     }
 
-    /// Who owns the other ledgers now is asked by those who wait for them.
+    /// Drops the watchers of ledgers that this node no longer owns. Those watchers query the new owner.
     ///
-    /// - Returns: what was noted of those, which may be much.
+    /// - Returns: The removed entries, which may be large, or nil if there are none.
     mutating func retain(only owned: [LedgerID]) -> (any Sendable)? {
         let others = ledgers.filter { !owned.contains($0.key) }
         guard !others.isEmpty else { return nil }
@@ -36,6 +37,6 @@ struct ParentWatchers: Sendable {
 }
 
 extension Limits {
-    /// Tasks that other nodes have asked to be told of; beyond, they have to ask again.
+    /// The maximum number of tasks that other nodes can watch. Beyond this limit, they must poll.
     static let watchedTasks = 1_000_000
 }

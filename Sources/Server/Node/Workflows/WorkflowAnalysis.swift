@@ -2,11 +2,12 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// One look at all tasks of a workflow: it counts the steps, and picks the few tasks that may hold the workflow up.
+/// Analyzes a workflow in one pass over its tasks: counts the steps, and selects the few tasks that may be blocking it.
 ///
-/// Compensations and callbacks are no steps, but may hold it up as well. Nothing holds up what has completed or was cancelled.
+/// Compensations and callbacks are not steps, but can also block a workflow. A completed or cancelled workflow has no
+/// blockers.
 struct WorkflowAnalysis {
-    /// Tasks that are ready wait for the same reason if they have this in common.
+    /// A queue and task type. Ready tasks in the same lane wait for the same reason.
     struct Lane: Hashable {
         let queue: String
         let type: String
@@ -17,14 +18,14 @@ struct WorkflowAnalysis {
     private let id: TaskID
     private var steps = StepCounts()
     private var failed: TaskRecord?
-    /// The one that has failed most often.
+    /// The retrying task with the most failures.
     private var retrying: TaskRecord?
-    /// The one that began first.
+    /// The running task that started first.
     private var running: TaskRecord?
-    /// The one that is due first.
+    /// The delayed task that is due first.
     private var delayed: TaskRecord?
     private var blocked: TaskRecord?
-    /// The first one of each lane; `Limits.workflowLanes` at most.
+    /// The first ready task of each lane, for at most `Limits.workflowLanes` lanes.
     private(set) var ready: [TaskRecord] = []
 
     init(_ root: TaskRecord, tasks: some Sequence<TaskRecord>) {
@@ -36,7 +37,7 @@ struct WorkflowAnalysis {
             guard root.status != .completed, root.status != .cancelled else { continue }
             if task.id == root.failedBy { failed = task } else { classify(task, isStep: isStep) }
         }
-        // Only what comes after the steps is left to wait for.
+        // All steps are over, so the workflow waits only for compensations or callbacks, not for the failed step.
         let isPaused = root.spec.plan?.pausesOnFailure == true && !root.isCancelRequested
         if !root.status.isFinal, !isPaused, steps.running + steps.waiting == 0 { failed = nil }
     }
@@ -46,7 +47,7 @@ struct WorkflowAnalysis {
         case .completed, .cancelled: break
         case .failed, .expired: if isStep, failed == nil { failed = task }
         case .blocked:
-            // One that waits for somebody outside says more than those that wait for it.
+            // A task that waits for an external event is more informative than the tasks that depend on it.
             if blocked == nil || task.waitsForExternalEvent && blocked?.waitsForExternalEvent == false {
                 blocked = task
             }
@@ -70,7 +71,9 @@ struct WorkflowAnalysis {
         return other.map { time < $0 } ?? true
     }
 
-    /// - Parameter causes: why the tasks of each lane wait.
+    /// Returns the workflow's step counts and blockers.
+    ///
+    /// - Parameter causes: The reason why the tasks of each lane wait.
     func progress(_ causes: [Lane: WaitCause], at now: Instant, timestamp: Timestamp) -> WorkflowProgress {
         func describeTiming(_ task: TaskRecord) -> String {
             guard task.status == .processing else {
@@ -131,8 +134,8 @@ extension [WorkflowBlocker] {
 }
 
 extension Limits {
-    /// Pairs of queue and type in one workflow of which it is asked why they wait.
+    /// The maximum number of lanes (pairs of queue and task type) whose wait is explained for one workflow.
     static let workflowLanes = 8
-    /// Those of its lanes, and one of each other kind.
+    /// The maximum number of blockers of one workflow: one per lane, and one of each other kind.
     static let workflowHolds = workflowLanes + 5
 }
