@@ -2,12 +2,12 @@ public import ApusPrimitives
 public import ApusService
 public import ApusTaskLedger
 
-/// Answer of `POST /api/tasks`: the 202.
+/// The body of the 202 response to `POST /api/tasks`.
 public struct AcceptedDocument: Hashable, Sendable, Decodable {
     public struct Durability: Hashable, Sendable, Decodable {
-        /// `replicated`, `degraded` or `local`.
+        /// The durability level: `replicated`, `degraded` or `local`.
         public var level: String
-        /// The owner first.
+        /// The nodes that store the task, starting with the owner.
         public var holders: [String]
 
         init(level: String, holders: [String]) {
@@ -21,11 +21,12 @@ public struct AcceptedDocument: Hashable, Sendable, Decodable {
     public var taskType: String
     public var queue: String
     public var priority: Int
-    /// The owner.
+    /// The node that owns the task.
     public var node: String
     public var durability: Durability
     public var createdAt: Timestamp
-    /// Only of a request with a unique key: whether a task that was there has taken it in.
+    /// Whether the submission was merged into an existing task. Nil if the request has no `unique` key, or repeats an
+    /// earlier request with the same idempotency key.
     public var isCoalesced: Bool?
 
     enum CodingKeys: String, CodingKey {

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// Answer of `POST /api/tasks/batch`: what became of each task, in the order in which they were sent.
+/// The response body of `POST /api/tasks/batch`: one result per task, in request order.
 public struct BatchDocument: Hashable, Sendable, Decodable, JSONWritable {
     public enum Result: Hashable, Sendable {
         case accepted(TaskID)
@@ -9,7 +9,8 @@ public struct BatchDocument: Hashable, Sendable, Decodable, JSONWritable {
 
     public var accepted: Int
     public var rejected: Int
-    /// The weakest of the accepted tasks: `replicated`, `degraded` or `local`; nil if none was accepted.
+    /// The lowest durability level among the accepted tasks: `replicated`, `degraded` or `local`. Nil if no task was
+    /// accepted.
     public var durability: String?
     public var results: [Result]
 

@@ -1,9 +1,10 @@
 public import ApusPrimitives
 
-/// A document whose writing the compiler derives, for answers that are not given for each task.
+/// A document whose JSON output is derived from its synthesized `Encodable` conformance. Use this protocol for
+/// responses that are not on the per-task hot path.
 ///
-/// Its members are written in the order of its `CodingKeys`, or else of its properties, and nil as `null`.
-/// Each of them has to be `JSONWritable`.
+/// Members are written in the order of the type's `CodingKeys`, or in property order if the type declares no keys. Nil
+/// is written as `null`. Every member must conform to `JSONWritable`.
 public protocol EncodedDocument: Hashable, Sendable, Codable, JSONWritable {}
 
 extension EncodedDocument {
@@ -14,7 +15,8 @@ extension EncodedDocument {
     }
 }
 
-/// Lists the members of one document. They write themselves, so it needs none of the other containers.
+/// An encoder that collects the top-level members of one document. Each member writes its own JSON, so only a keyed
+/// container is supported.
 private final class MemberEncoder: Encoder {
     struct Value: JSONWritable {
         let value: any JSONWritable
@@ -52,7 +54,7 @@ private struct MemberContainer<Key: CodingKey>: KeyedEncodingContainerProtocol {
         if let value { encode(value, forKey: key) } else { encodeNil(forKey: key) }
     }
 
-    // Scalars have requirements of their own, whose defaults leave nil out.
+    // Scalars have their own protocol requirements, whose default implementations omit nil instead of writing `null`.
     func encodeIfPresent(_ value: Bool?, forKey key: Key) { appendMember(key, value) }
     func encodeIfPresent(_ value: String?, forKey key: Key) { appendMember(key, value) }
     func encodeIfPresent(_ value: Double?, forKey key: Key) { appendMember(key, value) }

@@ -1,7 +1,7 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// The words by which the API calls the cases of the ledger's enumerations.
+// The names that the HTTP API uses for the cases of the ledger's enums.
 
 extension RetryPolicy.Backoff {
     public var name: String {
@@ -24,7 +24,7 @@ extension TaskSpec.Delivery {
 }
 
 extension [WaitReason: UInt64] {
-    /// Every reason is there.
+    /// The counts keyed by reason name. Every reason has an entry, even if its count is zero.
     package var keyedByName: [String: UInt64] {
         .init(uniqueKeysWithValues: WaitReason.allCases.map { ($0.name, self[$0] ?? 0) })
     }

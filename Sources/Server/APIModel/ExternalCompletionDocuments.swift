@@ -2,10 +2,10 @@ public import ApusPrimitives
 public import ApusTaskLedger
 
 extension TaskDocument {
-    /// The unique key of a task, and how many requests have given it their payloads.
+    /// A task's deduplication key, and the number of submissions whose payloads were merged into the task.
     public struct Unique: EncodedDocument {
         public var key: String
-        /// `keep`, `replace` or `append`.
+        /// How a duplicate submission is merged: `keep`, `replace` or `append`.
         public var onRepeat: String
         public var requests: Int
 
@@ -23,12 +23,12 @@ extension TaskDocument {
     }
 }
 
-/// Answer to who completes or fails a task that waits, or sends a signal.
+/// The response to a request that completes or fails a waiting task, or sends a signal.
 public struct ExternalCompletionDocument: EncodedDocument {
     public var id: TaskID
-    /// Of the task, which has ended.
+    /// The task's final status.
     public var status: String
-    /// By this answer; else it had ended before.
+    /// True if this request finished the task, and false if the task had already finished.
     public var recorded: Bool
 
     public init(id: TaskID, status: TaskStatus, isRecorded: Bool) {
@@ -38,7 +38,7 @@ public struct ExternalCompletionDocument: EncodedDocument {
     }
 }
 
-/// Answer of `POST /api/files`.
+/// The response body of `POST /api/files`.
 public struct FileDocument: EncodedDocument {
     public var id: TaskID
     public var bytes: Int
@@ -59,7 +59,7 @@ public struct FileDocument: EncodedDocument {
     }
 }
 
-/// Answer of `GET /api/tasks/{id}/parents`.
+/// The response body of `GET /api/tasks/{id}/parents`.
 public struct ParentPageDocument: Sendable, JSONWritable {
     private let page: ParentPage
 

@@ -3,13 +3,13 @@ public import ApusPrimitives
 public import ApusService
 import ApusTaskLedger
 
-/// Answer of `GET /api/history` for a span of time.
+/// The response body of `GET /api/history` for a time range.
 public struct MetricsHistoryDocument: JSONWritable, Sendable {
     private let query: HistoryQuery
     private let report: HistoryReport
     private let showsErrors: Bool
 
-    /// - Parameter showsErrors: their causes are texts of users.
+    /// - Parameter showsErrors: Whether to include error groups, whose causes contain text from user code.
     public init(_ report: HistoryReport, for query: HistoryQuery, showsErrors: Bool) {
         self.query = query
         self.report = report
@@ -38,7 +38,9 @@ public struct MetricsHistoryDocument: JSONWritable, Sendable {
         ]).write(to: &json)
     }
 
-    /// - Parameter isOfQueues: what waits, and what is paused, is not known by type.
+    /// Returns the JSON members for one row or total.
+    ///
+    /// - Parameter includesQueueStats: Whether to fill in `waiting` and `paused`, which are not recorded per task type.
     private static func statsMembers(_ stats: HistoryStats, waiting: Double?, includesQueueStats: Bool)
         -> [OrderedObject.Member]
     {
@@ -68,7 +70,7 @@ public struct MetricsHistoryDocument: JSONWritable, Sendable {
         ])
     }
 
-    /// Each group once, whatever its queues are.
+    /// The most frequent error groups, each merged across all queues.
     private var errors: [OrderedObject] {
         var groups = HistoryErrorCounts()
         for var error in report.sums.errors.mostFrequent {
@@ -92,7 +94,7 @@ public struct MetricsHistoryDocument: JSONWritable, Sendable {
     }
 }
 
-/// Answer of `GET /api/tasks/ended`.
+/// The response body of `GET /api/archive` and of its deprecated alias `GET /api/tasks/ended`.
 public struct ArchivePageDocument: JSONWritable, Sendable {
     private let report: ArchiveReport
 
@@ -121,7 +123,7 @@ public struct ArchivePageDocument: JSONWritable, Sendable {
     }
 }
 
-/// An object whose members are written in their order.
+/// A JSON object that writes its members in the given order.
 private struct OrderedObject: JSONWritable {
     typealias Member = (String, any JSONWritable)
 

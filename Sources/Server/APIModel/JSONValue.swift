@@ -1,7 +1,7 @@
 public import ApusPrimitives
 
-/// Any JSON value, read by `Decodable`: for tools that show it. Numbers lose their spelling and objects their order, which
-/// is why the server keeps payloads as `RawJSON`.
+/// An arbitrary JSON value, for tools that decode and display JSON. Decoding loses the formatting of numbers and the
+/// order of object keys, so the server keeps payloads as `RawJSON` instead.
 public enum JSONValue: Hashable, Sendable, Decodable, JSONWritable {
     case null
     case bool(Bool)
@@ -30,7 +30,7 @@ public enum JSONValue: Hashable, Sendable, Decodable, JSONWritable {
         }
     }
 
-    /// Objects ascending by key.
+    /// Writes the value, with object members sorted by key.
     public func write(to json: inout JSONWriter) {
         switch self {
         case .null: json.writeNull()
@@ -44,13 +44,14 @@ public enum JSONValue: Hashable, Sendable, Decodable, JSONWritable {
     }
 }
 
-/// JSON as it was sent, byte for byte: a payload or a result, validated before it gets here.
+/// JSON that is kept byte for byte as the client sent it, such as a payload or a result. The bytes must already be
+/// validated.
 public struct RawJSON: Hashable, Sendable, Decodable, JSONWritable {
     public let bytes: [UInt8]
 
     public init(_ bytes: [UInt8]) { self.bytes = bytes }
 
-    /// What `Decodable` can give back: the same value, spelled anew.
+    /// Decodes and re-encodes the value, because `Decodable` does not expose the original bytes.
     public init(from decoder: any Decoder) throws { bytes = JSONWriter.bytes(of: try JSONValue(from: decoder)) }
 
     public func write(to json: inout JSONWriter) { json.writeRaw(bytes) }
@@ -66,20 +67,20 @@ extension JSONValue: ExpressibleByStringLiteral, ExpressibleByIntegerLiteral, Ex
     public init(booleanLiteral value: Bool) { self = .bool(value) }
     public init(arrayLiteral elements: JSONValue...) { self = .array(elements) }
 
-    /// Of a key given twice the last value counts.
+    /// Creates an object. If a key appears twice, the last value wins.
     public init(dictionaryLiteral elements: (String, JSONValue)...) {
         self = .object(Dictionary(elements, uniquingKeysWith: { $1 }))
     }
 
-    /// Member of an object.
+    /// The object member with this key. Nil if the member is missing or the value is not an object.
     public subscript(key: String) -> JSONValue? {
         if case .object(let members) = self { members[key] } else { nil }
     }
 }
 
 extension SingleValueDecodingContainer {
-    /// Nil: the value has another type.
+    /// Decodes the value as `type`, or returns nil if the value has a different type.
     fileprivate func decodeIfPossible<Value: Decodable>(as type: Value.Type) -> Value? {
-        try? decode(type)  // Dropped: that is how the type of a value is found out.
+        try? decode(type)  // Dropped: a failure only means a different type.
     }
 }

@@ -3,7 +3,7 @@ public import ApusService
 public import ApusTaskLedger
 public import ApusViews
 
-/// Answer of `POST /api/leases`.
+/// The response body of `POST /api/leases`.
 public struct LeasesDocument: Sendable, JSONWritable {
     private let tasks: [LeasedTask]
     private let stopped: [StoppedLease]
@@ -26,7 +26,7 @@ public struct LeasesDocument: Sendable, JSONWritable {
     }
 }
 
-/// A task for a worker, and the lease under which it has it.
+/// A task that is leased to a worker, together with its lease ID.
 private struct LeaseDocument: JSONWritable {
     let task: LeasedTask
 
@@ -103,7 +103,7 @@ extension StoppedLease.Reason {
     }
 }
 
-/// What became of an outcome that a worker has brought.
+/// The server's response to one attempt outcome that a worker reported.
 public struct VerdictDocument: Sendable, JSONWritable {
     private let lease: WorkerLease
     private let isRecorded: Bool
@@ -119,7 +119,7 @@ public struct VerdictDocument: Sendable, JSONWritable {
         error = nil
     }
 
-    /// Nobody knows yet: it has to be sent again.
+    /// Creates the response for an outcome that could not be confirmed. The worker must report the outcome again.
     public init(_ lease: WorkerLease, _ error: ProblemDocument) {
         self.lease = lease
         isRecorded = false
@@ -145,7 +145,7 @@ public struct VerdictDocument: Sendable, JSONWritable {
     }
 }
 
-/// Answer of `POST /api/leases/outcomes`.
+/// The response body of `POST /api/leases/outcomes`.
 public struct VerdictsDocument: Sendable, JSONWritable {
     private let outcomes: [VerdictDocument]
 
@@ -156,7 +156,7 @@ public struct VerdictsDocument: Sendable, JSONWritable {
     public func write(to json: inout JSONWriter) { json.writeObject(CodingKeys.self) { $0.put(.outcomes, outcomes) } }
 }
 
-/// Answer of `POST /api/leases/{lease}/extend`.
+/// The response body of `POST /api/leases/{lease}/extend`.
 public struct ExtendedLeaseDocument: Sendable, JSONWritable {
     private let lease: WorkerLease
     private let leaseDuration: Duration
@@ -179,7 +179,7 @@ public struct ExtendedLeaseDocument: Sendable, JSONWritable {
     }
 }
 
-/// Answer of `POST /api/leases/{lease}/progress`.
+/// The response body of `POST /api/leases/{lease}/progress`.
 public struct RecordedProgressDocument: Sendable, JSONWritable {
     private let lease: WorkerLease
 
@@ -192,7 +192,7 @@ public struct RecordedProgressDocument: Sendable, JSONWritable {
     }
 }
 
-/// Answer of `GET /api/task-types`.
+/// The response body of `GET /api/task-types`.
 public struct TaskTypesDocument: Sendable, JSONWritable {
     private let types: [TaskTypeReport]
 
@@ -245,7 +245,7 @@ private struct BreakerDocument: JSONWritable {
     }
 }
 
-/// What is set for a type of tasks: answer of `PATCH /api/task-types/{type}`.
+/// The settings of a task type, as returned by `PATCH /api/task-types/{type}`.
 public struct TypeSettingsDocument: Sendable, JSONWritable {
     private let settings: TypeSettings
 

@@ -1,10 +1,10 @@
 public import ApusPrimitives
 
-/// Every error of the API: `application/problem+json` (RFC 9457).
+/// The body of every API error response, in the `application/problem+json` format (RFC 9457).
 public struct ProblemDocument: Hashable, Sendable, Decodable {
-    /// What is wrong with one part of the input.
+    /// A validation error for one part of the request.
     public struct Item: Hashable, Sendable, Decodable {
-        /// A JSON pointer (RFC 6901) into the body; for what is not in the body, the name of the parameter or header.
+        /// A JSON pointer (RFC 6901) into the request body, or the name of the invalid parameter or header.
         public var pointer: String
         public var detail: String
 
@@ -14,17 +14,17 @@ public struct ProblemDocument: Hashable, Sendable, Decodable {
         }
     }
 
-    /// A reference to the kind of problem, relative to the server: `/docs#not-found`.
+    /// A URL that identifies the kind of problem, relative to the server, such as `/docs#not-found`.
     public var type: String
     public var title: String
-    /// The HTTP status.
+    /// The HTTP status code.
     public var status: Int
     public var detail: String
-    /// Empty unless the input was invalid.
+    /// The validation errors. Empty unless the input was invalid.
     public var errors: [Item]
-    /// The task that it is about, where there is one.
+    /// The ID of the task that the problem refers to, if any.
     public var id: TaskID?
-    /// Where malformed JSON stops being JSON, in bytes from the start of the body.
+    /// For malformed JSON, the byte offset of the syntax error in the body.
     public var offset: Int?
 
     enum CodingKeys: String, CodingKey { case type, title, status, detail, errors, id, offset }

@@ -3,12 +3,13 @@ public import ApusService
 import ApusTaskLedger
 public import ApusViews
 
-/// Answer of `GET /api/queues`.
+/// The response body of `GET /api/queues`.
 public struct QueuesDocument: Hashable, Sendable, Decodable, JSONWritable {
     public var queues: [QueueDocument]
-    /// A waiting task counts as one of the next higher priority after so many seconds.
+    /// The number of seconds after which a waiting task gains one priority level.
     public var agingSeconds: Double
-    /// So a task is overtaken only by tasks that came at most so many seconds later.
+    /// The starvation limit that results from aging: a task can only be overtaken by tasks that arrived at most this
+    /// many seconds later.
     public var overtakenSeconds: Double
 
     enum CodingKeys: String, CodingKey {
@@ -32,21 +33,22 @@ public struct QueuesDocument: Hashable, Sendable, Decodable, JSONWritable {
     }
 }
 
-/// Answer of `GET /api/queues/{queue}`: one queue over the whole cluster.
+/// The response body of `GET /api/queues/{queue}`: one queue's cluster-wide statistics and settings.
 public struct QueueDocument: Hashable, Sendable, Decodable, JSONWritable {
     public var name: String
-    /// Tasks by status; every status is there.
+    /// Task counts by status. Every status has an entry.
     public var depth: [String: Int]
-    /// Tasks that wait, by the name of their `WaitReason`; nil: a node is of an earlier version.
+    /// Counts of waiting tasks, keyed by `WaitReason` name. Nil if a node runs an older version.
     public var waiting: [String: UInt64]?
-    /// How long the oldest ready task has been waiting; nil if none is ready.
+    /// How long the oldest ready task has been waiting. Nil if no task is ready.
     public var oldestAgeSeconds: Double?
     public var settings: QueueSettingsDocument
-    /// Of the last minute.
+    /// Statistics for the last minute.
     public var recent: Recent
-    /// Types whose tasks wait in it for an open circuit breaker. Nil: a node of an earlier version tells nothing of it.
+    /// The task types in this queue that are blocked by an open circuit breaker. Nil in the response of a node that
+    /// runs an older version.
     public var heldTypes: [String]?
-    /// Nodes that did not answer: what they own is not counted.
+    /// Nodes that did not respond. Their tasks are not counted.
     public var missing: [String]
 
     enum CodingKeys: String, CodingKey {
@@ -83,9 +85,9 @@ public struct QueueDocument: Hashable, Sendable, Decodable, JSONWritable {
 }
 
 extension QueueDocument {
-    /// What was measured in the last minute, or since the nodes began.
+    /// Statistics for the last minute, or since the nodes started if that was more recent.
     public struct Recent: EncodedDocument {
-        /// Seconds; null: there were none.
+        /// Percentiles and the mean of a duration, in seconds. The values are nil if there were no samples.
         public struct DurationStats: EncodedDocument {
             public var p50: Double?
             public var p95: Double?
@@ -101,12 +103,12 @@ extension QueueDocument {
         }
 
         public var seconds: Double
-        /// Tasks a second.
+        /// Tasks submitted per second.
         public var arrivalRate: Double
         public var completionRate: Double
-        /// Until the first start.
+        /// The time that tasks waited for their first attempt.
         public var wait: DurationStats
-        /// Of attempts that completed or failed.
+        /// The run time of attempts that completed or failed.
         public var run: DurationStats
 
         enum CodingKeys: String, CodingKey {
@@ -126,22 +128,22 @@ extension QueueDocument {
     }
 }
 
-/// What is set for a queue; null: as without the setting.
+/// A queue's settings. A nil value means that the setting is unset.
 public struct QueueSettingsDocument: EncodedDocument {
     public var isPaused: Bool
-    /// Open tasks in the whole cluster.
+    /// The maximum number of unfinished tasks in the whole cluster.
     public var maxLength: Int?
-    /// About how many bytes those may take.
+    /// The approximate size limit for unfinished tasks, in bytes.
     public var maxBytes: Int?
-    /// Of tasks that do not name their own.
+    /// The default retry limit for tasks that do not set their own.
     public var maxRetries: Int?
     public var retry: TaskDocument.Retry?
-    /// Seconds.
+    /// The default attempt timeout, in seconds.
     public var timeout: Double?
     public var weight: Int
-    /// Starts a second in the whole cluster.
+    /// The maximum number of task starts per second in the whole cluster.
     public var rateLimit: Double?
-    /// Tasks that run at the same time in the whole cluster.
+    /// The maximum number of running tasks in the whole cluster.
     public var concurrency: Int?
 
     enum CodingKeys: String, CodingKey {

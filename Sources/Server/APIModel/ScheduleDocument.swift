@@ -3,7 +3,7 @@ public import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Answer of `GET /api/schedules`.
+/// The response body of `GET /api/schedules`.
 public struct SchedulesDocument: Hashable, Sendable, Decodable, JSONWritable {
     public var schedules: [ScheduleDocument]
 
@@ -14,13 +14,14 @@ public struct SchedulesDocument: Hashable, Sendable, Decodable, JSONWritable {
     public func write(to json: inout JSONWriter) { json.writeObject(CodingKeys.self) { $0.put(.schedules, schedules) } }
 }
 
-/// Answer of `GET /api/schedules/{schedule}`. What can be set has the names and the form in which it is set.
+/// The response body of `GET /api/schedules/{schedule}`. Settable fields have the same names and formats as in the
+/// `PUT` request.
 public struct ScheduleDocument: Hashable, Sendable, Decodable {
     public struct Firing: EncodedDocument {
         public var time: Timestamp
-        /// `fired` or `left_out`.
+        /// The outcome of the firing: `fired`, or `left_out` if the firing was skipped.
         public var outcome: String
-        /// Its task, or the one that was in its way.
+        /// The task that the firing submitted or, for a skipped firing, the earlier task that was still unfinished.
         public var taskID: TaskID
 
         enum CodingKeys: String, CodingKey {
@@ -32,23 +33,24 @@ public struct ScheduleDocument: Hashable, Sendable, Decodable {
     public var name: String
     public var cron: String?
     public var timeZone: String?
-    /// Seconds.
+    /// The time between firings, in seconds. Nil for a cron schedule.
     public var interval: Double?
-    /// Seconds.
+    /// The maximum random delay of each firing, in seconds.
     public var jitter: Double
     public var overlap: String
     public var catchUp: String
     public var isPaused: Bool
-    /// What it submits; null: as the task's queue says when it fires.
+    /// The task that the schedule submits. A null field takes the queue's default at the time of each firing.
     public var task: SubmissionDocument
     public var version: UInt64
     public var createdAt: Timestamp
     public var changedAt: Timestamp
     public var next: [Timestamp]
     public var home: String?
-    /// The newest first.
+    /// The most recent firings, newest first.
     public var recent: [Firing]
-    /// Firings that nobody could decide about in time, the newest first; nil: the node is of a version that does not tell.
+    /// Firings that could not be triggered in time, newest first. Nil in the response of a node that runs an older
+    /// version.
     public var missed: [Timestamp]?
     public var problem: String?
 
@@ -89,7 +91,7 @@ public struct ScheduleDocument: Hashable, Sendable, Decodable {
         problem = report.problem
     }
 
-    /// The body that sets it as it is.
+    /// A `PUT` request body that recreates the schedule with its current settings.
     public var body: [UInt8] {
         var writer = JSONWriter()
         writer.writeObject(CodingKeys.self) { writeSettableFields(into: &$0) }

@@ -2,26 +2,26 @@ public import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// A task as clients send it, and as its schedule shows it. What is nil is left to the server's defaults.
+/// A task submission, as sent by clients and as shown in a schedule. Nil fields take the server's defaults.
 public struct SubmissionDocument: Hashable, Sendable, Decodable {
     public var taskType: String
-    /// Has to be JSON; it is not looked at here.
+    /// The task's input. The bytes must be valid JSON, which this type does not check.
     public var payload: RawJSON?
-    /// 1...10
+    /// The priority, from 1 (lowest) to 10 (highest).
     public var priority: Int?
     public var queue: String?
     public var maxRetries: Int?
     public var retry: TaskDocument.Retry?
-    /// Seconds that one attempt may take.
+    /// The time limit for each attempt, in seconds.
     public var timeout: Double?
-    /// Seconds until it may start.
+    /// The number of seconds to wait before the task can start.
     public var delay: Double?
-    /// Seconds after which it is not started any more.
+    /// The number of seconds after which no further attempt starts.
     public var expiresIn: Double?
-    /// `at_least_once` or `at_most_once`.
+    /// The delivery guarantee: `at_least_once` or `at_most_once`.
     public var delivery: String?
     public var callbackURL: String?
-    /// Seconds for which its outcome is kept.
+    /// The number of seconds to keep the task's outcome.
     public var resultTTL: Double?
     public var metadata: [String: String]?
     public var fairnessKey: String?
@@ -43,7 +43,7 @@ public struct SubmissionDocument: Hashable, Sendable, Decodable {
         self.payload = payload
     }
 
-    /// The task of a schedule: nil is what its queue says when it fires.
+    /// Creates the document for a schedule's task. Fields that the task inherits from its queue at each firing are nil.
     init(_ spec: TaskSpec, inherited: ScheduleSettings.Inherited) {
         self.init(taskType: spec.type, payload: RawJSON(spec.payload))
         priority = Int(spec.priority.rawValue)
@@ -64,7 +64,10 @@ public struct SubmissionDocument: Hashable, Sendable, Decodable {
 extension SubmissionDocument: JSONWritable {
     public func write(to json: inout JSONWriter) { write(to: &json, withNulls: false) }
 
-    /// - Parameter withNulls: also what is nil, but for what a schedule's task cannot have.
+    /// Writes the submission as a JSON object.
+    ///
+    /// - Parameter withNulls: Whether to write nil fields as `null`. A nil `delay` is always omitted, because a
+    ///   schedule's task cannot have a delay.
     func write(to json: inout JSONWriter, withNulls: Bool) {
         json.writeObject(CodingKeys.self) { object in
             func put(_ key: CodingKeys, _ value: (some JSONWritable)?) {

@@ -2,17 +2,17 @@ public import ApusPrimitives
 public import ApusService
 package import ApusTaskLedger
 
-/// Answer of `GET /api/tasks/{id}`. Every member is always there, null if it does not apply; in listings `payload` and
-/// `result` are left out, since a page of them could be a gigabyte.
+/// The response body of `GET /api/tasks/{id}`. Members that do not apply are written as null, unless noted otherwise.
+/// Task lists omit `payload` and `result`, because a page of them could reach a gigabyte.
 public struct TaskDocument: Hashable, Sendable, Decodable {
     public struct Retry: Hashable, Sendable, Codable {
-        /// `exponential`, `linear`, `fixed` or `none`.
+        /// The backoff strategy: `exponential`, `linear`, `fixed` or `none`.
         public var backoff: String
-        /// Seconds.
+        /// The delay before the first retry, in seconds.
         public var base: Double
-        /// Seconds.
+        /// The maximum delay between retries, in seconds.
         public var max: Double
-        /// 0...1
+        /// The fraction by which each delay varies at random, from 0 to 1.
         public var jitter: Double
     }
 
@@ -20,12 +20,12 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         public var type: String
         public var message: String
         public var isRetryable: Bool
-        /// What the message says; nil: a node of an earlier version.
+        /// The line of the message that states the cause. Nil in the response of a node that runs an older version.
         public var cause: String?
         public var codeLocation: String?
         public var version: String?
         public var trace: String?
-        /// Only of a task's own error.
+        /// The ID of the error group. Set only for a task's own error.
         public var group: String?
 
         enum CodingKeys: String, CodingKey {
@@ -34,18 +34,19 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         }
     }
 
-    /// A task that this one depends on, as it sees it.
+    /// The state of one dependency, as seen by the dependent task.
     public struct Parent: Hashable, Sendable, Decodable {
         public var id: TaskID
-        /// `completed`, `failed`, `cancelled`, `expired` or `lost`; nil: it has not ended, or that is not known yet.
+        /// The dependency's outcome: `completed`, `failed`, `cancelled`, `expired` or `lost`. Nil if the dependency has
+        /// not finished, or its outcome is not known yet.
         public var status: String?
         public var resultBytes: UInt32
-        /// Left out if it is too large to be handed on, and in listings.
+        /// The dependency's result. Omitted in task lists, and if the result is too large to pass inline.
         public var result: RawJSON?
         public var error: Failure?
-        /// Only of what an attempt has waited for, if that is a signal.
+        /// The signal's name, if this entry describes a signal that an attempt waited for.
         public var signal: String?
-        /// Only in pages of parents.
+        /// The step's ref. Set only in the response of `GET /api/tasks/{id}/parents`.
         public var ref: String?
 
         enum CodingKeys: String, CodingKey {
@@ -54,12 +55,12 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         }
     }
 
-    /// Who is told of the task's end.
+    /// The webhook that is called when the task finishes.
     public struct Callback: Hashable, Sendable, Decodable {
         public var url: String
-        /// The task that tells; nil: this one has not ended.
+        /// The ID of the task that delivers the webhook. Nil until the original task has finished.
         public var taskID: TaskID?
-        /// Of that task; nil: it is not there, or not known.
+        /// The status of the delivery task. Nil if that task does not exist or its status is unknown.
         public var status: String?
 
         enum CodingKeys: String, CodingKey {
@@ -68,84 +69,85 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         }
     }
 
-    /// How far the attempt that runs is, as its handler says.
+    /// The progress that the handler of the running attempt reported.
     public struct Progress: Hashable, Sendable, Decodable {
-        /// 0...1
+        /// The fraction of the work that is done, from 0 to 1.
         public var fraction: Double
         public var note: String?
-        /// When it was said.
+        /// The time at which the progress was reported.
         public var at: Timestamp
 
         enum CodingKeys: String, CodingKey { case fraction, note, at }
     }
 
     public var id: TaskID
-    /// `scheduled`, `blocked`, `pending`, `processing`, `completed`, `failed`, `cancelled` or `expired`.
+    /// The task's status: `scheduled`, `blocked`, `pending`, `processing`, `completed`, `failed`, `cancelled` or
+    /// `expired`.
     public var status: String
     public var taskType: String
     public var queue: String
-    /// 1...10
+    /// The priority, from 1 (lowest) to 10 (highest).
     public var priority: Int
-    /// The owner: the node that decides about the task.
+    /// The node that owns the task.
     public var node: String?
-    /// Attempts of this run that began.
+    /// The number of attempts started in the current run.
     public var attempt: UInt32
-    /// A manual retry begins a new one; 1 is the first.
+    /// The run number, starting at 1. Each manual retry starts a new run.
     public var run: UInt32
     public var interruptions: UInt32
     public var maxRetries: Int
     public var retry: Retry
-    /// Seconds that one attempt may take.
+    /// The time limit for each attempt, in seconds.
     public var timeout: Double
-    /// `at_least_once` or `at_most_once`.
+    /// The delivery guarantee: `at_least_once` or `at_most_once`.
     public var delivery: String
-    /// Seconds.
+    /// The number of seconds to keep the task's outcome.
     public var resultTTL: Double
     public var metadata: [String: String]
     public var idempotencyKey: String?
     public var orderingKey: String?
     public var fairnessKey: String?
     public var submittedBy: String?
-    /// The schedule whose firing it is, and for which time.
+    /// The schedule that submitted the task, if any. `scheduledFor` is the time of that firing.
     public var schedule: String?
     public var scheduledFor: Timestamp?
     public var workflow: TaskID?
-    /// The name of a `WaitReason`; only in listings.
+    /// Why the task is waiting, as a `WaitReason` name. Set only in task lists.
     public var waiting: String?
     public var createdAt: Timestamp
-    /// When a scheduled task is due.
+    /// The time at which a scheduled task is due.
     public var runAt: Timestamp?
     public var expiresAt: Timestamp?
     public var startedAt: Timestamp?
     public var finishedAt: Timestamp?
-    /// The node that runs, or ran, the last attempt.
+    /// The node or worker that is running or ran the latest attempt.
     public var worker: String?
-    /// The same, if it is not the owner.
+    /// The same as `worker` if the attempt ran outside the owner node, otherwise nil.
     public var stolenBy: String?
     public var isCancelRequested: Bool
     public var duplicatesDiscarded: UInt32
-    /// Nil: nothing runs, or its handler does not say.
+    /// The running attempt's progress. Nil if no attempt is running, or its handler has reported no progress.
     public var progress: Progress?
     public var error: Failure?
     public var dependsOn: [TaskID]
-    /// `fail`, `run` or `cancel`; nil: it depends on nothing.
+    /// The policy for a failed dependency: `fail`, `run` or `cancel`. Nil if the task has no dependencies.
     public var onDependencyFailure: String?
     public var parents: [Parent]
     public var callback: Callback?
-    // These four are left out where they do not apply.
+    // The next four members are omitted from the JSON when they are nil.
     public var unique: Unique?
-    /// What the attempts of this run have waited for.
+    /// The tasks and signals that the attempts of this run have waited for.
     public var awaited: [Parent]?
     public var group: String?
     public var afterGroup: String?
     public var payload: RawJSON?
-    /// What an attempt has left for the next one.
+    /// The state that an attempt saved for the next attempt.
     public var checkpoint: RawJSON?
-    /// Of a completed task. Nil as well if it is large and those who keep it cannot be asked now, or, if there are none, it
-    /// is lost with their disks: `resultBytes` is not nil then.
+    /// The result of a completed task. If this is nil although `resultBytes` is set, the result is large and its
+    /// holders are unreachable or, if `resultHolders` is empty, the result was lost with their disks.
     public var result: RawJSON?
     public var resultBytes: UInt32?
-    /// The nodes that keep a large result; none: it is with the task, or lost.
+    /// The nodes that store a large result. Empty if the result is stored with the task or was lost.
     public var resultHolders: [String]?
 
     enum CodingKeys: String, CodingKey {
@@ -176,9 +178,11 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         case duplicatesDiscarded = "duplicates_discarded"
     }
 
+    /// Creates the document for a task.
+    ///
     /// - Parameters:
-    ///   - isSummary: without payload and result, for a listing.
-    ///   - told: the status of the task that tells of this one's end, if that is known.
+    ///   - isSummary: Whether to omit the payload and the result, as task lists do.
+    ///   - callbackStatus: The status of the task that delivers the webhook, if known.
     public init(_ task: TaskSnapshot, isSummary: Bool = false, callbackStatus: String? = nil) {
         let spec = task.spec
         id = task.id
@@ -199,14 +203,14 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         let firing = spec.firing
         schedule = firing?.schedule
         scheduledFor = firing?.time
-        // Its keys are no client's.
+        // A scheduled task's keys are generated internally, so they are hidden from clients.
         idempotencyKey = firing == nil ? spec.idempotency?.key : nil
         orderingKey = firing == nil && spec.unique == nil ? spec.orderingKey : nil
         fairnessKey = spec.fairnessKey
         submittedBy = spec.submittedBy
         createdAt = task.createdAt
         runAt = task.dueAt
-        // The time in which a client may answer begins when the tasks before it have ended.
+        // The expiry of an `apus.wait` task only starts counting when its dependencies have finished.
         let expiry = spec.isExternalWait && task.parents.contains(nil) ? nil : spec.expiry
         expiresAt = expiry.map { Timestamp(milliseconds: task.createdAt.milliseconds &+ Int64(clamping: $0)) }
         startedAt = task.startedAt
@@ -371,7 +375,7 @@ extension TaskDocument.Failure: JSONWritable {
             group: taskType.map { error.group(of: $0).description })
     }
 
-    /// For a table: `PaymentError: card expired`.
+    /// A one-line summary for tables, such as `PaymentError: card expired`.
     public var summaryLine: String { cause == "" ? type : "\(type): \(cause ?? message)" }
 
     public func write(to json: inout JSONWriter) {

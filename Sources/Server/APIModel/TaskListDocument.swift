@@ -1,16 +1,16 @@
 public import ApusPrimitives
 public import ApusService
 
-/// Answer of `GET /api/tasks`: newest first.
+/// The response body of `GET /api/tasks`: one page of tasks, newest first.
 public struct TaskListDocument: Hashable, Sendable, Decodable, JSONWritable {
-    /// Without payload and result.
+    /// The tasks, without payloads and results.
     public var tasks: [TaskDocument]
-    /// `cursor` of the next page; nil if this is the last.
+    /// The `cursor` for the next page. Nil on the last page.
     public var nextCursor: TaskID?
-    /// The search stopped here before the page was full: the `cursor` to go on from. Nil: it did not, or the node is of a version
-    /// that looks at all tasks.
+    /// The `cursor` to continue from, if the search reached its scan limit before the page was full. Always nil from an
+    /// older node that scans all tasks.
     public var searchedUntil: TaskID?
-    /// Nodes that did not answer: what they own is not in `tasks`.
+    /// Nodes that did not respond. Their tasks are missing from `tasks`.
     public var missing: [String]
 
     enum CodingKeys: String, CodingKey {

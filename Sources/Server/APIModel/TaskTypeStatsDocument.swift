@@ -1,10 +1,10 @@
 import ApusPrimitives
 
-/// What clients read of `GET /api/task-types`: the figures of each type.
+/// The per-type statistics that clients decode from the response of `GET /api/task-types`.
 public struct TaskTypeStatsDocument: Hashable, Sendable, Decodable {
     public struct Entry: Hashable, Sendable, Decodable {
         public var name: String
-        /// Nil: no node tells.
+        /// The number of running attempts. Nil if the node does not report this field.
         public var running: Int?
         public var recent: Recent?
     }
@@ -13,15 +13,15 @@ public struct TaskTypeStatsDocument: Hashable, Sendable, Decodable {
 
     enum CodingKeys: String, CodingKey { case types = "task_types" }
 
-    /// What was measured in the last minute, or since the nodes began.
+    /// Statistics for the last minute, or since the nodes started if that was more recent.
     public struct Recent: EncodedDocument {
         public var seconds: Double
-        /// Attempts a second.
+        /// Attempts completed per second.
         public var completionRate: Double
         public var failureRate: Double
-        /// Until the first start.
+        /// The time that tasks waited for their first attempt.
         public var wait: QueueDocument.Recent.DurationStats
-        /// Of attempts that have completed or failed.
+        /// The run time of attempts that completed or failed.
         public var run: QueueDocument.Recent.DurationStats
 
         enum CodingKeys: String, CodingKey {

@@ -3,12 +3,12 @@ public import ApusService
 public import ApusViews
 import Foundation
 
-/// A subscription, as `GET /api/subscriptions/{name}` shows it.
+/// A subscription, as returned by `GET /api/subscriptions/{name}`.
 public struct SubscriptionDocument: Hashable, Sendable, Decodable, JSONWritable {
     public var name: String
-    /// The pattern.
+    /// The topic pattern.
     public var topic: String
-    /// As its client sent it.
+    /// The task definition, exactly as the client sent it.
     public var task: RawJSON
 
     enum CodingKeys: String, CodingKey { case name, topic, task }
@@ -28,9 +28,9 @@ public struct SubscriptionDocument: Hashable, Sendable, Decodable, JSONWritable 
     }
 }
 
-/// Answer of `GET /api/subscriptions`.
+/// The response body of `GET /api/subscriptions`.
 public struct SubscriptionsDocument: Hashable, Sendable, Decodable, JSONWritable {
-    /// Ascending by name.
+    /// The subscriptions, sorted by name.
     public var subscriptions: [SubscriptionDocument]
 
     enum CodingKeys: String, CodingKey { case subscriptions }
@@ -42,7 +42,7 @@ public struct SubscriptionsDocument: Hashable, Sendable, Decodable, JSONWritable
     }
 }
 
-/// Answer of `POST /api/topics/{topic}`.
+/// The response body of `POST /api/topics/{topic}`.
 public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
     public struct Task: Hashable, Sendable, Decodable, JSONWritable {
         public var subscription: String
@@ -58,11 +58,11 @@ public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
         }
     }
 
-    /// The message: a workflow whose tasks are those of the subscriptions; null: nobody has subscribed to the topic, and
-    /// it was published without a key.
+    /// The message ID, which is the ID of a workflow with one task per matching subscription. Nil if no subscription
+    /// matched and the message has no idempotency key.
     public var id: TaskID?
     public var topic: String
-    /// Ascending by subscription.
+    /// The submitted tasks, sorted by subscription name.
     public var tasks: [Task]
 
     enum CodingKeys: String, CodingKey { case id, topic, tasks }
@@ -72,7 +72,7 @@ public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
         tasks = []
     }
 
-    /// - Parameter accepted: the message, then the tasks of its subscriptions.
+    /// - Parameter accepted: The message's workflow, followed by one task per subscription.
     public init?(topic: String, _ accepted: [AcceptedTask], of draft: WorkflowDraft) {
         guard let root = accepted.first, accepted.count == draft.steps.count + 1 else { return nil }
         id = root.id
@@ -80,7 +80,7 @@ public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
         tasks = zip(draft.steps, accepted.dropFirst()).map { Task(subscription: $0.ref, id: $1.id) }
     }
 
-    /// Of one that was published before.
+    /// Creates the document for a message that an earlier request published.
     public init(topic: String, _ message: WorkflowDocument) {
         id = message.id
         self.topic = topic

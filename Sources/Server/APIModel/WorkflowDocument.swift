@@ -2,24 +2,25 @@ public import ApusPrimitives
 public import ApusService
 import ApusTaskLedger
 
-/// Answer of `GET /api/workflows/{id}`: the graph, with the state of every task.
+/// The response body of `GET /api/workflows/{id}`: the dependency graph and the state of every task.
 public struct WorkflowDocument: Hashable, Sendable, Decodable {
     public struct Task: Hashable, Sendable, Decodable {
-        /// As its client calls it; of a callback the occasion; of a compensation the step that it undoes.
+        /// The name that the client gave the step. For a callback, this is the triggering event. For a compensation,
+        /// this is the ref of the step that it undoes.
         public var ref: String
         public var id: TaskID
-        /// `step`, `compensation` or `callback`.
+        /// The task's role in the workflow: `step`, `compensation` or `callback`.
         public var role: String
         public var taskType: String
         public var status: String
-        /// The tasks that it waits for, as they are called in this workflow; one of elsewhere by its id.
+        /// The task's dependencies: refs for steps of this workflow, and task IDs for other tasks.
         public var dependsOn: [String]
         public var attempt: UInt32
         public var worker: String?
         public var startedAt: Timestamp?
         public var finishedAt: Timestamp?
         public var error: TaskDocument.Failure?
-        // These two are left out where they do not apply.
+        // The next two members are omitted from the JSON when they are nil.
         public var group: String?
         public var afterGroup: String?
 
@@ -40,11 +41,11 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
         enum CodingKeys: String, CodingKey { case from, to }
     }
 
-    /// Of the steps.
+    /// Counts of a workflow's steps by status.
     public struct Progress: Hashable, Sendable, Codable {
         public var total: Int
         public var completed: Int
-        /// Failed or expired.
+        /// The number of steps that failed or expired.
         public var failed: Int
         public var cancelled: Int
         public var running: Int
@@ -53,7 +54,7 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
         enum CodingKeys: String, CodingKey { case total, completed, failed, cancelled, running, waiting }
     }
 
-    /// Of its steps only a few are in `tasks`.
+    /// The step counts of one group. `tasks` lists only a sample of the group's steps.
     public struct Group: EncodedDocument {
         public var name: String
         public var steps: Progress
@@ -61,24 +62,25 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
 
     public var id: TaskID
     public var name: String?
-    /// `running`, `paused`, `failing` (nothing more begins), `compensating`, `calling_back`, `completed`, `failed` or `cancelled`.
+    /// The workflow's status: `running`, `paused`, `failing` (no more steps start), `compensating`, `calling_back`,
+    /// `completed`, `failed` or `cancelled`.
     public var status: String
-    /// The owner: the node that decides about it.
+    /// The node that owns the workflow.
     public var node: String?
-    /// `stop`, `continue` or `pause`.
+    /// The policy for a failed step: `stop`, `continue` or `pause`.
     public var onTaskFailure: String
     public var isCancelRequested: Bool
-    /// The step by which it fails.
+    /// The ref of the step that caused the workflow to fail.
     public var failedBy: String?
     public var createdAt: Timestamp
     public var finishedAt: Timestamp?
     public var error: TaskDocument.Failure?
-    /// Without its status.
+    /// The workflow's webhook. The webhook's `status` is always nil here.
     public var callback: TaskDocument.Callback?
     public var progress: Progress
     public var tasks: [Task]
     public var edges: [Edge]
-    /// Left out if there are none.
+    /// The workflow's step groups. Omitted if there are none.
     public var groups: [Group]?
 
     enum CodingKeys: String, CodingKey {
@@ -131,7 +133,7 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
 }
 
 extension TaskSnapshot {
-    /// Of a workflow that has not ended.
+    /// Returns the API status of an unfinished workflow: `running`, `paused` or `failing`.
     package func unfinishedWorkflowStatus(_ steps: StepCounts?) -> String {
         if isCancelRequested { return "failing" }
         return spec.plan?.pausesOnFailure == true && steps?.isStuck == true ? "paused" : "running"
@@ -147,7 +149,8 @@ extension WorkflowDocument.Group {
 }
 
 extension WorkflowDocument {
-    /// A thousand steps that wait for a hundred others each, under long names, are more than a registry takes.
+    /// A copy without dependencies. A thousand steps with a hundred dependencies each and long names would exceed the
+    /// registry's size limit.
     public var withoutEdges: WorkflowDocument {
         var copy = self
         copy.edges = []
@@ -242,7 +245,7 @@ extension WorkflowDocument.Progress: JSONWritable {
     }
 }
 
-/// Answer of `POST /api/workflows`.
+/// The response body of `POST /api/workflows`.
 public struct AcceptedWorkflowDocument: Hashable, Sendable, Decodable {
     public struct Task: Hashable, Sendable, Decodable {
         public var ref: String
@@ -259,7 +262,7 @@ public struct AcceptedWorkflowDocument: Hashable, Sendable, Decodable {
 
     enum CodingKeys: String, CodingKey { case id, status, node, durability, tasks }
 
-    /// - Parameter accepted: the workflow, then its steps.
+    /// - Parameter accepted: The workflow's own task, followed by its steps.
     public init?(_ accepted: [AcceptedTask], of draft: WorkflowDraft) {
         guard let root = accepted.first, accepted.count == draft.steps.count + 1 else { return nil }
         id = root.id
@@ -292,10 +295,10 @@ extension AcceptedWorkflowDocument.Task: JSONWritable {
     }
 }
 
-/// Answer of `POST /api/workflows/{id}/tasks`: all tasks of the workflow.
+/// The response body of `POST /api/workflows/{id}/tasks`: the refs and IDs of the workflow's tasks.
 public struct ExtendedWorkflowDocument: Hashable, Sendable, Decodable {
     public var id: TaskID
-    /// Ascending by ref.
+    /// The tasks, sorted by ref.
     public var tasks: [AcceptedWorkflowDocument.Task]
 
     enum CodingKeys: String, CodingKey { case id, tasks }
@@ -315,17 +318,17 @@ extension ExtendedWorkflowDocument: JSONWritable {
     }
 }
 
-/// Answer of `GET /api/workflows`, newest first.
+/// The response body of `GET /api/workflows`: one page of workflows, newest first.
 public struct WorkflowListDocument: Hashable, Sendable, Decodable {
     public struct Item: Hashable, Sendable, Decodable {
         public var id: TaskID
         public var name: String?
-        /// `running`, `paused`, `failing`, `completed`, `failed` or `cancelled`.
+        /// The workflow's status: `running`, `paused`, `failing`, `completed`, `failed` or `cancelled`.
         public var status: String
         public var node: String?
         public var createdAt: Timestamp
         public var finishedAt: Timestamp?
-        /// Nil: its owner does not tell.
+        /// The step counts. Nil if the workflow's owner did not report them.
         public var steps: WorkflowDocument.Progress?
         public var heldBy: WorkflowBlockerDocument?
 
@@ -339,7 +342,7 @@ public struct WorkflowListDocument: Hashable, Sendable, Decodable {
 
     public var workflows: [Item]
     public var next: TaskID?
-    /// Nodes that did not answer: what they own is not in here.
+    /// Nodes that did not respond. Their workflows are not listed.
     public var missing: [String]
 
     enum CodingKeys: String, CodingKey {

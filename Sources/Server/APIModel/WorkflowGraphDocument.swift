@@ -2,10 +2,11 @@ public import ApusPrimitives
 public import ApusService
 import ApusTaskLedger
 
-/// Answer of `GET /api/workflows/{id}/graph`: a workflow in so few boxes that one can draw it.
+/// The response body of `GET /api/workflows/{id}/graph`: a workflow condensed into few enough boxes to draw.
 ///
-/// Tasks are taken layer by layer, parents first. `Limits.boxedTasks` or more of one type, whose parents are in the same boxes,
-/// are one box. If that leaves more than `Limits.boxes`, neighbours in this order share one. So arrows only lead to later boxes.
+/// Tasks are visited layer by layer, dependencies first. `Limits.minimumTasksPerBox` or more tasks of one type, whose
+/// dependencies are in the same boxes, are combined into one box. If more than `Limits.graphBoxes` boxes remain,
+/// adjacent boxes in this order are merged. Edges therefore always point to later boxes.
 public struct WorkflowGraphDocument: EncodedDocument {
     public struct Box: EncodedDocument {
         public struct Task: EncodedDocument {
@@ -16,14 +17,14 @@ public struct WorkflowGraphDocument: EncodedDocument {
 
         public var index: Int
         public var name: String
-        /// Nil: it has tasks of several types.
+        /// The type of the tasks in this box. Nil if the box contains several types.
         public var taskType: String?
-        /// Of its first task: `step`, `compensation` or `callback`.
+        /// The role of the box's first task: `step`, `compensation` or `callback`.
         public var role: String
-        /// The boxes that it waits for, ascending.
+        /// The indices of the boxes that this box depends on, in ascending order.
         public var after: [Int]
         public var steps: WorkflowDocument.Progress
-        /// `Limits.tasksOfBox` at most: those that have failed first, those that have completed last.
+        /// Up to `Limits.listedTasksPerBox` tasks, with failed tasks first and completed tasks last.
         public var tasks: [Task]
 
         enum CodingKeys: String, CodingKey {
@@ -46,7 +47,8 @@ public struct WorkflowGraphDocument: EncodedDocument {
         case boxes
     }
 
-    /// - Parameter hold: as its owner tells it. Of one that has failed, the document itself tells as much.
+    /// - Parameter blocker: The blocking task that the workflow's owner reported. If nil, a failed step is taken from
+    ///   `workflow`.
     public init(_ workflow: WorkflowDocument, blocker: WorkflowBlocker?) {
         id = workflow.id
         name = workflow.name
@@ -57,11 +59,11 @@ public struct WorkflowGraphDocument: EncodedDocument {
     }
 }
 
-/// The task that holds a workflow up.
+/// The task that blocks a workflow, or caused the workflow to fail.
 public struct WorkflowBlockerDocument: EncodedDocument {
     public var task: TaskID
     public var name: String
-    /// The name of a `WorkflowHold.Reason`.
+    /// The name of a `WorkflowBlocker.Reason`.
     public var reason: String
     public var text: String
 
@@ -108,7 +110,7 @@ extension WorkflowDocument {
 }
 
 extension WorkflowDocument.Task {
-    /// Which of a box's tasks people look for first: the least.
+    /// The task's sort key within a box. Tasks that most need attention have the lowest rank and are listed first.
     fileprivate var displayRank: Int {
         switch status {
         case "failed", "expired": 0
@@ -121,7 +123,7 @@ extension WorkflowDocument.Task {
     }
 }
 
-/// Puts tasks into boxes. It knows both by their places.
+/// Combines a workflow's tasks into the boxes of its graph. Tasks and boxes are identified by their indices.
 private struct GraphCondenser {
     private struct GroupingKey: Hashable {
         let role: String
@@ -130,9 +132,9 @@ private struct GraphCondenser {
     }
 
     private let tasks: [WorkflowDocument.Task]
-    /// Of each task; none outside of the workflow.
+    /// The indices of each task's dependencies, excluding dependencies outside the workflow.
     private let parents: [[Int]]
-    /// Each stands for all its steps, of which the tasks have a few.
+    /// The workflow's step groups. Each group's counts cover all its steps, although `tasks` contains only a sample.
     private let stepGroups: [WorkflowDocument.Group]
 
     init(_ tasks: [WorkflowDocument.Task], _ stepGroups: [WorkflowDocument.Group]) {
@@ -141,7 +143,7 @@ private struct GraphCondenser {
         self.tasks = tasks
         self.stepGroups = stepGroups
         let members = Dictionary(grouping: steps) { tasks[$0].group }
-        // All steps of a group have the same parents here, so that they lie in one layer.
+        // All steps of a group get the same dependencies, so that they end up in one layer.
         parents = tasks.map { task in
             let similarTasks = task.group.flatMap { members[$0] }?.map { tasks[$0] } ?? [task]
             let named = similarTasks.flatMap(\.dependsOn).compactMap { taskIndices[$0] }
@@ -178,7 +180,7 @@ private struct GraphCondenser {
         }
     }
 
-    /// As many as there are, each after those that it waits for.
+    /// The sets of tasks that share a box, in dependency order, before the limit on the number of boxes is applied.
     private var groups: [[Int]] {
         var groups: [[Int]] = []
         var groupOf = [Int](repeating: 0, count: tasks.count)
@@ -200,7 +202,8 @@ private struct GraphCondenser {
         return groups
     }
 
-    /// Each has the tasks whose parents are all in earlier ones. Only a damaged document has cycles: they are the last layer.
+    /// The tasks in topological layers: all dependencies of a task are in earlier layers. Tasks in a cycle, which only
+    /// a corrupt document has, form the last layer.
     private var layers: [[Int]] {
         var children = [[Int]](repeating: [], count: tasks.count)
         for task in tasks.indices { for parent in parents[task] { children[parent].append(task) } }
@@ -219,7 +222,8 @@ private struct GraphCondenser {
         return layers + [tasks.indices.filter { unvisitedParents[$0] > 0 }]
     }
 
-    /// `pages-0`, `pages-1` and so on are `pages`. Tasks whose names have no word in common are called by their type.
+    /// Returns the common prefix of the refs, such as `pages` for `pages-0` and `pages-1`. Falls back to the task type
+    /// if the refs share no whole word.
     private static func boxName(for refs: [String], type: String?) -> String {
         guard let first = refs.first, let last = refs.last, refs.count > 1 else { return refs.first ?? "" }
         guard let type else { return "\(first) ... \(last)" }
@@ -232,10 +236,10 @@ private struct GraphCondenser {
 }
 
 extension Limits {
-    /// Of the graph of one workflow.
+    /// The maximum number of boxes in a workflow's graph.
     public static let graphBoxes = 200
-    /// So many tasks of one kind are one box.
+    /// The number of similar tasks from which they are combined into one box.
     public static let minimumTasksPerBox = 4
-    /// Tasks that a box names.
+    /// The maximum number of tasks that a box lists.
     public static let listedTasksPerBox = 20
 }

@@ -3,7 +3,7 @@ public import ApusPrimitives
 public import ApusService
 public import ApusViews
 
-/// Answer of `GET /api/apps/{app}`: what the code of an app has said last.
+/// The response body of `GET /api/apps/{app}`: the app's latest declaration.
 public struct AppDocument: Sendable, JSONWritable {
     private let app: AppSettings
 
@@ -29,7 +29,7 @@ public struct AppDocument: Sendable, JSONWritable {
     }
 }
 
-/// Answer of `GET /api/apps`.
+/// The response body of `GET /api/apps`.
 public struct AppsDocument: Sendable, JSONWritable {
     private let apps: [AppSettings]
 
@@ -42,7 +42,7 @@ public struct AppsDocument: Sendable, JSONWritable {
     }
 }
 
-/// Answer of `PUT` and `DELETE /api/apps/{app}`: what has changed, or would.
+/// The response body of `PUT` and `DELETE /api/apps/{app}`: the changes that were made, or would be made in a dry run.
 public struct AppReportDocument: Sendable, JSONWritable {
     private let report: AppReport
     private let isDryRun: Bool

@@ -2,17 +2,18 @@ public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
 
-/// Answer of `DELETE /api/tasks`.
+/// The response body of `DELETE /api/tasks`.
 public struct CancelledDocument: EncodedDocument {
-    /// They were only counted.
+    /// Whether the tasks were only counted, not cancelled.
     public var isDryRun: Bool
-    /// They will not run.
+    /// The number of waiting tasks that were cancelled.
     public var cancelled: Int
-    /// They run, and were asked to stop.
+    /// The number of running tasks that were requested to stop.
     public var stopping: Int
-    /// Older ones may fit as well: to be asked for with this. Nil: all were looked at.
+    /// The `cursor` to continue with, because older tasks may also match. Nil if all tasks were checked.
     public var nextCursor: TaskID?
-    /// Nodes that did not answer, or whose tasks changed owners meanwhile: some may have been left out.
+    /// Nodes that did not respond, or whose tasks changed owners during the request. Some of their tasks may have been
+    /// skipped.
     public var missing: [String]
 
     enum CodingKeys: String, CodingKey {
@@ -30,7 +31,7 @@ public struct CancelledDocument: EncodedDocument {
         missing = outcome.missing.map(\.rawValue)
     }
 
-    /// Together with those of a request that went on where this one ended.
+    /// Returns the combined totals of this response and the response to the request that continued from its cursor.
     public func adding(_ next: CancelledDocument) -> CancelledDocument {
         var sum = next
         sum.cancelled += cancelled

@@ -2,45 +2,46 @@ public import ApusAPIModel
 import ApusPrimitives
 public import ApusService
 
-/// Answer of `GET /api/cluster`: the cluster as one node sees it, with what the others say of themselves.
+/// The response body of `GET /api/cluster`: one node's view of the cluster, combined with the status that each member
+/// reports.
 public struct ClusterDocument: EncodedDocument {
     public struct View: EncodedDocument {
         public var number: UInt64
-        /// 16 hexadecimal digits; equal for equal views.
+        /// A hash of the view, as 16 hexadecimal digits. Equal views have equal digests.
         public var digest: String
-        /// False: two living members have different views at this moment.
+        /// False if two live members currently have different views.
         public var agree: Bool
         public var voters: [String]
-        /// Copies of each task that the cluster's setting asks for.
+        /// The configured number of replicas of each task.
         public var copies: Int
     }
 
-    /// `healthy` or `degraded`.
+    /// The cluster's health: `healthy` or `degraded`.
     public var status: String
     public var name: String
-    /// 32 hexadecimal digits; nil until the cluster is founded.
+    /// The cluster ID, as 32 hexadecimal digits. Nil until the cluster is founded.
     public var id: String?
     public var respondingNode: String
     public var view: View
-    /// Ascending by name: members, those that are gone, and those about to join.
+    /// The current, departed and joining members, sorted by name.
     public var members: [MemberDocument]
     public var ledgers: [LedgerDocument]
     public var failovers: [FailoverDocument]
-    /// Tasks that takeovers found in copies.
+    /// The number of tasks that failovers recovered from replicas.
     public var recovered: UInt64
-    /// Tasks that are gone with all their copies; nil if nobody knows how many.
+    /// The number of tasks that were lost with all their replicas. Nil if the number is unknown.
     public var lost: UInt64?
     public var losses: [LedgerLossDocument]
-    /// Of the nodes that answer.
+    /// Dead-letter statistics of the nodes that responded.
     public var deadLetters: DeadLetterStatsDocument
     public var outcomes: RetainedOutcomesDocument
-    /// About how many bytes of open tasks the nodes hold, and of outcomes that the registry lacks.
+    /// The approximate size in bytes of unfinished tasks and of outcomes not yet written to the registry.
     public var queuedBytes: UInt64
-    /// What a user should know or do.
+    /// Problems that need an operator's attention.
     public var warnings: [String]
-    /// What a user should know, though it does not count against `status`; nil: a node of an earlier version has answered.
+    /// Informational messages that do not affect `status`. Nil in the response of a node that runs an older version.
     public var notices: [String]?
-    /// Nil: a node is of an earlier version.
+    /// Cluster-wide task counts. Nil if a node runs an older version.
     public var tasks: TaskTotalsDocument?
 
     enum CodingKeys: String, CodingKey {
@@ -78,8 +79,11 @@ public struct ClusterDocument: EncodedDocument {
         tasks = report.tasks.map(TaskTotalsDocument.init)
     }
 
-    /// Nothing needs attention: all members alive (or gone as announced), of one view, every ledger available with all its
-    /// copies, no warning. A loss of the past is told by `lost`, not by the status: else it would never be healthy again.
+    /// Returns true if there are no warnings, all members are alive or left gracefully, their views agree, and every
+    /// ledger is available and fully replicated.
+    ///
+    /// Past data loss is reported in `lost` and does not affect the status, because the cluster could otherwise never
+    /// become healthy again.
     static func isHealthy(_ report: ClusterReport) -> Bool {
         report.viewsAgree && report.warnings.isEmpty
             && report.ledgers.allSatisfy { $0.isAvailable && $0.isFullyReplicated }
@@ -87,13 +91,14 @@ public struct ClusterDocument: EncodedDocument {
     }
 }
 
-/// A view's digest: not a number in JSON, since 64 bits do not survive the doubles of many readers.
+/// Formats a view's digest as 16 hexadecimal digits. A JSON number would lose precision, because many parsers read
+/// numbers as doubles.
 func hexDigest(_ value: UInt64) -> String {
     let digits = String(value, radix: 16)
     return String(repeating: "0", count: 16 - digits.utf8.count) + digits
 }
 
-/// Saturates: the summands come from peers.
+/// Adds the values, saturating on overflow, because the values come from peers.
 private func saturatingSum(_ values: [UInt64]) -> UInt64 {
     values.reduce(0) { total, value in
         let (sum, overflow) = total.addingReportingOverflow(value)

@@ -2,20 +2,21 @@ public import ApusAPIModel
 import ApusPrimitives
 public import ApusService
 
-/// Answer of `GET /api/cluster/key`: which members have which cluster keys. It names keys by their ids, which are no secret.
+/// The response body of `GET /api/cluster/key`: the cluster keys that each member has. Keys are identified by their
+/// IDs, which are not secret.
 public struct ClusterKeyDocument: EncodedDocument {
     public struct Member: EncodedDocument {
         public var name: String
-        /// Nil: it does not answer, or its version knows no keys.
+        /// The member's key IDs. Nil if the member did not respond, or its version does not support cluster keys.
         public var keys: [String]?
     }
 
-    /// Nodes without a key are refused.
+    /// Whether nodes without the cluster key are rejected.
     public var required: Bool
     public var members: [Member]
-    /// The keys that every member has.
+    /// The IDs of the keys that every member has.
     public var common: [String]
-    /// What an operator does next.
+    /// The recommended next step for the operator.
     public var advice: String
 
     public init(_ report: ClusterKeyReport) {

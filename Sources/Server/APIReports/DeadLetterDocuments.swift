@@ -2,20 +2,23 @@ public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
 
-/// Answer of `POST /api/dead-letters/retry` and `/purge`.
+/// The response body of `POST /api/dead-letters/retry` and `POST /api/dead-letters/purge`.
 public struct DeadLetterChangeDocument: EncodedDocument {
-    /// `retried` or `purged`: what was done to them.
+    /// The action that was applied: `retried` or `purged`.
     public var action: String
     public var count: Int
-    /// Others that fit the filter, for which there is no room now.
+    /// The number of matching dead letters that were not processed because the cluster lacks capacity.
     public var left: Int
-    /// Others that fit the filter, and that a request by id would reject. Nil: of a version without it.
+    /// The number of matching dead letters whose state does not allow the action. Nil in the response of a node that
+    /// runs an older version.
     public var rejected: Int?
-    /// Nodes that did not answer, or whose tasks changed owners meanwhile: some may have been left out.
+    /// Nodes that did not respond, or whose tasks changed owners during the request. Some of their dead letters may
+    /// have been skipped.
     public var missing: [String]
-    /// Of the ids that were given: no dead letters, or not to be reached now. Nil: of a version without it.
+    /// The requested IDs that are not dead letters or are currently unreachable. Nil in the response of a node that
+    /// runs an older version.
     public var skipped: [TaskID]?
-    /// Of a retry by a filter: what to ask for its outcome with.
+    /// The retry ID, with which a client can query the progress of a bulk retry.
     public var id: String?
 
     public init(_ outcome: DeadLetterChangeOutcome, isPurge: Bool) {
@@ -29,14 +32,14 @@ public struct DeadLetterChangeDocument: EncodedDocument {
     }
 }
 
-/// The dead letters of a node, or of the cluster.
+/// Dead-letter statistics for one node or for the whole cluster.
 public struct DeadLetterStatsDocument: EncodedDocument {
     public var count: UInt64
-    /// About how many bytes they take.
+    /// The approximate size of the dead letters, in bytes.
     public var bytes: UInt64
-    /// When the oldest one failed.
+    /// The time at which the oldest dead letter failed.
     public var oldest: Timestamp?
-    /// Given up since their nodes' processes began, since there were too many, or they were too old.
+    /// The number of dead letters evicted because of capacity or age limits, since the node processes started.
     public var dropped: UInt64
 
     init(_ deadLetters: NodeStatus.DeadLetters) {
@@ -47,13 +50,13 @@ public struct DeadLetterStatsDocument: EncodedDocument {
     }
 }
 
-/// What has ended and is kept in the ledgers of the nodes, but for dead letters.
+/// Statistics for the finished tasks that the nodes keep in their ledgers, excluding dead letters.
 public struct RetainedOutcomesDocument: EncodedDocument {
     public var count: UInt64
-    /// About how many bytes they take.
+    /// The approximate size of the finished tasks, in bytes.
     public var bytes: UInt64
-    /// Given up before their `result_ttl` since there were too many, though no registry has them, since their nodes'
-    /// processes began.
+    /// The number of outcomes evicted for lack of capacity before their `result_ttl` and not stored in Redis, since the
+    /// node processes started.
     public var evicted: UInt64
 
     init(_ retention: NodeStatus.Retention) {

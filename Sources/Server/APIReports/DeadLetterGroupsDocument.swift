@@ -3,12 +3,12 @@ public import ApusPrimitives
 public import ApusService
 import ApusTaskLedger
 
-/// Answer of `GET /api/dead-letters/groups`: the largest groups first.
+/// The response body of `GET /api/dead-letters/groups`, with the largest groups first.
 public struct DeadLetterGroupsDocument: EncodedDocument {
     public var groups: [DeadLetterGroupDocument]
-    /// Dead letters that were looked at, whether or not they fit.
+    /// The number of dead letters examined, including those that did not match.
     public var searched: Int
-    /// Nodes that did not answer: their dead letters are in no group.
+    /// Nodes that did not respond. Their dead letters are not counted.
     public var missing: [String]
 
     public init(_ overview: DeadLetterOverview) {
@@ -18,19 +18,19 @@ public struct DeadLetterGroupsDocument: EncodedDocument {
     }
 }
 
-/// Dead letters that failed alike.
+/// A group of dead letters with similar errors.
 public struct DeadLetterGroupDocument: EncodedDocument {
-    /// The type of their errors; nil: of many.
+    /// The error type. Nil if the group has several types.
     public var error: String?
-    /// With a `*` for each number, time, id and quotation; nil: they differ.
+    /// The error message, with `*` for each number, time, ID and quoted string. Nil if the messages differ.
     public var message: String?
     public var count: Int
     public var queues: [String]
     public var taskTypes: [String]
-    /// When they failed.
+    /// The time of the most recent failure in the group.
     public var newest: Timestamp
     public var oldest: Timestamp
-    /// The newest of them.
+    /// The ID of the newest dead letter in the group.
     public var sample: TaskID
 
     enum CodingKeys: String, CodingKey {
@@ -52,6 +52,6 @@ public struct DeadLetterGroupDocument: EncodedDocument {
 }
 
 extension Limits {
-    /// Groups of dead letters in one answer.
+    /// The maximum number of dead-letter groups in one response.
     public static let reportedDeadLetterGroups = 100
 }

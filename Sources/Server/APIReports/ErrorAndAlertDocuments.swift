@@ -3,28 +3,28 @@ public import ApusPrimitives
 public import ApusService
 import ApusTaskLedger
 
-/// Answer of `GET /api/errors`: the groups with the most tasks first.
+/// The response body of `GET /api/errors`, with the largest error groups first.
 public struct ErrorsDocument: EncodedDocument {
-    /// Failures that one mistake causes in one type of tasks.
+    /// The failures of one task type that have the same cause.
     public struct Group: EncodedDocument {
         public var id: String
         public var taskType: String
-        /// Of the exception.
+        /// The exception or error type.
         public var type: String
-        /// Of the newest failure.
+        /// The cause of the most recent failure.
         public var cause: String
-        /// The cause with a `*` for each number, time, id and quotation.
+        /// The cause, with `*` for each number, time, ID and quoted string.
         public var pattern: String
         public var codeLocation: String?
-        /// Dead letters now.
+        /// The current number of dead letters with this error.
         public var failed: UInt64
-        /// Tasks that rest after this error now.
+        /// The current number of tasks waiting to retry after this error.
         public var retrying: UInt64
-        /// Failed attempts that the present owners have seen.
+        /// The number of failed attempts that the tasks' current owners have counted.
         public var attempts: UInt64
         public var first: Timestamp
         public var last: Timestamp
-        /// Failed attempts in each minute of the last hour, the oldest first.
+        /// Failed attempts per minute over the last hour, oldest first.
         public var minutes: [UInt64]
         public var versions: [String]
         public var queues: [String]
@@ -58,11 +58,12 @@ public struct ErrorsDocument: EncodedDocument {
     }
 
     public var errors: [Group]
-    /// Tasks with errors that are in no group: there were too many tasks, or too many groups.
+    /// The number of tasks with errors that were left ungrouped, because there were too many tasks or groups.
     public var ungrouped: UInt64
     public var missing: [String]
 
-    /// - Parameter text: only groups that have it in a name, their cause or their place.
+    /// - Parameter text: If set, keeps only groups that contain this text in their task type, error type, cause, code
+    ///   location, version or queue.
     public init(_ overview: ErrorOverview, text: String? = nil) {
         let search = text.map(TextSearch.init)
         errors = overview.groups.groups.filter { group in
@@ -75,16 +76,17 @@ public struct ErrorsDocument: EncodedDocument {
     }
 }
 
-/// Answer of `GET /api/dead-letters/retries/{retry}`.
+/// The response body of `GET /api/dead-letters/retries/{retry}`.
 public struct RetryProgressDocument: EncodedDocument {
     public var id: String
-    /// Dead letters that were begun again: the sum of the rest.
+    /// The number of retried dead letters. This is the sum of the other counts.
     public var count: UInt64
     public var open: UInt64
     public var completed: UInt64
     public var failed: UInt64
     public var cancelled: UInt64
-    /// They have changed owners since, or their owner has had many retries after this one.
+    /// The number of tasks whose status is unknown, because they changed owners or their owner has since run many newer
+    /// bulk retries.
     public var unknown: UInt64
     public var missing: [String]
 
@@ -100,12 +102,12 @@ public struct RetryProgressDocument: EncodedDocument {
     }
 }
 
-/// Response of `GET /api/alerts`.
+/// The response body of `GET /api/alerts`.
 public struct AlertsDocument: EncodedDocument {
     public struct Alert: EncodedDocument {
         public var name: String
         public var text: String
-        /// `code`, `outside`, `setting`, `capacity` or `cluster`.
+        /// The likely cause: `code`, `outside`, `setting`, `capacity` or `cluster`.
         public var cause: String
         public var since: Timestamp?
         public var taskType: String?
@@ -138,12 +140,12 @@ public struct AlertsDocument: EncodedDocument {
     }
 }
 
-/// Response of the deprecated `GET /api/troubles`, which is the only form that a node of version 1.2 serves.
+/// The response body of the deprecated `GET /api/troubles`, which is the only alerts route in Apus 1.2.
 public struct LegacyAlertsDocument: EncodedDocument {
     public struct Alert: EncodedDocument {
         public var name: String
         public var text: String
-        /// `code`, `outside`, `setting`, `capacity` or `cluster`.
+        /// The likely cause: `code`, `outside`, `setting`, `capacity` or `cluster`.
         public var cause: String
         public var since: Timestamp?
         public var taskType: String?
@@ -176,7 +178,7 @@ public struct LegacyAlertsDocument: EncodedDocument {
     }
 }
 
-/// All tasks that a cluster ever had. `accepted` is the sum of the other numbers.
+/// Counts of all tasks since the cluster was created. `accepted` is the sum of the other counts.
 public struct TaskTotalsDocument: EncodedDocument {
     public var accepted: UInt64
     public var waiting: UInt64
@@ -185,9 +187,9 @@ public struct TaskTotalsDocument: EncodedDocument {
     public var failed: UInt64
     public var cancelled: UInt64
     public var expired: UInt64
-    /// Of those that wait.
+    /// Counts of waiting tasks, keyed by `WaitReason` name.
     public var reasons: [String: UInt64]
-    /// False: the owner of some did not answer.
+    /// False if an owner did not respond, so that the counts are incomplete.
     public var isComplete: Bool
 
     enum CodingKeys: String, CodingKey {

@@ -2,17 +2,17 @@ public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
 
-/// Answer of `GET /health`.
+/// The response body of `GET /health`.
 public struct HealthDocument: EncodedDocument {
-    /// `healthy`, `degraded`, `draining` or `starting`.
+    /// The node's health: `healthy`, `degraded`, `draining` or `starting`.
     public var status: String
     public var node: String
-    /// Living members of the view.
+    /// The number of live members in the view.
     public var members: Int
     public var workers: Int
-    /// Over the whole cluster.
+    /// The number of pending tasks in the whole cluster.
     public var pendingTasks: UInt64
-    /// Recorded by this node since it began.
+    /// The number of completed tasks that this node has recorded since it started.
     public var completedTasks: UInt64
     public var timestamp: Timestamp
 
@@ -34,9 +34,10 @@ public struct HealthDocument: EncodedDocument {
     }
 }
 
-/// Answer of `GET /livez`, `GET /readyz`, `POST /api/cluster/drain` and `/leave`: one word, and who says it.
+/// A node's name and one-word status. This is the response body of `GET /livez`, `GET /readyz`, `POST
+/// /api/cluster/drain` and `POST /api/cluster/leave`.
 public struct StatusDocument: EncodedDocument {
-    /// `live`, `ready`, `draining` or `leaving`.
+    /// The node's status: `live`, `ready`, `draining` or `leaving`.
     public var status: String
     public var node: String
 
@@ -46,11 +47,11 @@ public struct StatusDocument: EncodedDocument {
     }
 }
 
-/// Answer of `PUT /api/nodes/NODE/log-level`.
+/// The response body of `PUT /api/nodes/NODE/log-level`.
 public struct LogLevelDocument: EncodedDocument {
     public var node: String
     public var level: String
-    /// Seconds; nil: until the next change.
+    /// The number of seconds until the previous level is restored. Nil if the level stays until the next change.
     public var duration: Double?
 
     enum CodingKeys: String, CodingKey {

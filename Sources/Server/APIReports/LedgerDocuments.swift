@@ -2,18 +2,18 @@ public import ApusAPIModel
 public import ApusPrimitives
 import ApusService
 
-/// One ledger in the answer of `GET /api/cluster`.
+/// One ledger in the response of `GET /api/cluster`.
 public struct LedgerDocument: EncodedDocument {
     public var id: UInt32
     public var term: UInt64
     public var primary: String
     public var backups: [String]
-    /// The node that it was made for: its tasks were submitted there.
+    /// The node for which the ledger was created, and at which its tasks were submitted.
     public var founder: String
-    /// False: its tasks answer 503.
+    /// Whether the ledger is available. If false, requests for its tasks fail with 503.
     public var isAvailable: Bool
     public var isFullyReplicated: Bool
-    /// Tasks without an outcome; nil if the primary did not answer.
+    /// The number of unfinished tasks. Nil if the primary did not respond.
     public var openTasks: UInt64?
 
     enum CodingKeys: String, CodingKey {
@@ -35,24 +35,25 @@ public struct LedgerDocument: EncodedDocument {
     }
 }
 
-/// A ledger that got a new primary since its old one was gone.
+/// A failover, in which a ledger got a new primary because its old primary was lost.
 public struct FailoverDocument: EncodedDocument {
     public var ledger: UInt32
     public var term: UInt64
     public var from: String
     public var to: String
     public var at: Timestamp
-    /// Tasks without an outcome that the new primary found in its copy.
+    /// The number of unfinished tasks that the new primary found in its replica.
     public var recovered: UInt64
-    /// When the new primary last heard of the old one. This and what follows is nil if its node does not tell.
+    /// The time at which the new primary last heard from the old primary. This and the following fields are nil if the
+    /// node does not report them.
     public var lastHeard: Timestamp?
-    /// When it knew that the old one is gone; nil: the view told it.
+    /// The time at which the new primary detected the failure. Nil if it learned of the failure from a new view.
     public var decidedAt: Timestamp?
-    /// Tasks that the old primary's node was running: they begin again.
+    /// The number of tasks that were running on the old primary's node. These tasks run again.
     public var wasRunning: UInt64?
-    /// When the first task began; nil: none has.
+    /// The time at which the first task started after the failover. Nil if no task has started yet.
     public var firstStart: Timestamp?
-    /// Open tasks that the new primary still has of the ledger.
+    /// The number of the ledger's tasks that are still unfinished on the new primary.
     public var left: UInt64?
 
     enum CodingKeys: String, CodingKey {
@@ -79,13 +80,13 @@ public struct FailoverDocument: EncodedDocument {
     }
 }
 
-/// A ledger of which no copy is left.
+/// A ledger that was lost with all its replicas.
 public struct LedgerLossDocument: EncodedDocument {
     public var ledger: UInt32
     public var primary: String
-    /// Number of the view that gave it up.
+    /// The number of the view that abandoned the ledger.
     public var view: UInt64
-    /// Open tasks as last heard of; nil if nobody knows.
+    /// The last known number of unfinished tasks in the ledger. Nil if unknown.
     public var tasks: UInt64?
 
     init(_ loss: ClusterReport.Loss) {

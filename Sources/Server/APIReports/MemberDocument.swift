@@ -2,14 +2,14 @@ public import ApusAPIModel
 public import ApusPrimitives
 import ApusService
 
-/// One member in the answer of `GET /api/cluster`.
+/// One member in the response of `GET /api/cluster`.
 public struct MemberDocument: EncodedDocument {
     public struct Load: EncodedDocument {
-        /// Tasks that could start now.
+        /// The number of tasks that are ready to start.
         public var ready: UInt32
-        /// Tasks without an outcome.
+        /// The number of unfinished tasks.
         public var open: UInt32
-        /// Priority of the task that would start next; 0 if none.
+        /// The priority of the task that would start next, or 0 if no task is ready.
         public var headPriority: Int
         public var oldestAgeSeconds: Double
         public var freeSlots: Int
@@ -29,11 +29,11 @@ public struct MemberDocument: EncodedDocument {
         public var digest: String?
     }
 
-    /// Its link to the registry.
+    /// The state of the member's connection to the registry.
     public struct Registry: EncodedDocument {
-        /// Nil: unknown, or no registry.
+        /// Whether the member is connected. Nil if that is unknown or no registry is configured.
         public var isConnected: Bool?
-        /// Outcomes that wait for it.
+        /// The number of outcomes waiting to be written to the registry.
         public var unwrittenResults: UInt64?
 
         enum CodingKeys: String, CodingKey {
@@ -42,21 +42,23 @@ public struct MemberDocument: EncodedDocument {
         }
     }
 
-    /// Its journal, and the disk that it is on.
+    /// The state of the member's journal and disk.
     public struct Disk: EncodedDocument {
         public var journalBytes: UInt64
-        /// No room: it takes no new tasks.
+        /// Whether the disk is too full to accept new tasks.
         public var isFull: Bool
-        /// `always`, `interval:100ms` or `never`.
+        /// The fsync policy, such as `always`, `interval:100ms` or `never`.
         public var sync: String
-        /// Since the last sync ended; nil before the first of its process.
+        /// Seconds since the last fsync finished. Nil if the process has not synced yet.
         public var lastSyncAgeSeconds: Double?
-        /// The longest that its process has seen.
+        /// The duration of the slowest fsync since the process started, in seconds.
         public var worstSyncSeconds: Double
-        /// Of the large results that it keeps, and what they may take now; nil: a node of an earlier version.
+        /// The size of the large results stored on the member, in bytes. `resultLimitBytes` is their current limit.
+        /// Both are nil if the member runs an older version.
         public var resultBytes: UInt64?
         public var resultLimitBytes: UInt64?
-        /// Files that tasks have left in the work folder; nil: it does not tell.
+        /// The size of the files that tasks have left in the work directory, in bytes. Nil if the member does not
+        /// report it.
         public var workBytes: UInt64?
 
         enum CodingKeys: String, CodingKey {
@@ -71,12 +73,13 @@ public struct MemberDocument: EncodedDocument {
         }
     }
 
-    /// How long the turns of its loop have taken since its process began: so long it answered nobody.
+    /// The durations of the member's event loop turns since its process started. The member cannot respond to requests
+    /// during a turn.
     public struct Turns: EncodedDocument {
-        /// 99.9 % took no longer.
+        /// The 99.9th percentile of the turn duration.
         public var usualSeconds: Double
         public var longestSeconds: Double
-        /// Of these, what the loop's thread has worked: the rest it waited for a processor.
+        /// The 99.9th percentile of a turn's working time, which excludes time spent waiting for a CPU core.
         public var usualWorkSeconds: Double
         public var longestWorkSeconds: Double
 
@@ -89,38 +92,38 @@ public struct MemberDocument: EncodedDocument {
     }
 
     public var name: String
-    /// `alive`, `suspect`, `dead`, `left`, `joining` or `absent`.
+    /// The member's state: `alive`, `suspect`, `dead`, `left`, `joining` or `absent`.
     public var state: String
     public var since: Timestamp
     public var generation: UInt64
     public var incarnation: UInt32
-    /// `host:port`
+    /// The member's HTTP address, as `host:port`.
     public var http: String
     public var peer: String
     public var gossip: String
     public var slots: Int
-    /// Nil if the member did not answer; so are the counts below.
+    /// The number of busy slots. This and the counts below are nil if the member did not respond.
     public var busy: Int?
     public var load: Load
-    /// Outcomes recorded since its process began.
+    /// The number of completed tasks that the member has recorded since its process started.
     public var completed: UInt64?
     public var failed: UInt64?
     public var duplicatesDiscarded: UInt64?
-    /// Tasks of other owners that it has run.
+    /// The number of tasks that the member has run for other owners.
     public var stolen: UInt64?
-    /// What it has installed.
+    /// The view that the member has installed.
     public var view: View
     public var isVoter: Bool
-    /// Age of what is told about it.
+    /// The age of the information about this member, in seconds.
     public var dataAgeSeconds: Double
     public var registry: Registry
-    /// Nil if the member did not answer; so is what follows.
+    /// The member's disk state. This and the following fields are nil if the member did not respond.
     public var disk: Disk?
     public var turns: Turns?
-    /// Whether it may start tasks: a majority of the voters has just let it.
+    /// Whether the member may start tasks, which requires a recent permit from a majority of the voters.
     public var mayStart: Bool?
     public var reachesMajority: Bool?
-    /// Why it takes no submissions; nil if it does, too.
+    /// Why the member rejects submissions. Nil if the member accepts them or did not respond.
     public var unready: String?
 
     enum CodingKeys: String, CodingKey {

@@ -2,22 +2,23 @@ public import ApusAPIModel
 import ApusPrimitives
 public import ApusService
 
-/// Answer of `GET /api/cluster/recovery` and `POST /api/cluster/recover`: what is missing of the cluster.
+/// The response body of `GET /api/cluster/recovery` and `POST /api/cluster/recover`: the voters and ledgers that the
+/// cluster is missing.
 public struct RecoveryDocument: EncodedDocument {
     public struct Ledger: EncodedDocument {
         public var id: UInt32
-        /// The node that it was made for: its tasks were submitted there.
+        /// The node for which the ledger was created, and at which its tasks were submitted.
         public var founder: String
         public var primary: String
-        /// Everybody whose copy counts.
+        /// All nodes that hold an up-to-date replica of the ledger.
         public var replicas: [String]
-        /// Of those, who is there with that copy.
+        /// The nodes in `replicas` that are reachable and still have their replica.
         public var living: [String]
     }
 
     public struct MissingVoter: EncodedDocument {
         public var name: String
-        /// The node is there, but not the disk that voted.
+        /// True if the node is reachable but no longer has the disk with which it voted.
         public var hasOtherDisk: Bool
 
         enum CodingKeys: String, CodingKey {
@@ -26,19 +27,20 @@ public struct RecoveryDocument: EncodedDocument {
         }
     }
 
-    /// False: a majority is there, the cluster decides by itself, and `recover` is refused.
+    /// Whether a forced recovery is needed. False if a quorum is reachable, in which case the cluster recovers by
+    /// itself and `recover` is rejected.
     public var isNeeded: Bool
     public var respondingNode: String
-    /// Number of the view that things are missing of.
+    /// The number of the view that this report is based on.
     public var view: UInt64
     public var voters: Int
-    /// How many voters have to be there for the cluster to decide by itself.
+    /// The number of voters that form a quorum.
     public var majority: Int
     public var missingVoters: [MissingVoter]
-    /// Given up by `recover`: no copy that counts is there.
+    /// The ledgers that `recover` abandons, because no up-to-date replica is reachable.
     public var lostLedgers: [Ledger]
     public var keptLedgers: [Ledger]
-    /// Number of the view that was forced; nil: none was.
+    /// The number of the view that the recovery created. Nil if no recovery took place.
     public var forcedView: UInt64?
 
     enum CodingKeys: String, CodingKey {

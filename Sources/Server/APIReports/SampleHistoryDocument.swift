@@ -2,29 +2,30 @@ public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
 
-/// Answer of `GET /api/history`: a number for each second, oldest first, and null where nothing is known.
+/// The per-second response body of `GET /api/history`. Each series has one value per second, oldest first, with null
+/// for missing samples.
 public struct SampleHistoryDocument: EncodedDocument {
     public struct Node: EncodedDocument {
-        /// Tasks that ended in that second, and that were accepted.
+        /// The number of tasks that completed in each second. `failed` and `accepted` are counted in the same way.
         public var done: [UInt32?]
         public var failed: [UInt32?]
         public var accepted: [UInt32?]
-        /// At its end.
+        /// The number of ready tasks at the end of each second.
         public var ready: [UInt32?]
         public var running: [UInt32?]
-        /// Seconds that the oldest ready task had been waiting.
+        /// How long the oldest ready task had been waiting, in seconds.
         public var oldest: [Double?]
     }
 
-    /// The first second.
+    /// The time of the first sample.
     public var from: Timestamp
-    /// Seconds from one number to the next.
+    /// The number of seconds between samples.
     public var step: Int
     public var nodes: [String: Node]
-    /// Nodes that did not answer.
+    /// Nodes that did not respond.
     public var missing: [String]
 
-    /// - Parameter until: the end of the last second.
+    /// - Parameter until: The end of the last sampled second.
     public init(_ history: ClusterSamples, seconds: Int, until: Timestamp) {
         let first = until.milliseconds / 1000 - Int64(seconds)
         from = Timestamp(milliseconds: first * 1000)

@@ -2,13 +2,13 @@ public import ApusAPIModel
 import ApusPrimitives
 public import ApusService
 
-/// Answer of `GET /api/scaling`: what the tasks of the last minute want.
+/// The response body of `GET /api/scaling`: the slots and nodes that the last minute's load requires.
 public struct ScalingDocument: EncodedDocument {
     public struct Queue: EncodedDocument {
         public var name: String
-        /// Tasks a second.
+        /// Tasks submitted per second.
         public var arrivalRate: Double
-        /// Nil: nothing of it has run.
+        /// The mean run time of the queue's tasks, in seconds. Nil if no task has run.
         public var runSeconds: Double?
         public var ready: Int
         public var running: Int
@@ -28,7 +28,7 @@ public struct ScalingDocument: EncodedDocument {
     public var nodes: Int
     public var nodesWanted: Int
     public var queues: [Queue]
-    /// Always empty: while a node does not answer there is no document.
+    /// Always empty, because the request fails if any node does not respond.
     public var missing: [String]
 
     enum CodingKeys: String, CodingKey {
@@ -39,7 +39,8 @@ public struct ScalingDocument: EncodedDocument {
         case queues, missing
     }
 
-    /// - Parameter name: lists only this queue. An unknown queue is listed as idle, because KEDA treats a missing value as an error.
+    /// - Parameter name: If set, lists only this queue. An unknown queue is listed as idle, because KEDA treats a
+    ///   missing value as an error.
     public init(_ report: ScalingReport, only name: String? = nil) {
         slots = report.slots
         slotsWanted = report.desiredSlots

@@ -3,23 +3,25 @@ public import ApusPrimitives
 public import ApusService
 import ApusTaskLedger
 
-/// Answer of `GET /api/tasks/{id}/events`: what has happened to a task, in order, as its ledger tells it.
+/// The response body of `GET /api/tasks/{id}/events`: a task's state transitions as recorded in its ledger, oldest
+/// first.
 public struct TaskEventsDocument: EncodedDocument {
     public struct Event: EncodedDocument {
         public var at: Timestamp
-        /// `accepted`, `leased`, `started`, `attempt_failed`, `interrupted`, `cancel_requested`, `changed`, `retried`, `released`,
-        /// `completed`, `failed`, `cancelled` or `expired`.
+        /// The kind of transition: `accepted`, `leased`, `started`, `attempt_failed`, `interrupted`,
+        /// `cancel_requested`, `changed`, `retried`, `released`, `completed`, `failed`, `cancelled` or `expired`.
         public var event: String
-        /// Nil: the owner of that time decided it by itself.
+        /// The node or worker involved. Nil if the task's owner acted on its own.
         public var node: String?
         public var run: UInt32
-        /// Nil: it is of no attempt.
+        /// The attempt number. Nil if the event does not belong to an attempt.
         public var attempt: UInt32?
-        /// The term of the ledger in which the attempt was granted.
+        /// The ledger term in which the attempt was leased.
         public var term: UInt64?
-        /// What a change has set.
+        /// The new priority, for a `changed` event.
         public var priority: Int?
-        /// Of an interruption: whether it counts towards poison.
+        /// For an `interrupted` event, whether the interruption counts toward the limit at which the task fails as
+        /// poison.
         public var counts: Bool?
         public var error: TaskDocument.Failure?
     }
@@ -27,7 +29,7 @@ public struct TaskEventsDocument: EncodedDocument {
     public var id: TaskID
     public var status: String
     public var events: [Event]
-    /// Earlier attempts, changes and runs that are not kept any more.
+    /// The number of older attempts, changes and runs that were dropped from the task's history.
     public var droppedCount: Int
 
     public init(_ diagnosis: TaskDiagnosis) {
@@ -52,11 +54,11 @@ extension TaskEventsDocument.Event {
     }
 }
 
-/// Answer of `GET /api/tasks/{id}/why`: why a task does not run.
+/// The response body of `GET /api/tasks/{id}/why`, which explains why a task is not running.
 public struct TaskExplanationDocument: EncodedDocument {
     /// A task, signal or limit that keeps the task from running. Fields that do not apply are left out.
     public struct Blocker: Hashable, Sendable, Codable, JSONWritable {
-        /// `task`, `signal` or `limit`.
+        /// The kind of blocker: `task`, `signal` or `limit`.
         public var kind: String
         public var id: TaskID?
         public var name: String?
@@ -89,24 +91,24 @@ public struct TaskExplanationDocument: EncodedDocument {
     }
 
     public var id: TaskID
-    /// Nil: its owner cannot be asked.
+    /// The task's status. Nil if the task's owner is unreachable or no longer stores the task.
     public var status: String?
-    /// The owner.
+    /// The node that owns the task.
     public var node: String?
-    /// `ended`, `running`, `granted`, `not_due`, `retry_rest`, `dependencies`, `fenced`, `owner_paused`, `solitude`,
-    /// `behind`, `next`, `no_handler` or `owner_unreachable`.
+    /// The reason code: `ended`, `running`, `granted`, `not_due`, `retry_rest`, `dependencies`, `fenced`,
+    /// `owner_paused`, `solitude`, `behind`, `next`, `no_handler` or `owner_unreachable`.
     public var reason: String
-    /// A sentence for people.
+    /// A human-readable explanation.
     public var detail: String
-    /// Ready tasks that come first.
+    /// The number of ready tasks that run before this task.
     public var ahead: Int?
-    /// When the reason is over, if that is known.
+    /// The time at which the wait ends, if known.
     public var until: Timestamp?
-    /// The tasks whose end it waits for.
+    /// The unfinished tasks that this task depends on.
     public var waitsFor: [TaskID]
-    /// The name of a `WaitReason`; nil: it does not wait.
+    /// Why the task is waiting, as a `WaitReason` name. Nil if the task is not waiting.
     public var waiting: String?
-    /// Nil in the response of a node of version 1.2.
+    /// The tasks, signals and limits that block the task. Nil in the response of an Apus 1.2 node.
     public var blockers: [Blocker]?
 
     enum CodingKeys: String, CodingKey {
@@ -121,7 +123,7 @@ public struct TaskExplanationDocument: EncodedDocument {
         node = diagnosis.task.owner?.rawValue
     }
 
-    /// Of a task that no owner tells of.
+    /// Creates the document for a task whose state is not available from its owner.
     public init(_ id: TaskID, _ explanation: Explanation) {
         self.id = id
         reason = explanation.reason.rawValue

@@ -2,11 +2,11 @@ public import ApusAPIModel
 public import ApusPrimitives
 public import ApusViews
 
-/// A token, without its secret.
+/// An API token's settings, without its secret.
 public struct TokenDocument: EncodedDocument {
     public var name: String
     public var scopes: [String]
-    /// None: all.
+    /// The queue patterns that the token is restricted to. Empty means all queues.
     public var queues: [String]
     public var types: [String]
     public var rate: UInt32?
@@ -30,7 +30,7 @@ public struct TokenDocument: EncodedDocument {
     }
 }
 
-/// Answer of `POST /api/tokens/{name}`: the only one that has the secret.
+/// The response body of `POST /api/tokens/{name}`. This is the only response that contains the token's secret.
 public struct NewTokenDocument: EncodedDocument {
     public var token: String
     public var settings: TokenDocument
@@ -41,7 +41,7 @@ public struct NewTokenDocument: EncodedDocument {
     }
 }
 
-/// Answer of `GET /api/tokens`.
+/// The response body of `GET /api/tokens`.
 public struct TokensDocument: EncodedDocument {
     public var required: Bool
     public var tokens: [TokenDocument]
@@ -52,7 +52,7 @@ public struct TokensDocument: EncodedDocument {
     }
 }
 
-/// Answer of `GET /api/access`: whom it would keep out to require tokens.
+/// The response body of `GET /api/access`: the clients that would be locked out if tokens were required.
 public struct AccessDocument: EncodedDocument {
     public var required: Bool
     public var withoutToken: [String]
@@ -70,11 +70,11 @@ public struct AccessDocument: EncodedDocument {
     }
 }
 
-/// Answer of `GET /api/whoami`.
+/// The response body of `GET /api/whoami`.
 public struct CallerDocument: EncodedDocument {
-    /// Nil: no token was sent, and none is needed.
+    /// The token's name. Nil if no token was sent and none is required.
     public var name: String?
-    /// With those that they include.
+    /// The token's scopes, including implied scopes.
     public var scopes: [String]
     public var queues: [String]
     public var types: [String]

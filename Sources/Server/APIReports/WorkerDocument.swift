@@ -2,7 +2,7 @@ public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
 
-/// A worker, as `GET /api/workers` tells it.
+/// One worker in the response of `GET /api/workers`.
 public struct WorkerDocument: EncodedDocument {
     public struct Run: EncodedDocument {
         public var taskID: TaskID
@@ -17,26 +17,26 @@ public struct WorkerDocument: EncodedDocument {
     }
 
     public var name: String
-    /// `alive`, `stopping` or `silent`.
+    /// The worker's state: `alive`, `stopping` or `silent`.
     public var state: String
     public var host: String?
     public var process: UInt32?
     public var app: String?
     public var library: String?
     public var taskTypes: [String]
-    /// None: all.
+    /// The queues that the worker serves. Empty means all queues.
     public var queues: [String]
-    /// Nil: not known.
+    /// The number of tasks that the worker can run concurrently. Nil if unknown.
     public var slots: Int?
     public var busy: Int
     public var stuck: Int
-    /// Several processes ask under its name.
+    /// Whether several processes use this worker name.
     public var isShared: Bool
-    /// Some of what it has, the oldest first.
+    /// A sample of the worker's running tasks, oldest first.
     public var running: [Run]
-    /// Where it asked last; nil: only owners of its tasks know it.
+    /// The node that received the worker's last request. Nil if only the owners of its tasks know the worker.
     public var node: String?
-    /// Seconds since it was heard of.
+    /// Seconds since the worker's last request.
     public var lastHeardAgeSeconds: Double?
 
     enum CodingKeys: String, CodingKey {

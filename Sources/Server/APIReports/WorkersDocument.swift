@@ -2,11 +2,11 @@ public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
 
-/// Answer of `GET /api/workers`: every slot of every node, and the workers of users.
+/// The response body of `GET /api/workers`: every node's execution slots, and the external workers.
 public struct WorkersDocument: EncodedDocument {
     public struct Node: EncodedDocument {
         public var node: String
-        /// False: the node did not answer, so `slots` is empty.
+        /// Whether the node responded. If false, `slots` is empty.
         public var isReachable: Bool
         public var taskTypes: [String]
         public var slots: [Slot]
@@ -22,7 +22,7 @@ public struct WorkersDocument: EncodedDocument {
     public struct Slot: EncodedDocument {
         public var slot: Int
         public var isBusy: Bool
-        /// Of what it runs; nil if it is free.
+        /// The ID of the task that runs in this slot. Nil if the slot is free.
         public var taskID: TaskID?
         public var taskType: String?
         public var queue: String?
@@ -38,11 +38,11 @@ public struct WorkersDocument: EncodedDocument {
         }
     }
 
-    /// Slots of the nodes that answered.
+    /// The total number of slots on the nodes that responded.
     public var slots: Int
     public var busy: Int
     public var nodes: [Node]
-    /// Nil: the node is of an earlier version.
+    /// The external workers. Nil in the response of a node that runs an older version.
     public var workers: [WorkerDocument]?
 
     public init(_ workerList: WorkerList) {
@@ -70,7 +70,7 @@ extension WorkersDocument.Slot {
 }
 
 extension WorkersDocument {
-    /// For a token with patterns, which must not learn the ids of tasks outside of them.
+    /// Removes all task IDs, because a restricted token must not learn the IDs of tasks outside its patterns.
     public mutating func removeTaskIDs() {
         for node in nodes.indices {
             for slot in nodes[node].slots.indices { nodes[node].slots[slot].taskID = nil }

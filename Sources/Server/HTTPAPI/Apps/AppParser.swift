@@ -4,14 +4,15 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Reads the body of a PUT of an app: its types, queues and schedules by their names, each in the words of their own routes.
+/// Parses the body of `PUT /api/apps/{app}`: the app's task types, queues and schedules, keyed by name. Each entry uses
+/// the same fields as its own route.
 struct AppParser {
     static let fieldNames = ["types", "queues", "schedules"]
 
     private let now: Timestamp
     private var reader: FieldReader
     private var app: AppDraft
-    /// Read last, since the defaults of types hold for their tasks.
+    /// The unparsed schedules. They are parsed last, because the defaults of the app's task types apply to their tasks.
     private var schedules: [(name: String, place: String, body: [UInt8])] = []
 
     static func parse(_ body: [UInt8], name: String, now: Timestamp) throws(Problem) -> AppDraft {
@@ -58,14 +59,14 @@ struct AppParser {
         }
     }
 
-    /// The members of an object, which have names of their own.
+    /// Calls `read` with the name, JSON pointer and raw value of each member of the next object.
     private mutating func forEachEntry(
         at fieldPointer: String, _ read: (inout AppParser, String, String, [UInt8]) throws(JSONError) -> Void
     ) throws(JSONError) {
         guard try reader.expectValue(of: .object, fieldPointer) else { return }
         try reader.parser.beginObject()
         var isFirst = true
-        var seenNames: Set<String> = []  // Bound: `Limits.declaredParts`.
+        var seenNames: Set<String> = []  // Bound: `Limits.declaredParts` names.
         while let name = try reader.parser.nextKey(isFirst: &isFirst) {
             let entryPointer = fieldPointer + pointerSegment(for: name)
             let range = try reader.parser.skipValue()
@@ -108,7 +109,7 @@ struct AppParser {
 
     private mutating func readQueue(_ name: String, _ fieldPointer: String, _ body: [UInt8]) {
         guard validateName(name, fieldPointer) else { return }
-        // A queue may be named without any setting.
+        // An app may declare a queue without any settings.
         let isEmpty = body.filter { !" \t\r\n".utf8.contains($0) }.elementsEqual("{}".utf8)
         do throws(Problem) {
             let fields = isEmpty ? [] : try QueueChangeParser.parse(body)

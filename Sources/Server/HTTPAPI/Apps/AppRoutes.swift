@@ -64,13 +64,13 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `GET /api/apps`
+    /// Handles `GET /api/apps`.
     func handleListApps(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         return jsonResponse(AppsDocument(try currentSettings().apps))
     }
 
-    /// `GET /api/apps/{app}`
+    /// Handles `GET /api/apps/{app}`.
     func handleGetApp(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         return jsonResponse(AppDocument(try findApp(for: request)))
@@ -87,7 +87,7 @@ extension API {
         return app
     }
 
-    /// `PUT /api/apps/{app}`
+    /// Handles `PUT /api/apps/{app}`.
     func handleDeclareApp(_ request: APIRequest) async throws -> Response {
         let isDryRun = try isDryRun(request)
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
@@ -98,7 +98,7 @@ extension API {
         return try makeResponse(for: await service.declareApp(draft, isDryRun: isDryRun), isDryRun: isDryRun)
     }
 
-    /// `DELETE /api/apps/{app}`
+    /// Handles `DELETE /api/apps/{app}`.
     func handleDeleteApp(_ request: APIRequest) async throws -> Response {
         let isDryRun = try isDryRun(request)
         return try makeResponse(
@@ -145,9 +145,9 @@ extension Schemas {
         ]
     }
 
-    /// Fields of a submission.
+    /// The schema of a task type's defaults, which are a subset of the submission fields.
     private static let typeDefaults: JSONValue = {
-        var properties: [String: JSONValue] = [:]  // Bound: the names of the defaults.
+        var properties: [String: JSONValue] = [:]  // Bound: one entry per defaultable field.
         for name in SubmissionParser.defaultableFieldNames { properties[name] = submission()["properties"]?[name] }
         return ["type": "object", "additionalProperties": false, "properties": .object(properties)]
     }()

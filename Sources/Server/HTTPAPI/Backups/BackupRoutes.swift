@@ -53,11 +53,11 @@ extension Operation.Parameter {
 extension API {
     fileprivate static let ndjsonMediaType = "application/x-ndjson"
 
-    /// `GET /api/export`
+    /// Handles `GET /api/export`.
     func handleExport(_ request: APIRequest) async throws -> Response {
         let query = try request.parseQuery(allowing: ["after", "only_settings"])
         let onlySettings = try parseFlag("only_settings", query)
-        // A loop in a shell begins with an empty one.
+        // A paging loop in a shell script starts with an empty `after`.
         let after = query["after"].flatMap { $0.isEmpty ? nil : $0 }
         guard after == nil || !onlySettings else {
             throw Problem.invalid("?after", "cannot be combined with only_settings, which returns a single page")
@@ -70,7 +70,7 @@ extension API {
         }
     }
 
-    /// `POST /api/import`
+    /// Handles `POST /api/import`.
     func handleImport(_ request: APIRequest) async throws -> Response {
         let query = try request.parseQuery(allowing: ["paused", "keep_settings", "foreign"])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: true)

@@ -6,7 +6,7 @@ import ApusViews
 import ApusWebServer
 
 extension Route {
-    /// The cluster key. No route takes a key, or gives one away.
+    /// The routes that manage the cluster key. No route accepts or returns the key itself.
     static let clusterKey: [Route] = [
         Route(
             method: .get, path: "/api/cluster/key", scope: .watch,
@@ -53,7 +53,8 @@ extension API {
             throw Problem(
                 .wrongState, "\(blocker); nothing was changed", title: "Cluster key cannot be required yet")
         }
-        // Members that know no keys could not read the change, and a cluster with such members requires none.
+        // Members without cluster key support could not decode this change. A cluster with such members does not
+        // require a key anyway.
         if isRequired || report.isRequired || report.members.allSatisfy({ $0.keys != nil }) {
             report.isRequired = try await changeSettings(.requireClusterKey(isRequired)).requiresClusterKey
         } else if await service.currentSettings()?.requiresClusterKey != false {

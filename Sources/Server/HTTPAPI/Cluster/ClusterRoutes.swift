@@ -97,19 +97,19 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `GET /api/workers`
+    /// Handles `GET /api/workers`.
     func handleListWorkers(_ request: APIRequest) async throws -> Response {
         var document = WorkersDocument(await service.workerList())
         if restrictedToken != nil { document.removeTaskIDs() }
         return jsonResponse(document)
     }
 
-    /// `GET /api/cluster`
+    /// Handles `GET /api/cluster`.
     func handleGetCluster(_ request: APIRequest) async throws -> Response {
         jsonResponse(ClusterDocument(await service.clusterReport()), reserving: 8192)
     }
 
-    /// `GET /api/cluster/recovery`
+    /// Handles `GET /api/cluster/recovery`.
     func handlePreviewRecovery(_ request: APIRequest) async throws -> Response {
         guard let report = await service.recoveryReport() else {
             throw Problem.unavailable(
@@ -118,7 +118,7 @@ extension API {
         return jsonResponse(RecoveryDocument(report), reserving: 4096)
     }
 
-    /// `POST /api/cluster/recover`
+    /// Handles `POST /api/cluster/recover`.
     func handleRecoverCluster(_ request: APIRequest) async throws -> Response {
         let giveUpText = try request.parseQuery(allowing: ["give_up"])["give_up"] ?? "false"
         guard let isGivingUp = Bool(giveUpText) else {
@@ -132,14 +132,14 @@ extension API {
         }
     }
 
-    /// `POST /api/cluster/drain`
+    /// Handles `POST /api/cluster/drain`.
     func handleDrain(_ request: APIRequest) async throws -> Response { startDraining(leave: false, status: "draining") }
 
-    /// `POST /api/cluster/leave`
+    /// Handles `POST /api/cluster/leave`.
     func handleLeave(_ request: APIRequest) async throws -> Response { startDraining(leave: true, status: "leaving") }
 
     private func startDraining(leave: Bool, status: String) -> Response {
-        // Not awaited: it takes as long as the node's tasks do, and the client learns the rest from `/api/cluster`.
+        // Draining takes as long as the node's tasks run, so it is not awaited. Clients can poll `/api/cluster`.
         Task { [service] in await service.drain(leave: leave) }
         return acceptedResponse(status, at: service.nodeName)
     }
@@ -148,12 +148,12 @@ extension API {
         jsonResponse(StatusDocument(status: status, node: node.rawValue), status: .accepted)
     }
 
-    /// `GET /health`: for people. Probes ask `/livez` and `/readyz`.
+    /// Handles `GET /health`, which is meant for people. Probes use `/livez` and `/readyz`.
     func handleGetHealth(_ request: APIRequest) async throws -> Response {
         jsonResponse(HealthDocument(await service.health()))
     }
 
-    /// `GET /livez`
+    /// Handles `GET /livez`.
     func handleLivenessProbe(_ request: APIRequest) async throws -> Response {
         guard await service.isLive() else {
             throw Problem.unavailable("the node's event loop has been unresponsive for 1s")
@@ -161,7 +161,7 @@ extension API {
         return jsonResponse(StatusDocument(status: "live", node: service.nodeName.rawValue))
     }
 
-    /// `GET /readyz`
+    /// Handles `GET /readyz`.
     func handleReadinessProbe(_ request: APIRequest) async throws -> Response {
         if let reason = await service.notReadyReason() { throw Problem.unavailable(reason) }
         if let reason = await service.replicaShortage() { throw Problem.unavailable(reason) }

@@ -1,7 +1,7 @@
 import ApusPrimitives
 import Logging
 
-/// Reads the body of a PUT of a node's log level: `level`, and `for` in seconds.
+/// Parses the body of `PUT /api/nodes/{node}/log-level`: the `level`, and an optional duration `for` in seconds.
 enum LogLevelParser {
     static func parse(_ body: [UInt8]) throws(Problem) -> (level: Logger.Level, time: Duration?) {
         var reader = FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors)
@@ -35,6 +35,6 @@ enum LogLevelParser {
 }
 
 extension Limits {
-    /// How long a log level may be set for (a week).
+    /// The maximum duration of a temporary log level, in seconds (one week).
     static let logLevelOverrideSeconds = 7 * 86_400
 }

@@ -6,7 +6,7 @@ import ApusWebServer
 import Logging
 
 extension Route {
-    /// What is done by the node that the path names, whichever is asked.
+    /// The routes that act on the node named in the path. Any node accepts these requests.
     static let nodes: [Route] = [
         Route(
             method: .post, path: "/api/nodes/{node}/drain", scope: .admin,
@@ -46,14 +46,15 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `POST /api/nodes/{node}/drain` and `/leave`: the answer is that of `/api/cluster/drain` and `/leave` at that node.
+    /// Handles `POST /api/nodes/{node}/drain` and `/leave`. The response is the same as from `/api/cluster/drain` and
+    /// `/leave` on that node.
     func handleDrainNode(_ request: APIRequest, leave: Bool) async throws -> Response {
         let name = try nodeName(from: request)
         try requireSuccess(await service.drainNode(name, leave: leave), from: name)
         return acceptedResponse(leave ? "leaving" : "draining", at: name)
     }
 
-    /// `PUT /api/nodes/{node}/log-level`
+    /// Handles `PUT /api/nodes/{node}/log-level`.
     func handleSetLogLevel(_ request: APIRequest) async throws -> Response {
         let name = try nodeName(from: request)
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)

@@ -33,7 +33,8 @@ struct DashboardFile: Sendable {
         return length > 0 ? Array(output.prefix(length)) : nil
     }
 
-    /// Whether an `Accept-Encoding` header allows gzip and does not prefer the identity encoding (RFC 9110, section 12.5.3).
+    /// Returns whether an `Accept-Encoding` header allows gzip and does not prefer the identity encoding (RFC 9110,
+    /// section 12.5.3).
     static func prefersGzip(_ acceptEncoding: String?) -> Bool {
         var gzip: Double?
         var identity: Double?
@@ -65,14 +66,14 @@ struct DashboardFile: Sendable {
 }
 
 extension API {
-    /// `GET /`
+    /// Handles `GET /`.
     func handleGetDashboard(_ request: APIRequest) async throws -> Response {
         var response = try dashboardFileResponse("index.html", for: request)
         response.headers[.contentSecurityPolicy] = contentSecurityPolicy(allowing: await service.clientAddresses())
         return response
     }
 
-    /// `GET /assets/{file}`
+    /// Handles `GET /assets/{file}`.
     func handleGetAsset(_ request: APIRequest) async throws -> Response {
         try dashboardFileResponse(request.pathParameter, for: request)
     }
@@ -97,9 +98,10 @@ extension API {
         return Response(status: .ok, headers: headers, body: gzipped ?? file.bytes)
     }
 
-    /// The page speaks with members alone, and goes on at another one when its own is gone.
+    /// Returns the dashboard's Content Security Policy. The policy allows connections only to cluster members, so that
+    /// the page can fail over to another node.
     private func contentSecurityPolicy(allowing members: [Address]) -> String {
-        // `'self'` covers the scheme of WebSockets in newer browsers only, so the page's own node is among the members.
+        // Only newer browsers apply `'self'` to WebSocket schemes, so this node is listed explicitly among the members.
         let origins =
             members.map { "\(isSecure ? "https" : "http")://\($0)" } + originGuard.publicOrigins.map(\.description)
         let connectSources = Set(origins.map { "\($0) ws\($0.dropFirst(4))" }).sorted().joined(separator: " ")

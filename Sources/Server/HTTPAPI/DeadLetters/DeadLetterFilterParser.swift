@@ -3,9 +3,10 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Reads which dead letters are meant: those of `ids`; or `queue`, `task_type`, `age`, `since`, `until`, `error` and
-/// `group`, all of which must match.
-/// No body, none of them, or `all`: all dead letters.
+/// Parses the request body that selects dead letters for a bulk retry or purge.
+///
+/// The body has either `ids`, or any of the filters `queue`, `task_type`, `age`, `since`, `until`, `error` and `group`,
+/// all of which must match. An empty body, an empty object or `all` selects every dead letter.
 struct DeadLetterFilterParser {
     enum Selection {
         case ids([TaskID])
@@ -56,7 +57,8 @@ struct DeadLetterFilterParser {
                     reader.reportError(fieldPointer, "must be 1 to \(Limits.nameBytes) bytes long, got \(quoted(type))")
                 }
             case "group":
-                // Not null: answers have that where there is no group, and all dead letters would be meant.
+                // Null is rejected: responses use null for a missing group, and passing that on would select every dead
+                // letter.
                 guard let text = try reader.readString(fieldPointer, "an error group ID", orNull: false) else { break }
                 change.group = ErrorGroupID(text)
                 if change.group == nil {
@@ -92,9 +94,9 @@ struct DeadLetterFilterParser {
 }
 
 extension FieldReader {
-    /// Up to a page of them, each once.
+    /// Reads an array of up to `Limits.pageTasks` task IDs, and drops duplicates.
     fileprivate mutating func readTaskIDs(_ pointer: String) throws(JSONError) -> [TaskID]? {
-        // Not even null: without ids all dead letters would be meant.
+        // Null is rejected, because a request without IDs would select every dead letter.
         guard try expectValue(of: .array, pointer, "an array of task IDs", orNull: false) else { return nil }
         try parser.beginArray()
         var ids: [TaskID] = []

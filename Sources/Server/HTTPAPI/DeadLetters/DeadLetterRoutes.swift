@@ -90,9 +90,9 @@ extension Route {
     }
 }
 
-/// The dead letters: tasks that have failed for good.
+/// Route handlers for dead letters, which are tasks that have failed permanently.
 extension API {
-    /// `GET /api/dead-letters`
+    /// Handles `GET /api/dead-letters`.
     func handleListDeadLetters(_ request: APIRequest) async throws -> Response {
         let parameters = try request.parseQuery(allowing: Route.deadLetterFilters.map(\.name) + ["limit", "cursor"])
         var query = try parseDeadLetterQuery(parameters)
@@ -101,14 +101,14 @@ extension API {
         return jsonResponse(TaskListDocument(page), reserving: 256 + 1024 * page.tasks.count)
     }
 
-    /// `GET /api/dead-letters/groups`
+    /// Handles `GET /api/dead-letters/groups`.
     func handleGroupDeadLetters(_ request: APIRequest) async throws -> Response {
         let query = try parseDeadLetterQuery(try request.parseQuery(allowing: Route.deadLetterFilters.map(\.name)))
         let document = DeadLetterGroupsDocument(await service.deadLetterGroups(matching: query))
         return jsonResponse(document, reserving: 256 + 512 * document.groups.count)
     }
 
-    /// `GET /api/dead-letters/{id}`
+    /// Handles `GET /api/dead-letters/{id}`.
     func handleGetDeadLetter(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
@@ -125,11 +125,11 @@ extension API {
         Problem(.notFound, "task \(id) is no longer in the dead-letter queue", id: id)
     }
 
-    /// `POST /api/dead-letters/{id}/retry`
+    /// Handles `POST /api/dead-letters/{id}/retry`.
     func handleRetryDeadLetter(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
-        // What ended otherwise is no dead letter, though it could be run again.
+        // A cancelled or expired task could be retried, but is not a dead letter.
         if case .found(let task) = await service.task(id, wait: nil), task.status.isFinal, task.status != .failed {
             throw Problem(.wrongState, "task \(id) is not a dead letter (status \(task.status.name))", id: id)
         }
@@ -137,19 +137,19 @@ extension API {
         return try await applyChange(.retry, toTask: id)
     }
 
-    /// `POST /api/dead-letters/{id}/purge`
+    /// Handles `POST /api/dead-letters/{id}/purge`.
     func handlePurgeDeadLetter(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
         return try await applyChange(.purge, toTask: id)
     }
 
-    /// `POST /api/dead-letters/retry`
+    /// Handles `POST /api/dead-letters/retry`.
     func handleRetryDeadLetters(_ request: APIRequest) async throws -> Response {
         try await handleBulkDeadLetterChange(request, isPurge: false)
     }
 
-    /// `POST /api/dead-letters/purge`
+    /// Handles `POST /api/dead-letters/purge`.
     func handlePurgeDeadLetters(_ request: APIRequest) async throws -> Response {
         try await handleBulkDeadLetterChange(request, isPurge: true)
     }
@@ -167,19 +167,19 @@ extension API {
     private func applyChange(_ change: TaskChange, toDeadLetters ids: [TaskID]) async -> DeadLetterChangeDocument {
         var document = DeadLetterChangeDocument(
             DeadLetterChangeOutcome(changed: 0, remaining: 0, missing: []), isPurge: change == .purge)
-        // The retry of one step restarts the other failed steps of its workflow, so all are looked up first.
+        // Retrying one step restarts the other failed steps of its workflow, so all tasks are looked up first.
         var workflows: [TaskID: TaskID] = [:]
         var notDeadLetters: Set<TaskID> = []
         for id in change == .retry ? ids : [] {
             guard case .found(let task) = await service.task(id, wait: nil) else { continue }
-            // What ended otherwise is no dead letter, though it could be run again.
+            // A cancelled or expired task could be retried, but is not a dead letter.
             if task.status != .failed { notDeadLetters.insert(id) }
             if let part = task.spec.workflow, part.isStep { workflows[id] = part.workflow }
         }
         var retried: Set<TaskID> = []
         var changed: [TaskID] = []
         for id in ids {
-            // Dropped: the client is told that it was skipped.
+            // Dropped: the response lists the task as skipped.
             switch notDeadLetters.contains(id) ? nil : try? await service.applyChange(change, to: id) {
             case .applied:
                 changed.append(id)

@@ -65,7 +65,7 @@ extension Route {
 }
 
 extension API {
-    /// `GET /api/errors`
+    /// Handles `GET /api/errors`.
     fileprivate func handleListErrors(_ request: APIRequest) async throws -> Response {
         let query = try parseDeadLetterQuery(try request.parseQuery(allowing: ["queue", "task_type", "text"]))
         let overview = await service.errorGroups(matching: TaskQuery(queue: query.queue, taskType: query.taskType))
@@ -73,7 +73,7 @@ extension API {
         return jsonResponse(document, reserving: 256 + 1024 * document.errors.count)
     }
 
-    /// `GET /api/dead-letters/retries/{retry}`
+    /// Handles `GET /api/dead-letters/retries/{retry}`.
     fileprivate func handleGetRetryProgress(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         guard let id = RetryID(request.pathParameter) else {
@@ -94,7 +94,8 @@ extension Schemas {
 
     static let errorGroup: JSONValue = ["type": "string", "pattern": "^[0-9a-fA-F]{8}$"]
     static let retryID: JSONValue = ["type": "string", "pattern": "^[1-9a-f][0-9a-f]{0,15}-(0|[1-9][0-9]{0,8})$"]
-    /// Its length is told in bytes, so the bound is not tight.
+    /// The schema of a search string. The real limit is in bytes, so `maxLength`, which counts characters, is only an
+    /// upper bound.
     static let searchedText: JSONValue = ["type": "string", "maxLength": .integer(Int64(Limits.searchedTextBytes))]
     static let waitReason = stringEnum(WaitReason.allCases.map(\.name))
     static let waitReasons = object(.init(uniqueKeysWithValues: WaitReason.allCases.map { ($0.name, count) }))

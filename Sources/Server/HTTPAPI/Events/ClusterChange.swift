@@ -1,16 +1,16 @@
 import ApusPrimitives
 import ApusService
 
-/// What has happened in the cluster between two looks at it.
+/// A change in the cluster, detected by comparing two consecutive snapshots.
 enum ClusterChange: Hashable, Sendable {
-    /// `was` is nil if nothing was known of it.
+    /// A member's state or generation changed. `was` is nil if the member was previously unknown.
     case member(ClusterLiveStats.Member, was: ClusterReport.MemberState?)
     case view(ClusterLiveStats)
     case failover(Failover)
-    /// The first task of a takeover has begun, or more of them have ended.
+    /// The first task has started after a failover, or more of the recovered tasks have finished.
     case recovery(Failover)
 
-    /// Ascending by how one follows from the other.
+    /// Returns the changes between two snapshots in causal order: members, then the view, then failovers.
     static func changesBetween(_ last: ClusterLiveStats, and stats: ClusterLiveStats) -> [ClusterChange] {
         var changes: [ClusterChange] = []
         for member in stats.members {
@@ -41,7 +41,7 @@ enum ClusterChange: Hashable, Sendable {
 }
 
 extension ClusterLiveStats {
-    /// Ascending by time.
+    /// The failovers that all nodes reported, oldest first.
     var failovers: [Failover] {
         nodes.values.flatMap(\.failovers).sorted { ($0.at, $0.ledger, $0.term) < ($1.at, $1.ledger, $1.term) }
     }

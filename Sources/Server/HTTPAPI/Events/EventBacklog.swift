@@ -1,13 +1,14 @@
 import ApusPrimitives
 import DequeModule
 
-/// What a client has not taken yet: the newest of each kind of state, and the last of the others.
+/// The events that a slow client has not received yet. The backlog keeps only the newest state event per subject, and a
+/// bounded queue of the most recent other events.
 struct EventBacklog {
-    private var latestStates: [Subject: StreamEvent] = [:]  // Bound: kinds, and `Limits.followedTasks`.
+    private var latestStates: [Subject: StreamEvent] = [:]  // Bound: one per kind or followed task.
     private var queuedEvents: Deque<StreamEvent> = []
     private var bytes = 0
-    /// By kind.
-    private(set) var skipped: [StreamEvent.Kind: Int] = [:]  // Bound: kinds.
+    /// The number of dropped events of each kind.
+    private(set) var skipped: [StreamEvent.Kind: Int] = [:]  // Bound: one entry per event kind.
 
     var isEmpty: Bool { latestStates.isEmpty && queuedEvents.isEmpty }
 
@@ -25,7 +26,7 @@ struct EventBacklog {
         }
     }
 
-    /// - Returns: all of it, in the order in which it happened, and what is missing of it.
+    /// Empties the backlog, and returns its events in their original order, together with the counts of dropped events.
     mutating func takeAll() -> (events: [StreamEvent], skipped: [StreamEvent.Kind: Int]) {
         defer { self = EventBacklog() }
         return ((queuedEvents + latestStates.values).sorted { $0.number < $1.number }, skipped)

@@ -2,19 +2,21 @@ import ApusEventLoop
 import ApusPrimitives
 import ApusWebServer
 
-/// One who listens. What a slow one cannot take is left out, and told.
+/// One client of the event stream. If the client is too slow, events are dropped and a `lagging` event reports their
+/// number.
 ///
-/// `@unchecked`: only on the loop.
+/// The `Sendable` conformance is unchecked, because instances are used only on the event loop.
 final class EventClient: @unchecked Sendable {
     private let stream: ResponseStream
     private let request: EventRequest
     private let scheduler: any Scheduler
     private var backlog = EventBacklog()
-    /// When something was written last.
+    /// The time of the last write to the stream.
     private var writtenAt: Instant
-    /// Its token has ended. It gets nothing more, and the next look ends its stream.
+    /// Whether the client has lost its authorization. A dismissed client gets no more events, and the next poll closes
+    /// its stream.
     private var isDismissed = false
-    /// Tells it what it has missed.
+    /// Creates the `lagging` event from the counts of dropped events.
     private let makeLaggingEvent: ([StreamEvent.Kind: Int]) -> StreamEvent
 
     init(
@@ -56,7 +58,11 @@ final class EventClient: @unchecked Sendable {
         for event in events { write(event) }
     }
 
-    /// Proxies cut what is silent for a minute, or less; and a client that has vanished is noticed by what it does not confirm.
+    /// Sends a keep-alive if the stream has been idle for `idleTime`, or closes the stream if the client is no longer
+    /// authorized.
+    ///
+    /// Proxies close connections that are idle for a minute or less, and a vanished client is only detected when a
+    /// write goes unacknowledged.
     func sendKeepAliveIfIdle(for idleTime: Duration) {
         guard !isDismissed, request.isAllowed() else { return closeStream() }
         guard scheduler.now - writtenAt >= idleTime, !stream.isBehind else { return }

@@ -2,7 +2,7 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusService
 
-// What stands in the events of each kind.
+// Writes the JSON fields of each kind of stream event.
 
 extension JSONObjectWriter<StreamEvent.Field> {
     mutating func putHelloFields(_ stats: ClusterLiveStats, interval: Duration, isResumed: Bool, scheme: String) {
@@ -11,7 +11,7 @@ extension JSONObjectWriter<StreamEvent.Field> {
         put(.clusterID, stats.clusterID?.description)
         put(.interval, interval.secondsValue)
         put(.resumed, isResumed)
-        // Earlier versions refuse parameters that they do not know, so a page asks only for what is named here.
+        // Older versions reject unknown parameters, so the dashboard uses only the features listed here.
         put(
             .capabilities,
             [
@@ -86,7 +86,7 @@ private struct MemberAddress: JSONWritable {
 
 private struct LedgerPlacement: JSONWritable {
     let ledger: ClusterLiveStats.Ledger
-    /// Nil: its primary did not answer.
+    /// The number of unfinished tasks in the ledger. Nil if its primary did not respond.
     let open: UInt64?
 
     init(_ ledger: ClusterLiveStats.Ledger, _ stats: ClusterLiveStats) {
@@ -133,7 +133,7 @@ private struct NodeSample: JSONWritable {
     }
 }
 
-/// The queues with the longest wait in the whole cluster, and what the others have.
+/// Cluster-wide samples for the queues with the longest wait, and a summary of all other queues.
 private struct QueueSamples: JSONWritable {
     private struct Queue: JSONWritable {
         var ready: UInt64 = 0
@@ -207,7 +207,7 @@ private struct QueueSamples: JSONWritable {
     }
 }
 
-/// How many tasks of `owner` have begun at `runner`.
+/// The number of tasks owned by `owner` that have started on `runner`.
 private struct TaskFlow: JSONWritable {
     let owner: NodeName
     let runner: NodeName

@@ -6,45 +6,46 @@ import ApusService
 import ApusWebServer
 import DequeModule
 
-/// Looks at the cluster while somebody listens, however many do, and tells all of them.
+/// Polls the cluster's live statistics while any client is connected, and broadcasts the resulting events. One poll
+/// serves all clients.
 ///
-/// `@unchecked`: only on the loop.
+/// The `Sendable` conformance is unchecked, because the state is accessed only on the event loop.
 final class EventHub: @unchecked Sendable {
     private let service: any ClusterService
     private let isReadOnly: Bool
-    /// Of the addresses of members.
+    /// The URL scheme of the members' HTTP addresses.
     private let scheme: String
     private let keepAliveInterval: Duration
     private let scheduler: any Scheduler
-    private var clients: [ObjectIdentifier: EventClient] = [:]  // Bound: connections.
+    private var clients: [ObjectIdentifier: EventClient] = [:]  // Bound: one entry per connection.
     private var stats: ClusterLiveStats?
     private var statsReceivedAt = Instant.zero
     private var isFetchingStats = false
     private var timer: (any ScheduledAction)?
-    /// When the last one left.
+    /// The time at which the last client disconnected.
     private var idleSince = Instant.zero
     private var isReportDue = true
     private var isReporting = false
     private var reportedAt = Instant.zero
     private var warnings: [String] = []
     private var lastEventNumber: UInt64 = 0
-    /// What happened lately, for those who come back; no samples.
+    /// Recent events, excluding samples, for clients that reconnect and resume.
     private var replayBuffer: Deque<(at: Instant, event: StreamEvent)> = []
     private var replayBytes = 0
-    /// The last one that is not remembered any more.
+    /// The number of the last event that was evicted from `replayBuffer`.
     private var lastEvictedNumber: UInt64 = 0
-    /// The newest of each kind of state, for those who come.
-    private var latestStates: [StreamEvent.Kind: StreamEvent] = [:]  // Bound: kinds.
+    /// The newest state event of each kind, for newly connected clients.
+    private var latestStates: [StreamEvent.Kind: StreamEvent] = [:]  // Bound: one entry per event kind.
     private lazy var follower = TaskFollower(service, on: scheduler) { [weak self] id, document in
         self?.makeEvent(.task, of: id) { object in
             object.put(.taskID, id)
             object.put(.task, document)
         }
     }
-    /// Who waits for the first look.
+    /// Newly connected clients that are waiting for the first statistics.
     private var pendingClients: [(ResponseStream, EventRequest)] = []
 
-    /// - Parameter quietTime: after so long without an event each client gets a sign that somebody is there.
+    /// - Parameter keepAliveInterval: The idle time after which each client gets a keep-alive.
     init(
         _ service: any ClusterService, isReadOnly: Bool = false, isSecure: Bool = false,
         keepAliveInterval: Duration = ServerSettings().keepAliveInterval,
@@ -57,7 +58,8 @@ final class EventHub: @unchecked Sendable {
         self.scheduler = scheduler
     }
 
-    /// From any thread.
+    /// Returns whether the node has reached its limit of event stream clients. This method can be called from any
+    /// thread.
     func isFull() async -> Bool {
         await withCheckedContinuation { continuation in
             scheduler.execute { [self] in
@@ -85,7 +87,7 @@ final class EventHub: @unchecked Sendable {
             let client = EventClient(
                 stream, request, on: scheduler,
                 makeLaggingEvent: { [self] skipped in
-                    // What it has missed of the rest stands in the next report.
+                    // The next cluster report covers the changes that the client missed.
                     isReportDue = true
                     return makeEvent(.lagging) { object in
                         object.put(.skipped) { json in
@@ -118,7 +120,8 @@ final class EventHub: @unchecked Sendable {
         scheduler.now - reportedAt <= Limits.fullReportInterval && latestStates[.cluster] != nil
     }
 
-    /// Nil: more has happened than is remembered.
+    /// Returns the stored events after event `number`. Nil if the replay buffer does not reach back that far, or the
+    /// number is unknown.
     private func missedEvents(since number: UInt64) -> [StreamEvent]? {
         guard (lastEvictedNumber...self.lastEventNumber).contains(number) else { return nil }
         return replayBuffer.lazy.map(\.event).filter { $0.number > number }
@@ -132,7 +135,7 @@ final class EventHub: @unchecked Sendable {
         }
     }
 
-    // MARK: Looking
+    // MARK: Polling
 
     private var interval: Duration {
         max(Limits.eventPollInterval, Limits.eventPollIntervalPerMember * (stats?.members.count ?? 0))
@@ -142,7 +145,7 @@ final class EventHub: @unchecked Sendable {
         guard timer == nil else { return }
         timer = scheduler.schedule(after: interval) { [self] in
             timer = nil
-            // Somebody who reloads a page is back at once.
+            // Polling continues briefly without clients, because a browser that reloads the page reconnects at once.
             guard !clients.isEmpty || scheduler.now - idleSince < Limits.eventIdleTimeout else { return }
             for client in clients.values { client.sendKeepAliveIfIdle(for: keepAliveInterval) }
             fetchStats()
@@ -173,7 +176,8 @@ final class EventHub: @unchecked Sendable {
         if isReportDue || scheduler.now - reportedAt > Limits.fullReportInterval { broadcastClusterReport() }
     }
 
-    /// The whole document: it takes a question to each node that may wait, so the samples do not wait for it.
+    /// Fetches and broadcasts the full cluster document. The document needs a potentially slow request to every node,
+    /// so samples do not wait for it.
     private func broadcastClusterReport() {
         guard !isReporting else { return }
         (isReporting, isReportDue, reportedAt) = (true, false, scheduler.now)
@@ -189,7 +193,7 @@ final class EventHub: @unchecked Sendable {
         }
     }
 
-    // MARK: Telling
+    // MARK: Broadcasting
 
     private func makeEvent(
         _ kind: StreamEvent.Kind, of task: TaskID? = nil,
@@ -233,17 +237,17 @@ extension ClusterChange {
 }
 
 extension Limits {
-    /// Those who listen at one node.
+    /// The maximum number of event stream clients per node.
     static let eventClients = 100
-    /// How often the cluster is looked at.
+    /// The minimum interval between polls of the cluster's statistics.
     static let eventPollInterval = Duration.milliseconds(250)
-    /// The same, for each member: hundreds of answers are work.
+    /// The poll interval per member, which slows polling in a large cluster, where hundreds of responses are costly.
     static let eventPollIntervalPerMember = Duration.milliseconds(10)
-    /// How often the whole report is told, without any reason.
+    /// The interval at which the full cluster report is sent even if nothing has changed.
     static let fullReportInterval = Duration.seconds(10)
-    /// How long it is looked on after the last one has left.
+    /// How long polling continues after the last client has disconnected.
     static let eventIdleTimeout = Duration.seconds(10)
-    /// How long what has happened is remembered, for those who come back.
+    /// How long events are kept for clients that reconnect and resume.
     static let eventReplayWindow = Duration.seconds(60)
     static let eventReplayBytes = 4 << 20
 }

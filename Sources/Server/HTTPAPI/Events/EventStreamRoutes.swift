@@ -6,16 +6,16 @@ import ApusWebServer
 import HTTPTypes
 import Synchronization
 
-/// What a client of the event stream wants to hear.
+/// The subscription options of one event stream client.
 struct EventRequest: Sendable {
     var wantsSamples = true
     var wantsChanges = true
-    /// Those that it follows.
+    /// The tasks that the client follows.
     var tasks: [TaskID] = []
-    /// The last event that it has, of this node or another.
+    /// The ID of the last event that the client received, from this node or another node.
     var after: String?
     var transport = StreamEvent.Transport.eventStream
-    /// Whether its token still holds: asked before each event.
+    /// Returns whether the client is still authorized. Called before each event is sent.
     var isAllowed: @Sendable () -> Bool = { true }
 }
 
@@ -82,7 +82,7 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `GET /api/events`
+    /// Handles `GET /api/events`.
     func handleEventStream(_ request: APIRequest) async throws -> Response {
         let parameters = try request.parseQuery(allowing: ["topics", "task", "after"])
         var eventRequest = EventRequest(after: parameters["after"] ?? request.headers[.lastEventID])
@@ -115,7 +115,7 @@ extension API {
                 Self.handleControlFrames(of: stream)
                 events.addClient(stream, eventRequest)
             }
-            // Browsers give up unless one of the protocols that they offer is taken.
+            // Browsers close the connection unless the server selects one of the offered subprotocols.
             if Caller.webSocketProtocols(in: request.headers).contains(Caller.webSocketProtocol[...]) {
                 response.headers[.secWebSocketProtocol] = Caller.webSocketProtocol
             }
@@ -148,7 +148,7 @@ extension API {
         return ids
     }
 
-    /// Of what a client sends over a WebSocket, only what the protocol wants is answered.
+    /// Responds to the client's WebSocket ping and close frames, and ignores its text messages.
     private static func handleControlFrames(of stream: ResponseStream) {
         let parser = Mutex(WebSocketParser())
         stream.onReceive = { bytes in
@@ -170,7 +170,7 @@ extension API {
         }
     }
 
-    /// `GET /api/history`
+    /// Handles `GET /api/history`.
     func handleGetHistory(_ request: APIRequest) async throws -> Response {
         let parameters = try request.parseQuery(allowing: ["seconds"] + Operation.Parameter.historyRange.map(\.name))
         if parameters.keys.contains(where: { $0 != "seconds" }) { return try await handleGetMetricsHistory(parameters) }
@@ -191,7 +191,7 @@ extension HTTPField.Name {
 extension Schemas {
     static let eventSchemas: [String: JSONValue] = ["History": history]
 
-    /// What each event of a stream consists of. Its data is JSON, whose fields depend on the type.
+    /// The schema of one Server-Sent Event. The event's data is JSON, whose fields depend on the event type.
     static let serverSentEvent = object([
         "id": string, "event": string,
         "data": described(string, "A JSON object whose fields depend on the event type."),

@@ -3,12 +3,12 @@ import ApusPrimitives
 import ApusService
 import ApusWebServer
 
-/// One event of `/api/events`, encoded once for all who listen.
+/// One event of `/api/events`, encoded once for all clients.
 struct StreamEvent: Sendable {
     enum Kind: String, Sendable {
         case hello, cluster, sample, member, view, failover = "takeover", recovery, warning, task, lagging, bye
 
-        /// A newer one says all that an older one did.
+        /// Whether an event of this kind is a full state snapshot, which supersedes earlier events of the same kind.
         var isState: Bool {
             switch self {
             case .cluster, .sample, .warning, .task: true
@@ -18,12 +18,12 @@ struct StreamEvent: Sendable {
     }
 
     let kind: Kind
-    /// Which task it is about.
+    /// The task that the event refers to, for a `task` event.
     let task: TaskID?
     let number: UInt64
-    /// The message as an event stream has it.
+    /// The event encoded as a Server-Sent Events message.
     let bytes: [UInt8]
-    /// Where its document lies in that.
+    /// The range of the JSON document within `bytes`.
     private let jsonRange: Range<Int>
 
     func encoded(for transport: Transport) -> [UInt8] {
@@ -36,10 +36,10 @@ struct StreamEvent: Sendable {
     enum Transport: Sendable {
         /// Server-Sent Events.
         case eventStream
-        /// A text for each event.
+        /// A WebSocket, with one text frame per event.
         case webSocket
 
-        /// Nothing but a sign that somebody is there: a comment, or a ping.
+        /// The keep-alive message: an empty comment for Server-Sent Events, or a ping frame for a WebSocket.
         var keepAliveBytes: [UInt8] {
             switch self {
             case .eventStream: Array(":\n\n".utf8)
@@ -48,7 +48,7 @@ struct StreamEvent: Sendable {
         }
     }
 
-    /// - Parameter put: the fields of this kind.
+    /// - Parameter put: Writes the fields that are specific to this kind of event.
     init(
         _ kind: Kind, of task: TaskID? = nil, _ number: UInt64, from node: NodeID, at now: Timestamp,
         _ put: (inout JSONObjectWriter<Field>) -> Void
@@ -91,7 +91,7 @@ struct StreamEvent: Sendable {
     }
 }
 
-/// Where in a node's stream a client is: `node-1/17/4711`.
+/// A position in one node's event stream, written as `node-1/17/4711`: node name, generation and event number.
 struct EventID: Hashable, Sendable {
     let node: NodeID
     let number: UInt64
@@ -103,7 +103,7 @@ struct EventID: Hashable, Sendable {
         self.number = number
     }
 
-    /// Nil: that is none of this process.
+    /// Parses an event ID. Returns nil if the ID is malformed, or comes from another node or an earlier process.
     init?(_ text: String, of node: NodeID) {
         let parts = text.split(separator: "/")
         guard parts.count == 3, parts[0] == node.name.rawValue, UInt64(parts[1]) == node.generation.rawValue,

@@ -5,20 +5,21 @@ import ApusService
 import ApusTaskLedger
 import Foundation
 
-/// Looks at the tasks that somebody follows, and tells when one has changed, until it has ended.
+/// Polls the tasks that event stream clients follow, and sends an event for each change until the task finishes.
 ///
-/// `@unchecked`: only on the loop.
+/// The `Sendable` conformance is unchecked, because the state is accessed only on the event loop.
 final class TaskFollower: @unchecked Sendable {
     private struct Followed {
-        var clients: [ObjectIdentifier: EventClient] = [:]  // Bound: connections.
+        var clients: [ObjectIdentifier: EventClient] = [:]  // Bound: one entry per connection.
         var state: State?
         var last: StreamEvent?
         var isFinished = false
-        /// Which chain of looks is its own: an earlier one may still wait for an answer.
+        /// The ID of the task's current polling loop. An earlier loop may still be waiting for a response, which is
+        /// then ignored.
         var pollID = 0
     }
 
-    /// What makes a task another one for those who follow it. Not its times: owners compute them anew.
+    /// The fields whose change triggers an event. Timestamps are excluded, because owners recompute them.
     private struct State: Hashable {
         let status: TaskStatus
         let run: UInt32
@@ -39,10 +40,11 @@ final class TaskFollower: @unchecked Sendable {
     private let service: any ClusterService
     private let scheduler: any Scheduler
     private let event: (TaskID, TaskDocument?) -> StreamEvent?
-    private var followed: [TaskID: Followed] = [:]  // Bound: `Limits.followedTasks` of each client.
+    private var followed: [TaskID: Followed] = [:]  // Bound: `Limits.followedTasks` per client.
     private var lastPollID = 0
 
-    /// - Parameter event: makes one of a task's document; nil: nobody has the task any more.
+    /// - Parameter event: Creates an event from a task's document. The document is nil if no node has the task any
+    ///   more.
     init(
         _ service: any ClusterService, on scheduler: any Scheduler,
         event: @escaping (TaskID, TaskDocument?) -> StreamEvent?
@@ -82,7 +84,7 @@ final class TaskFollower: @unchecked Sendable {
 
     private func handleLookup(_ lookup: TaskLookup, of id: TaskID, _ pollID: Int) {
         guard let known = followed[id], known.pollID == pollID else { return }
-        // Many who follow many tasks leave their owners time for the work.
+        // Polling slows down as more tasks are followed, so that it does not overload their owners.
         var delay = max(Limits.eventPollInterval, .milliseconds(followed.count))
         switch lookup {
         case .found(let task):
@@ -92,12 +94,12 @@ final class TaskFollower: @unchecked Sendable {
                 notifyFollowers(id, TaskDocument(task, isSummary: true))
             }
             followed[id]?.isFinished = task.status.isFinal
-            // Each look brings the whole task here.
+            // Each poll transfers the whole task, so tasks with large payloads are polled less often.
             delay += .nanoseconds(100 * Int64(task.spec.payload.count))
         case .archived(let document):
             followed[id]?.isFinished = true
-            // Events are kept for those who are slow, so they have no payloads and results, which may be large.
-            // Dropped: followers hear of the end without the document.
+            // Events are buffered for slow clients, so they omit payloads and results, which may be large.
+            // Dropped: clients then get the final event without a document.
             var summary = try? JSONDecoder().decode(TaskDocument.self, from: Data(document))
             summary?.payload = nil
             summary?.checkpoint = nil
@@ -120,6 +122,6 @@ final class TaskFollower: @unchecked Sendable {
 }
 
 extension Limits {
-    /// Tasks that one client may follow.
+    /// The maximum number of tasks that one client can follow.
     static let followedTasks = 20
 }

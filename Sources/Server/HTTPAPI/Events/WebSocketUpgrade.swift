@@ -3,16 +3,17 @@ import ApusWebServer
 import Foundation
 import HTTPTypes
 
-/// A request that wants to go on as a WebSocket (RFC 6455). Browsers allow six event streams to a host, and many of these.
+/// The WebSocket opening handshake (RFC 6455). Browsers allow only six Server-Sent Events streams per host, but many
+/// WebSockets.
 enum WebSocketUpgrade {
-    /// Nil: it is an ordinary request.
+    /// Returns the validated `Sec-WebSocket-Key`, or nil if the request is not a WebSocket upgrade.
     static func handshakeKey(of request: RequestHead) throws(Problem) -> String? {
         let headers = request.headers
-        // `HEAD` asks for the header of the event stream.
+        // A `HEAD` request gets the headers of the Server-Sent Events stream.
         guard request.method == .get else { return nil }
         guard headers[.upgrade]?.lowercased() == "websocket" else {
             guard headers[.secWebSocketKey] != nil || headers[.secWebSocketVersion] != nil else { return nil }
-            // The stream would be no answer to it, and never end.
+            // A WebSocket client could not use a Server-Sent Events response, and that response would never end.
             throw Problem(
                 .upgradeRequired,
                 "the WebSocket request has no Upgrade: websocket header; configure the proxy "

@@ -85,7 +85,7 @@ extension Schemas {
 }
 
 extension API {
-    /// `POST /api/tasks/{id}/complete` and `fail`
+    /// Handles `POST /api/tasks/{id}/complete` and `POST /api/tasks/{id}/fail`.
     func handleExternalCompletion(_ request: APIRequest, _ read: ([UInt8]) throws(Problem) -> ExternalCompletionRequest)
         async throws -> Response
     {
@@ -128,7 +128,7 @@ extension API {
         return .finished(status, isRecorded: false)
     }
 
-    /// `POST /api/signals/{signal}`
+    /// Handles `POST /api/signals/{signal}`.
     func handleSendSignal(_ request: APIRequest) async throws -> Response {
         let lifetime = try parseTTL(
             try request.parseQuery(allowing: ["ttl"]), default: Limits.defaultSignalTTLMilliseconds)
@@ -151,7 +151,7 @@ extension API {
         return jsonResponse(ExternalCompletionDocument(id: id, status: .completed, isRecorded: isRecorded))
     }
 
-    /// `?ttl`, in milliseconds.
+    /// Reads the `ttl` query parameter, which is in seconds, and returns the value in milliseconds.
     func parseTTL(_ query: [String: String], default defaultValue: UInt64) throws(Problem) -> UInt64 {
         guard let text = query["ttl"] else { return defaultValue }
         guard let seconds = Int(text), (1...Limits.horizonSeconds).contains(seconds) else {

@@ -38,7 +38,7 @@ extension Route {
 }
 
 extension API {
-    /// `POST /api/files`
+    /// Handles `POST /api/files`.
     func handleUploadFile(_ request: APIRequest) async throws -> Response {
         let query = try request.parseQuery(allowing: ["name", "ttl"])
         let lifetime = try parseTTL(query, default: 86_400_000)
@@ -51,7 +51,7 @@ extension API {
         }
         guard request.body.count <= Limits.fileBytes else { throw Problem.contentTooLarge(limit: Limits.fileBytes) }
         var file = StoredFile(request.body, name: query["name"])
-        // What curl says of any body unless it is told better.
+        // The form content type is ignored, because curl sends it by default for any body.
         if let type = request.headers[.contentType], type != "application/x-www-form-urlencoded" {
             guard Self.isMediaType(type) else {
                 throw Problem.invalid("Content-Type", "must be a media type such as image/png, got \(quoted(type))")
@@ -69,7 +69,8 @@ extension API {
         text.utf8.count <= Limits.keyBytes && text.contains("/") && text.utf8.allSatisfy { (0x20..<0x7F).contains($0) }
     }
 
-    /// `GET /api/files/{id}`. A browser saves it and shows nothing: a page in it would run with the dashboard's rights.
+    /// Handles `GET /api/files/{id}`. The file is served as an attachment, because an HTML file displayed inline would
+    /// run with the dashboard's privileges.
     func handleDownloadFile(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])

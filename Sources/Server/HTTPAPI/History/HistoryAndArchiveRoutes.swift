@@ -46,7 +46,7 @@ extension Route {
 }
 
 extension Operation.Parameter {
-    /// Those of `GET /api/history` that ask for rows.
+    /// The parameters of `GET /api/history` that request statistics for a time range.
     static let historyRange: [Self] = [
         .query("from", Schemas.time, "Start of the time range. Defaults to one hour before `until`."),
         .query("until", Schemas.time, "End of the time range, exclusive. Defaults to now."),
@@ -63,7 +63,7 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `GET /api/history` with any of `ofSpan`.
+    /// Handles `GET /api/history` with any of the `historyRange` parameters.
     func handleGetMetricsHistory(_ parameters: [String: String]) async throws -> Response {
         let query = try parseHistoryQuery(parameters)
         try requireWithinPatterns(filter: parameters)
@@ -110,13 +110,13 @@ extension API {
         return query
     }
 
-    /// `GET /api/archive`
+    /// Handles `GET /api/archive`.
     func handleListArchive(_ request: APIRequest) async throws -> Response {
         var parameters = try request.parseQuery(
             allowing: ["text", "status", "queue", "task_type", "since", "until", "limit", "cursor"],
             orPrefix: Self.metadataPrefix)
         let range = try parseTimeRange(parameters)
-        // `taskQuery` would read these as submission times.
+        // `parseTaskQuery` would read these parameters as submission times.
         parameters["since"] = nil
         parameters["until"] = nil
         let (text, cursor) = (parameters.removeValue(forKey: "text"), parameters.removeValue(forKey: "cursor"))
@@ -155,6 +155,6 @@ extension API {
 }
 
 extension Limits {
-    /// What the register is searched for.
+    /// The maximum length of an archive search string, in bytes.
     static let archiveSearchTextBytes = 256
 }

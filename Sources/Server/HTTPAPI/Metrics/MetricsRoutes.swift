@@ -40,21 +40,21 @@ extension Route {
 }
 
 extension API {
-    /// `GET /metrics`
+    /// Handles `GET /metrics`.
     func handleGetMetrics() async -> Response {
         let text = PrometheusText(await (service.metrics() + requestMetrics.metrics).withDeprecatedNames)
         return Response(status: .ok, headers: [.contentType: PrometheusText.contentType], body: text.bytes)
     }
 
-    /// `GET /api/scaling`
+    /// Handles `GET /api/scaling`.
     func handleGetScaling(_ request: APIRequest) async throws(Problem) -> Response {
-        // Clients of earlier releases may send any other parameter.
+        // Unknown parameters are ignored, because clients of earlier releases may send them.
         let queue = try request.parseQuery(allowing: ["queue"], orPrefix: "")["queue"]
         if let queue, !NodeName.isValid(queue) {
             throw .invalid("?queue", "\(nameRule), got \(quoted(queue))")
         }
         let report = await service.scalingReport(at: clock())
-        // Whoever scales by it would take nodes away from those that are too busy to answer.
+        // An estimate without the nodes that are too busy to respond would make an autoscaler remove capacity.
         guard report.missing.isEmpty else {
             let names = report.missing.map(\.rawValue).joined(separator: ", ")
             throw .unavailable(

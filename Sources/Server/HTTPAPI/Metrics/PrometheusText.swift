@@ -1,7 +1,7 @@
 import ApusPrimitives
 import ApusService
 
-/// Metrics as Prometheus reads them: its text format, version 0.0.4.
+/// Renders metrics in the Prometheus text exposition format, version 0.0.4.
 struct PrometheusText {
     static let contentType = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -15,7 +15,7 @@ struct PrometheusText {
     private mutating func writeMetric(_ metric: Metric) {
         append("# HELP ", metric.name, " ", metric.help, "\n# TYPE ", metric.name, " ", metric.kind.rawValue, "\n")
         for series in metric.series {
-            // The same for all lines of a histogram.
+            // The labels are formatted once, because all lines of a histogram share them.
             let labels = series.labels.map { "\($0.name)=\"\(Self.escapeLabelValue($0.value))\"" }.joined(
                 separator: ",")
             switch series.value {

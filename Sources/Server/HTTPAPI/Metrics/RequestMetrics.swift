@@ -3,10 +3,11 @@ import ApusService
 import ApusWebServer
 import HTTPTypes
 
-/// How many requests each operation has answered, and how long that took. For any thread, and without a lock.
+/// Counts HTTP requests by operation and status class, and measures their latency. The counters are thread-safe and
+/// lock-free.
 final class RequestMetrics: Sendable {
     private struct ResponseCounts: Sendable {
-        /// By the first digit of the status.
+        /// One counter per status class, from 1xx to 5xx.
         let byStatusClass = (1...5).map { _ in Counter() }
     }
 
@@ -15,7 +16,7 @@ final class RequestMetrics: Sendable {
     private let operations: [String: ResponseCounts]
     private let durationBuckets = (0...RequestMetrics.bounds.count).map { _ in Counter() }
     private let nanoseconds = Counter()
-    /// Successful requests, except probes and monitoring.
+    /// The number of successful requests, excluding probes and monitoring.
     let served = Counter()
     private let rejectionCounters = [401, 403, 429].map { (status: $0, count: Counter()) }
 
@@ -33,7 +34,9 @@ final class RequestMetrics: Sendable {
         nanoseconds.add(Int(duration.nanoseconds))
     }
 
-    /// - Returns: whether this status says that somebody was not let in, which is counted.
+    /// Counts the response as a rejection if its status is 401, 403 or 429.
+    ///
+    /// - Returns: Whether the status is one of these rejections.
     func countIfRejection(_ status: Int) -> Bool {
         let rejection = rejectionCounters.first { $0.status == status }
         rejection?.count.add()
@@ -67,12 +70,12 @@ final class RequestMetrics: Sendable {
 }
 
 extension Route {
-    /// Whether the answer may take as long as the client wants.
+    /// Returns whether the request may be a long poll, whose duration the client controls.
     func mayLongPoll(for request: APIRequest) -> Bool {
         operation.body == "LeaseRequest" || request.requestsWait && operation.parameters.contains { $0.name == "wait" }
     }
 
-    /// Calls the handler, and counts what it answers.
+    /// Calls the route's handler, and records the response status and latency in the request metrics.
     func invokeHandler(_ api: API, _ request: APIRequest) async throws -> Response {
         let clock = ContinuousClock()
         let start = clock.now

@@ -5,7 +5,8 @@ import ApusWebServer
 import Foundation
 import HTTPTypes
 
-/// The API reference at `/docs`, generated from the routes. It loads nothing else, and is readable without JavaScript.
+/// The API reference at `/docs`, generated from the routes. The page loads no other resources, and is readable without
+/// JavaScript.
 enum Documentation {
     static let response = Response(
         status: .ok,

@@ -1,4 +1,4 @@
-/// The inline style sheet and script of `/docs`.
+/// The inline CSS and JavaScript of `/docs`.
 enum DocumentationAssets {
     static let style = """
         :root {
@@ -52,7 +52,7 @@ enum DocumentationAssets {
         }
         """
 
-    /// Filters the entries, and puts the address of this node into the `curl` examples.
+    /// The script that filters the entries and puts this node's address into the `curl` examples.
     static let script = #"""
         const filter = document.querySelector("#filter");
         function applyFilter() {

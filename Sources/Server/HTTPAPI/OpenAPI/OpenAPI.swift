@@ -4,7 +4,7 @@ import ApusViews
 import ApusWebServer
 import HTTPTypes
 
-/// The OpenAPI 3.1 document, made of the routes themselves: it cannot forget one.
+/// The OpenAPI 3.1 document. The document is generated from the route table, so it always covers every route.
 enum OpenAPI {
     static let document: JSONValue = [
         "openapi": "3.1.0",
@@ -54,7 +54,7 @@ enum OpenAPI {
             members["description"] = .string("Deprecated. Use \(route.method.rawValue) \(successor) instead.")
         }
         if route.scope != .none {
-            // Any one of these is enough. The empty one stands for nodes that want no token.
+            // Any one of these requirements is sufficient. The empty requirement covers nodes that need no token.
             let scopes: [JSONValue] = route.scope.grantingScopes.names.map { ["token": [.string($0)]] }
             members["security"] = .array(scopes + [.object([:])])
         }
@@ -79,7 +79,7 @@ enum OpenAPI {
             "name": .string(parameter.name), "in": .string(parameter.location), "schema": parameter.schema,
             "description": .string(parameter.description), "required": .bool(parameter.location == "path"),
         ]
-        // Separated by commas.
+        // Array values are sent comma-separated.
         if parameter.schema["type"] == "array" { members["explode"] = false }
         return .object(members)
     }

@@ -2,11 +2,11 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusTaskLedger
 
-/// What the OpenAPI document says of a route.
+/// The OpenAPI description of a route.
 struct Operation: Sendable {
     struct Parameter: Sendable {
         let name: String
-        /// `path`, `query` or `header`.
+        /// The location of the parameter: `path`, `query` or `header`.
         let location: String
         let schema: JSONValue
         let description: String
@@ -15,24 +15,24 @@ struct Operation: Sendable {
     struct SuccessResponse: Sendable {
         let status: Int
         let description: String
-        /// Name of a schema; nil for what is not JSON.
+        /// The name of the body's schema. Nil if the body is not JSON.
         let schema: String?
         var mediaType = "application/json"
     }
 
-    /// Unique.
+    /// The OpenAPI operation ID, which must be unique.
     let id: String
     let summary: String
     var parameters: [Parameter] = []
-    /// Name of the schema of the body; nil if it takes none.
+    /// The name of the request body's schema. Nil if the route takes no JSON body.
     var body: String?
     var isBodyOptional = false
-    /// Also takes NDJSON.
+    /// Whether the request body may also be NDJSON.
     var acceptsNDJSON = false
-    /// Takes a body of any media type, and has no schema.
+    /// Whether the route accepts a body of any media type, without a schema.
     var acceptsRawBytes = false
     let responses: [SuccessResponse]
-    /// Problems that it answers besides those of every request.
+    /// The errors that this route can return, in addition to the errors that apply to every request.
     var problems: [Problem.Kind] = []
 }
 
@@ -54,7 +54,7 @@ extension Operation.Parameter {
     static let id = Self(
         name: "id", location: "path", schema: ["type": "string", "format": "uuid"], description: "The task ID.")
 
-    /// The pagination parameters of a list of `items`.
+    /// Returns the pagination parameters for a list of `items`.
     static func pagination(of items: String) -> [Self] {
         [
             .query(

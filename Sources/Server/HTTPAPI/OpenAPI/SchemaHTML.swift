@@ -3,13 +3,14 @@ import ApusPrimitives
 
 /// Renders JSON schemas for `/docs`.
 enum SchemaHTML {
-    /// A table of the schema's fields, or its type if it has no fields.
+    /// Returns an HTML table of the schema's fields, or the schema's type if it has no fields.
     static func fieldTable(of schema: JSONValue) -> String {
         let rows = rows(of: schema, prefix: "")
         return rows.isEmpty ? "<p>\(typeDescription(of: schema))</p>\n" : HTML.table(rows)
     }
 
-    /// The fields of an inline object follow it, with dotted names. Named schemas are links, so the recursion ends.
+    /// Returns one table row per field. The fields of an inline object follow that object, with dotted names. Named
+    /// schemas become links, so the recursion ends.
     private static func rows(of schema: JSONValue, prefix: String) -> [[String]] {
         if let items = schema["items"], !prefix.isEmpty { return rows(of: items, prefix: prefix.dropLast() + "[].") }
         guard case .object(let properties) = schema["properties"] else {
@@ -29,7 +30,7 @@ enum SchemaHTML {
         }
     }
 
-    /// For example, `integer, 1 to 10`.
+    /// Describes the schema's type in HTML, for example as `integer, 1 to 10`.
     static func typeDescription(of schema: JSONValue) -> String {
         if case .string(let reference) = schema["$ref"] {
             return link(String(reference.split(separator: "/").last ?? ""))
@@ -62,7 +63,7 @@ enum SchemaHTML {
 }
 
 enum HTML {
-    /// The cells are HTML.
+    /// Renders an HTML table. The cells must already be escaped HTML.
     static func table(_ rows: [[String]]) -> String {
         "<table>\n" + rows.map { "<tr><td>\($0.joined(separator: "</td><td>"))</td></tr>\n" }.joined() + "</table>\n"
     }

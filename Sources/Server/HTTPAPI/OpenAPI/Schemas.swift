@@ -2,9 +2,9 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusTaskLedger
 
-/// The JSON Schemas of what goes in and out, by name.
+/// The JSON Schemas of the API's request and response bodies.
 enum Schemas {
-    /// Each subject names its own, beside its routes. No name may occur twice.
+    /// All schemas by name. Each feature declares its schemas next to its routes, and the names must be unique.
     static let all = [String: JSONValue](uniqueKeysWithValues: schemasByFeature.joined().map { ($0.key, $0.value) })
 
     private static let schemasByFeature: [[String: JSONValue]] = [
@@ -15,7 +15,7 @@ enum Schemas {
         ["Problem": problem, "OpenAPI": ["type": "object"]],
     ]
 
-    // MARK: Parts
+    // MARK: Building blocks
 
     static func reference(_ name: String) -> JSONValue { ["$ref": .string("#/components/schemas/\(name)")] }
 
@@ -26,7 +26,8 @@ enum Schemas {
     static let time: JSONValue = ["type": "string", "format": "date-time"]
     static let uuid: JSONValue = ["type": "string", "format": "uuid"]
     static let status: JSONValue = stringEnum(TaskStatus.allCases.map(\.name))
-    /// Of a task type. Its length is told in bytes, so the bound of the schema is not tight.
+    /// The schema of a task type name. The real limit is in bytes, so `maxLength`, which counts characters, is only an
+    /// upper bound.
     static let name: JSONValue = [
         "type": "string", "minLength": 1, "maxLength": .integer(Int64(Limits.nameBytes)),
         "pattern": "^[^\\u0000-\\u001f\\u007f]+$",
@@ -51,7 +52,7 @@ enum Schemas {
         schema.with("description", .string(description))
     }
 
-    /// An object of which every member is there, but for the optional ones.
+    /// Returns the schema of an object whose properties are all required, except for those in `optional`.
     static func object(_ properties: [String: JSONValue], optional: Set<String> = []) -> JSONValue {
         let required = properties.keys.filter { !optional.contains($0) }.sorted()
         return [
@@ -59,7 +60,7 @@ enum Schemas {
         ]
     }
 
-    // MARK: In
+    // MARK: Request fields
 
     static func seconds(_ description: String, upTo limit: Int) -> JSONValue {
         [
@@ -73,7 +74,8 @@ enum Schemas {
         "pattern": "^[^\\u0000]",
     ]
 
-    /// Its length is told in bytes, so the bound of the schema is not tight.
+    /// Returns the schema of a nullable string of up to `limit` bytes. `maxLength` counts characters, so it is only an
+    /// upper bound.
     static func boundedString(_ description: String, upTo limit: Int) -> JSONValue {
         [
             "type": ["string", "null"], "minLength": 1, "maxLength": .integer(Int64(limit)),
@@ -96,7 +98,7 @@ enum Schemas {
             "Webhook URL that receives a POST when the task or workflow finishes. Delivery is at least once, signed per Standard Webhooks. Requires a webhook secret on the node.",
     ]
 
-    // MARK: Out
+    // MARK: Response fields
 
     static let missing = described(
         array(string),
@@ -112,7 +114,7 @@ enum Schemas {
 }
 
 extension JSONValue {
-    /// An object with this member, too.
+    /// Returns a copy of this object with `key` set to `value`. A value that is not an object is returned unchanged.
     func with(_ key: String, _ value: JSONValue) -> JSONValue {
         guard case .object(var members) = self else { return self }
         members[key] = value

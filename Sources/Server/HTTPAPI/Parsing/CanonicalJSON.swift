@@ -1,10 +1,12 @@
 import ApusPrimitives
 
-/// One spelling for JSON that means the same: no blanks, members in the order of their names, one way to escape.
+/// Converts JSON to a canonical form, so that equivalent documents compare equal. The form has no whitespace, sorted
+/// object keys and uniform string escapes.
 ///
-/// Numbers stay as they are written, since `1` and `1.0` are different values in many languages.
+/// Numbers are kept as written, because `1` and `1.0` are different values in many languages.
 enum CanonicalJSON {
-    /// Nil: it is no JSON, or has a text whose meaning cannot be told.
+    /// Returns the canonical form. Nil if the input is not valid JSON, or contains a string that cannot be decoded
+    /// unambiguously.
     static func canonicalize(_ json: [UInt8]) -> [UInt8]? {
         var parser = JSONPullParser(json)
         do {
@@ -31,7 +33,7 @@ enum CanonicalJSON {
             while let name = try parser.nextKey(isFirst: &isFirst) {
                 members.append((try encodeString(name, parser), try canonicalizeNextValue(&parser)))
             }
-            // The sort is stable: of two members with one name, most readers take the last.
+            // The sort is stable, which preserves the order of duplicate keys. Most parsers use the last duplicate.
             members.sort { $0.name.lexicographicallyPrecedes($1.name) }
             return joinInBrackets("{", members.map { $0.name + [UInt8(ascii: ":")] + $0.value }, "}")
         default:
@@ -41,7 +43,7 @@ enum CanonicalJSON {
     }
 
     private static func encodeString(_ text: String, _ parser: JSONPullParser) throws(JSONError) -> [UInt8] {
-        // Every half of a surrogate pair is read as this character.
+        // Every unpaired surrogate decodes to U+FFFD, so different strings could compare equal.
         guard !text.unicodeScalars.contains("\u{FFFD}") else { throw parser.syntaxError("a replacement character") }
         return JSONWriter.bytes(of: text, reserving: text.utf8.count + 2)
     }

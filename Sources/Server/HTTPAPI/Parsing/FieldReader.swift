@@ -2,11 +2,11 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Reads the values of fields and collects what is wrong with them, so that a client learns all of it at once. A field
-/// whose value is wrong, or null, reads as nil.
+/// Reads JSON field values and collects their validation errors, so that a client sees all errors in one response. An
+/// invalid or null value is read as nil.
 struct FieldReader {
     var parser: JSONPullParser
-    /// At most `limit`.
+    /// The validation errors so far, up to `limit`.
     private(set) var errors: [ProblemDocument.Item] = []
     private let limit: Int
 
@@ -20,7 +20,8 @@ struct FieldReader {
         errors.append(ProblemDocument.Item(pointer: pointer, detail: detail()))
     }
 
-    /// Past the limit the nearest name, which is costly, is not searched for.
+    /// Reports an unknown field and suggests the closest known name. The costly search for that name is skipped once
+    /// the error limit is reached.
     mutating func reportUnknownField(_ key: String, _ pointer: String, among names: @autoclosure () -> [String]) {
         reportError(
             pointer,
@@ -28,10 +29,10 @@ struct FieldReader {
                 + (nearestName(to: key, among: names()).map { "; did you mean \"\($0)\"?" } ?? ""))
     }
 
-    /// The members of one object, as far as they were met.
+    /// The iteration state for one JSON object: the allowed member names, and the names seen so far.
     struct Members {
         fileprivate let names: [String]
-        /// Of the object.
+        /// The JSON pointer of the object.
         fileprivate let pointer: String
         fileprivate var isFirst = true
         fileprivate(set) var seen: [String] = []
@@ -42,8 +43,10 @@ struct FieldReader {
         }
     }
 
-    /// The next member of an object that was begun, and where it stands; its value is to be read. Nil at the end. What has
-    /// another name, or was met before, is reported and skipped.
+    /// Advances to the next member of an open object, and returns the member's name and JSON pointer. The caller must
+    /// then read the value. Unknown and duplicate members are reported and skipped.
+    ///
+    /// - Returns: Nil at the end of the object.
     mutating func nextMember(_ members: inout Members) throws(JSONError) -> (name: String, pointer: String)? {
         while let name = try parser.nextKey(isFirst: &members.isFirst) {
             let pointer = members.pointer + ApusHTTPAPI.pointerSegment(for: name)
@@ -61,7 +64,8 @@ struct FieldReader {
         return nil
     }
 
-    /// Whether a value of `kind` comes next. If not, skips it, and reports it unless it is null and may be.
+    /// Returns whether the next value is of `kind`. Any other value is skipped and reported, except that null is not
+    /// reported if `orNull` is true.
     mutating func expectValue(
         of kind: JSONPullParser.Kind, _ pointer: String, _ expected: @autoclosure () -> String? = nil,
         orNull: Bool = true
@@ -80,7 +84,7 @@ struct FieldReader {
         return try parser.readString()
     }
 
-    /// A string of `words`.
+    /// Reads a string that must be one of `words`.
     mutating func readKeyword(_ pointer: String, of words: [String]) throws(JSONError) -> String? {
         let list = words.map { "\"\($0)\"" }.joined(separator: ", ")
         guard let text = try readString(pointer, "one of \(list)") else { return nil }
@@ -91,7 +95,7 @@ struct FieldReader {
         return text
     }
 
-    /// The case that has this name.
+    /// Reads a string, and returns the enum case that has this name.
     mutating func readEnumCase<Case: CaseIterable>(_ pointer: String, _ name: (Case) -> String) throws(JSONError)
         -> Case?
     {
@@ -99,7 +103,7 @@ struct FieldReader {
         return Case.allCases.first { name($0) == word }
     }
 
-    /// A string of 1 to `limit` bytes.
+    /// Reads a string of 1 to `limit` bytes.
     mutating func readBoundedString(_ pointer: String, upTo limit: Int) throws(JSONError) -> String? {
         guard let text = try readString(pointer) else { return nil }
         guard (1...limit).contains(text.utf8.count) else {
@@ -120,7 +124,7 @@ struct FieldReader {
         return integer
     }
 
-    /// A number in `range`.
+    /// Reads a number in `range`.
     mutating func readNumber(_ pointer: String, in range: ClosedRange<Double>) throws(JSONError) -> Double? {
         guard try expectValue(of: .number, pointer) else { return nil }
         let value = try parser.readNumber()
@@ -134,22 +138,23 @@ struct FieldReader {
         return value
     }
 
-    /// Seconds, as milliseconds rounded to the nearest.
-    /// - Parameter allowsZero: false: at least a millisecond.
+    /// Reads a number of seconds, and returns it rounded to whole milliseconds.
+    ///
+    /// - Parameter allowsZero: If false, the duration must be at least one millisecond.
     mutating func readDuration(_ pointer: String, upTo limit: Int, allowsZero: Bool = true) throws(JSONError) -> UInt64?
     {
         guard try expectValue(of: .number, pointer, "a number of seconds") else { return nil }
         let value = try parser.readNumber()
-        // Compared as a double before it is converted: a number may be too large for any integer.
+        // The range is checked before the conversion, because the number may be too large for any integer type.
         guard value >= (allowsZero ? 0 : 0.001), value <= Double(limit) else {
             reportError(
                 pointer, "must be from \(allowsZero ? "0" : "0.001") to \(limit) seconds, got \(formatNumber(value))")
             return nil
         }
-        return UInt64((value * 1000).rounded())  // Holds: it is in the range above.
+        return UInt64((value * 1000).rounded())  // Holds: the range was checked above.
     }
 
-    /// An idempotency or ordering key.
+    /// Reads an idempotency key or an ordering key.
     mutating func readTaskKey(_ pointer: String) throws(JSONError) -> String? {
         guard let key = try readBoundedString(pointer, upTo: Limits.keyBytes) else { return nil }
         guard !TaskSpec.isReserved(key: key) else {
@@ -159,7 +164,7 @@ struct FieldReader {
         return key
     }
 
-    /// A URL that can be asked, as it was sent.
+    /// Reads a valid HTTP or HTTPS URL, and returns it as the client sent it.
     mutating func readURL(_ pointer: String) throws(JSONError) -> String? {
         guard let text = try readString(pointer, "a URL such as \"https://example.com/done\"") else { return nil }
         do throws(WebAddress.Invalid) {
@@ -186,15 +191,15 @@ struct FieldReader {
 let nameRule =
     "must be 1 to 63 lowercase letters, digits, dots, underscores or hyphens, starting with a letter or digit"
 
-/// `value` without a needless fraction.
+/// Formats a number for an error message, without a fractional part if the number is an integer.
 private func formatNumber(_ value: Double) -> String {
     if value.isInfinite { return "a number that is too large" }
     return Int(exactly: value).map(String.init) ?? String(value)
 }
 
-/// A step of a JSON pointer (RFC 6901), cut to what a message may repeat.
+/// Returns the JSON pointer segment (RFC 6901) for a key, truncated to `APILimits.quotedBytes`.
 func pointerSegment(for key: String) -> String {
-    // Every field of every task passes here, and hardly one needs more.
+    // This fast path runs for every field of every submitted task, and few keys need escaping.
     let isPlain = key.utf8.allSatisfy { $0 != UInt8(ascii: "~") && $0 != UInt8(ascii: "/") }
     if isPlain, key.utf8.count <= APILimits.quotedBytes { return "/" + key }
     var segment = "/"

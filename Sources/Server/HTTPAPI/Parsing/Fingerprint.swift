@@ -1,8 +1,10 @@
 import ApusDigests
 import ApusTaskLedger
 
-/// What tells one request from another under the same idempotency key: the values of its fields, byte for byte as they
-/// were sent, whatever the order of the fields and whichever of its names each has; not the key itself.
+/// Computes the digest that distinguishes different requests with the same idempotency key.
+///
+/// A task's digest covers the field values byte for byte as they were sent. The digest excludes the key itself, and
+/// does not depend on the order of the fields or on the aliases used.
 enum Fingerprint {
     static func digest(ofFields values: [(field: TaskField, range: Range<Int>)], in bytes: [UInt8]) -> BodyDigest {
         var text: [UInt8] = []
@@ -16,7 +18,7 @@ enum Fingerprint {
         return digest(ofBytes: text)
     }
 
-    /// Of a request that is the same only if all its bytes are.
+    /// Returns a digest of the whole body, for requests that count as equal only if all their bytes are equal.
     static func digest(ofBytes body: [UInt8]) -> BodyDigest {
         var words: [UInt64] = [0, 0]
         for (index, byte) in SHA256.digest(of: body).prefix(16).enumerated() {

@@ -1,28 +1,29 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// What a request says of an idempotency key: in its header, in its body, or in both the same.
+/// A request's idempotency key and window. The key can be in the header, in the body, or in both if the values are
+/// equal.
 struct IdempotencyFields {
-    /// The header `Idempotency-Key`.
+    /// The value of the `Idempotency-Key` header.
     let header: String?
     private var key: String?
     private var window: UInt64?
 
     init(header: String?) { self.header = header }
 
-    /// The member `idempotency_key` of the body.
+    /// Reads the `idempotency_key` field of the body.
     mutating func readKey(_ pointer: String, _ reader: inout FieldReader) throws(JSONError) {
         key = try reader.readTaskKey(pointer) ?? key
     }
 
-    /// The member `idempotency_window`.
+    /// Reads the `idempotency_window` field of the body.
     mutating func readWindow(_ pointer: String, _ reader: inout FieldReader) throws(JSONError) {
         window = try reader.readDuration(pointer, upTo: Limits.horizonSeconds, allowsZero: false)
     }
 
     var hasKey: Bool { key ?? header != nil }
 
-    /// What is wrong with them together, and where.
+    /// The validation error for the combination of header and fields. Nil if the combination is valid.
     var problem: (pointer: String, detail: String)? {
         if let header, let key, header != key {
             return (
@@ -35,7 +36,7 @@ struct IdempotencyFields {
         return nil
     }
 
-    /// Nil: there is no key. Its window is a day if none is given.
+    /// Returns the idempotency settings, or nil if the request has no key. The window defaults to one day.
     func idempotency(of body: @autoclosure () -> BodyDigest) -> TaskSpec.Idempotency? {
         (key ?? header).map {
             TaskSpec.Idempotency(key: $0, body: body(), window: window ?? Limits.keyWindow)

@@ -2,9 +2,10 @@ import ApusAPIModel
 import Foundation
 import HTTPTypes
 
-/// Reads header fields as RFC 9651 structures them: a dictionary (`host="web-3", pid=77`) or a list (`resize, "3d view"`).
+/// Parses structured header fields (RFC 9651): a dictionary such as `host="web-3", pid=77`, or a list such as `resize,
+/// "3d view"`.
 ///
-/// Parameters (`a;q=1`) are read and left out, since no field of this API has any.
+/// Parameters such as `a;q=1` are parsed and discarded, because no header of this API uses them.
 struct StructuredField {
     indirect enum Value: Equatable {
         case number(Double)
@@ -18,7 +19,7 @@ struct StructuredField {
     private let bytes: [UInt8]
     private var position = 0
 
-    /// - Returns: nil: the request does not have it.
+    /// Creates a parser for a header, or returns nil if the request does not have that header.
     private init?(_ name: HTTPField.Name, of headers: HTTPFields) {
         let lines = headers[values: name]
         guard !lines.isEmpty else { return nil }
@@ -26,10 +27,11 @@ struct StructuredField {
         bytes = Array(lines.joined(separator: ", ").utf8)
     }
 
-    /// Of members with one name the last one counts.
+    /// Parses a header as a dictionary, or returns nil if the header is absent. If a key appears twice, the last value
+    /// wins.
     static func parseDictionary(_ name: HTTPField.Name, of headers: HTTPFields) throws(Problem) -> [String: Value]? {
         guard var field = StructuredField(name, of: headers) else { return nil }
-        var members: [String: Value] = [:]  // Bound: the header's bytes.
+        var members: [String: Value] = [:]  // Bound: the size of the header.
         try field.forEachMember { (field) throws(Problem) in
             let key = try field.parseKey()
             members[key] = try field.consumeIfNext("=") ? field.parseItemOrInnerList() : .flag(true)
@@ -188,15 +190,16 @@ struct StructuredField {
         return String(decoding: text, as: UTF8.self)
     }
 
-    /// `%"f%c3%bcr"`: UTF-8, of which all but printable ASCII is escaped.
+    /// Parses a display string such as `%"f%c3%bcr"`, which is UTF-8 with all bytes outside printable ASCII
+    /// percent-encoded.
     private mutating func parseDisplayString() throws(Problem) -> String {
         let start = position
         position += 1
         guard consumeIfNext("\"") else { throw syntaxError(expecting: "a quotation mark after %") }
-        // There is no backslash that escapes.
+        // Display strings have no backslash escapes.
         let escaped = scanCharacters { (0x20..<0x7F).contains($0) && $0 != UInt8(ascii: "\"") }
         guard consumeIfNext("\"") else { throw syntaxError(expecting: "a closing quotation mark") }
-        // Control characters would move the cursor of those who read it in a terminal.
+        // Control characters are rejected, because they could move the cursor when the text is printed to a terminal.
         guard let text = escaped.removingPercentEncoding,
             !text.unicodeScalars.contains(where: { $0.properties.generalCategory == .control })
         else {

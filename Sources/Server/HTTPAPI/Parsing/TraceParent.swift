@@ -3,19 +3,21 @@ import ApusService
 import ApusTaskLedger
 import HTTPTypes
 
-/// The trace that a request is part of, as W3C's Trace Context has it. It goes on with the tasks that the request submits: their workers find it
-/// in the metadata, under the name of the header.
+/// A request's W3C Trace Context header. The value is stored under `traceparent` in the metadata of the submitted
+/// tasks, so that workers can continue the trace.
 struct TraceParent {
     private static let name = "traceparent"
     private let value: String
 
-    /// - Returns: nil: there is none, or one that nobody could read. The standard wants that ignored.
+    /// Reads the header. Returns nil if the header is absent or invalid, because the standard requires ignoring an
+    /// invalid header.
     init?(of headers: HTTPFields) {
         guard let value = headers[.traceParent], Self.isValid(Array(value.utf8)) else { return nil }
         self.value = value
     }
 
-    /// `00-`, 32 digits of the trace, 16 of its span, 2 of flags. Later versions may have more behind them.
+    /// Checks the format: a 2-digit version, a 32-digit trace ID, a 16-digit span ID and 2 digits of flags, all in
+    /// hexadecimal. Versions after `00` may append more fields.
     private static func isValid(_ text: [UInt8]) -> Bool {
         let parts = text.split(separator: UInt8(ascii: "-"), omittingEmptySubsequences: false)
         let isHexadecimal = parts.prefix(4).joined().allSatisfy {
@@ -33,9 +35,9 @@ struct TraceParent {
         for step in draft.steps.indices { addToMetadata(of: &draft.steps[step].spec) }
     }
 
-    /// What the client has set stays as it is.
+    /// Adds the trace to the task's metadata, unless the client has set that entry or the metadata is full.
     ///
-    /// - Parameter others: how many entries come to the metadata later.
+    /// - Parameter reservedEntries: The number of metadata entries that the caller adds later.
     func addToMetadata(of spec: inout TaskSpec, reserving reservedEntries: Int = 0) {
         guard spec.metadata.count + reservedEntries < Limits.metadataEntries,
             !spec.metadata.contains(where: { $0.key == Self.name })

@@ -2,7 +2,7 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusViews
 
-/// Reads the body of a PATCH of a queue: the settings to change, at least one; null takes a setting back.
+/// Parses the body of `PATCH /api/queues/{queue}`. The body must have at least one setting, and null resets a setting.
 struct QueueChangeParser {
     static let fieldNames = [
         "paused", "max_length", "max_bytes", "max_retries", "retry", "timeout", "weight", "rate_limit", "concurrency",
@@ -92,7 +92,8 @@ extension FieldReader {
         return parser.bytes[range.lowerBound] == UInt8(ascii: "t")
     }
 
-    /// An object with some of `backoff`, `base`, `max` and `jitter`; the others as in `policy`.
+    /// Reads an object with any of `backoff`, `base`, `max` and `jitter`. Omitted fields keep their values from
+    /// `policy`.
     mutating func readRetryPolicy(_ pointer: String, _ policy: RetryPolicy) throws(JSONError) -> RetryPolicy {
         var policy = policy
         guard try expectValue(of: .object, pointer) else { return policy }

@@ -48,12 +48,12 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `GET /api/queues`
+    /// Handles `GET /api/queues`.
     func handleListQueues(_ request: APIRequest) async throws -> Response {
         jsonResponse(QueuesDocument(await service.queueSummaries()))
     }
 
-    /// `GET /api/queues/{queue}`
+    /// Handles `GET /api/queues/{queue}`.
     func handleGetQueue(_ request: APIRequest) async throws -> Response {
         guard let queue = await service.queueSummaries().first(where: { $0.name == request.pathParameter }) else {
             throw Problem(
@@ -63,7 +63,7 @@ extension API {
         return jsonResponse(QueueDocument(queue))
     }
 
-    /// `PATCH /api/queues/{queue}`
+    /// Handles `PATCH /api/queues/{queue}`.
     func handleChangeQueue(_ request: APIRequest) async throws -> Response {
         let name = request.pathParameter
         _ = try request.parseQuery(allowing: [])

@@ -3,9 +3,10 @@ import ApusPrimitives
 import ApusWebServer
 import HTTPTypes
 
-/// What all reads have in common, so that no route has to think of it: `max_age`, and the header `Server-Timing`.
+/// Adds the `max_age` parameter and the `Server-Timing` header to all JSON read routes.
 ///
-/// The caller was admitted before. So an answer is repeated only for one who may have it now.
+/// Authorization runs before this code, so a cached response is only served to a caller that is currently allowed to
+/// read it.
 extension API {
     func handleCacheableRead(_ request: APIRequest, by route: Route) async throws -> Response {
         let (strippedRequest, maxAge) = try request.extractMaxAge()
@@ -15,7 +16,7 @@ extension API {
             return ResponseCache.CachedResponse(response: response, buildTime: .now - start)
         }
         let cached: ResponseCache.CachedResponse
-        // Who waits wants what is still to come.
+        // A long poll waits for a future state, so it bypasses the cache.
         if let maxAge, !route.mayLongPoll(for: strippedRequest) {
             let key = ResponseCache.Key(token: caller?.token.digest, target: strippedRequest.request.head.target)
             cached = try await responseCache.cachedResponse(for: key, maxAge: maxAge, buildResponse)
@@ -28,7 +29,7 @@ extension API {
         return response
     }
 
-    /// Milliseconds, with one decimal.
+    /// Formats a duration as milliseconds with one decimal place.
     private static func formatMilliseconds(_ duration: Duration) -> String {
         let tenths = duration.nanoseconds / 100_000
         return "\(tenths / 10).\(tenths % 10)"
@@ -36,13 +37,13 @@ extension API {
 }
 
 extension Route {
-    /// It answers a question with JSON.
+    /// Whether this is a `GET` route under `/api/` that returns JSON.
     var isJSONRead: Bool {
         method == .get && path.utf8.starts(with: "/api/".utf8)
             && operation.responses.allSatisfy { $0.mediaType == "application/json" }
     }
 
-    /// Its own, and those of all reads.
+    /// The route's own parameters, plus `max_age` for JSON reads.
     var parameters: [Operation.Parameter] { operation.parameters + (isJSONRead ? [.maxAge] : []) }
 }
 
@@ -53,7 +54,7 @@ extension Operation.Parameter {
 }
 
 extension APIRequest {
-    /// The request as its route gets it.
+    /// Returns the `max_age` value, and a copy of the request without that parameter for the route's handler.
     fileprivate func extractMaxAge() throws(Problem) -> (APIRequest, maxAge: Duration?) {
         guard let parts = request.head.query?.split(separator: "&") else { return (self, nil) }
         func isMaxAge(_ part: Substring) -> Bool { part.hasPrefix("max_age=") || part == "max_age" }

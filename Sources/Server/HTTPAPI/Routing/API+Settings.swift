@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusService
 import ApusViews
 
-/// The settings of the cluster, which hold queues, types of tasks, subscriptions, schedules and apps.
+/// Reads and changes the cluster settings, which include queues, task types, subscriptions, schedules and apps.
 extension API {
     func currentSettings() throws(Problem) -> ClusterSettings {
         guard let settings = service.settings else {
@@ -11,7 +11,7 @@ extension API {
         return settings
     }
 
-    /// - Returns: the settings as they are now.
+    /// Applies a change to the cluster settings, and returns the updated settings.
     func changeSettings(_ operation: SettingsOperation) async throws(Problem) -> ClusterSettings {
         switch await service.changeSettings(operation) {
         case .applied(let settings): return settings

@@ -5,25 +5,25 @@ import ApusWebServer
 import HTTPTypes
 import Logging
 
-/// What the routes share. Its extensions, one per resource, are the routes.
+/// The state that all routes share. The route handlers are extensions of this type, with one extension per resource.
 struct API: Sendable {
     let service: any ClusterService
-    /// Wall-clock time: what `run_at` and `expires_at` are relative to.
+    /// The wall clock, against which `run_at` and `expires_at` are evaluated.
     let clock: @Sendable () -> Timestamp
     var originGuard = OriginGuard()
-    /// For those who only look: changes are refused.
+    /// Whether this address rejects all requests that make changes.
     var isReadOnly = false
-    /// Clients speak HTTPS to this node. The others are taken to be as it is.
+    /// Whether clients connect to this node over HTTPS. The other nodes are assumed to use the same scheme.
     var isSecure = false
-    /// As in `ServerSettings`.
+    /// The interval at which keep-alive bytes are sent during a long response. See `ServerSettings`.
     var keepAliveInterval = ServerSettings().keepAliveInterval
-    /// Nil: nobody can listen, since there is no server.
+    /// The source of the event stream. Nil if the API is used in process, without a server.
     var events: EventHub?
-    /// Nil: everybody may do everything, since he is in the same process.
+    /// The token authenticator. Nil for in-process callers, which have full access.
     var authenticator: TokenAuthenticator?
-    /// Of the request that is being answered; nil: it has no token, and needs none.
+    /// The authenticated caller of the current request. Nil if the request has no token and needs none.
     var caller: Caller?
-    /// The request comes from a step of a workflow with compensations, which submits its nested workflow.
+    /// Whether the request submits the nested workflow of a step in a saga, which is a workflow with compensations.
     var isInSaga = false
     var requestMetrics = RequestMetrics(Route.all)
     let responseCache = ResponseCache()
@@ -39,7 +39,7 @@ struct API: Sendable {
             status: status, headers: fields, body: JSONWriter.bytes(of: document, reserving: reserving))
     }
 
-    /// The id in a path. What cannot be an id is not found.
+    /// Returns the task ID in the request's path. Throws a 404 problem if the ID is malformed.
     func taskID(from request: APIRequest) throws(Problem) -> TaskID {
         guard let id = TaskID(request.pathParameter) else {
             throw Problem(
@@ -52,11 +52,12 @@ struct API: Sendable {
         Problem(.notFound, "task \(id) not found; the ID is wrong, or the task finished and was deleted", id: id)
     }
 
-    /// Asks about a task, and makes a problem of `Untold`.
+    /// Runs an operation on a task, and converts a `TaskLookupError` into a `Problem`.
     ///
     /// - Parameters:
-    ///   - unknown: in place of "no task".
-    ///   - gone: for one that has ended and is in no ledger any more, since what that means depends on the route.
+    ///   - unknown: The problem to throw instead of the default "task not found".
+    ///   - gone: The problem to throw if the task has finished and is no longer in any ledger. The appropriate error
+    ///     depends on the route.
     func mapLookupErrors<Value>(
         forTask id: TaskID, unknown: Problem? = nil, gone: Problem, _ operation: () async throws -> Value
     ) async throws -> Value {

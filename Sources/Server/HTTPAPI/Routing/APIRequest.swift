@@ -3,10 +3,10 @@ import ApusWebServer
 import Foundation
 import HTTPTypes
 
-/// One request on its way to its route.
+/// An HTTP request, together with the routing information that its handler needs.
 struct APIRequest: Sendable {
     let request: Request
-    /// What stands in the path for the route's parameter; empty if it has none.
+    /// The value of the route's path parameter. Empty if the route has no parameter.
     var pathParameter = ""
     var requestOrigin = OriginGuard.RequestOrigin.sameOrigin
 
@@ -14,14 +14,16 @@ struct APIRequest: Sendable {
     var body: [UInt8] { request.body }
     var client: ClientPresence { request.client }
 
-    /// The route may take long: `response` is what the answer begins with then. See `ClientPresence.mayBegin`.
+    /// Lets the server send the status and headers of `response` early if the handler takes a long time, so that
+    /// proxies do not time out. See `ClientPresence`.
     func allowEarlyResponse(with response: Response, afterKeepAliveIntervals intervals: Int = 1) {
         var response = response.withCacheAndCORSHeaders(for: requestOrigin)
         response.headers[.accelBuffering] = "no"
         client.allowEarlyResponse(with: response, afterKeepAliveIntervals: intervals)
     }
 
-    /// The parameters of the query, each at most once, all of `known`, or with any name after `prefix`.
+    /// Returns the decoded query parameters. Throws if a name appears twice, or is neither in `known` nor starts with
+    /// `prefix`.
     func parseQuery(allowing known: [String], orPrefix prefix: String? = nil) throws(Problem) -> [String: String] {
         guard let query = request.head.query else { return [:] }
         var parameters: [String: String] = [:]
@@ -40,7 +42,7 @@ struct APIRequest: Sendable {
         return parameters
     }
 
-    /// As forms write it, which most libraries do: a plus sign is a space.
+    /// Decodes form encoding, which most HTTP libraries use for queries, and in which a plus sign is a space.
     private static func formDecoded(_ text: Substring) -> String {
         let text = text.utf8.contains(UInt8(ascii: "+")) ? text.replacing("+", with: " ")[...] : text
         return text.removingPercentEncoding ?? String(text)
@@ -51,14 +53,16 @@ struct APIRequest: Sendable {
     }
 }
 
-/// How long a client wants to wait for the end of a task.
+/// The time for which a client wants to wait for a task to finish.
 struct RequestedWait: Hashable {
     var duration: Duration
-    /// Asked for by `Prefer`, so that the answer has to say what was applied.
+    /// Whether the wait came from the `Prefer` header, in which case the response must state the value applied.
     var isFromPreferHeader: Bool
 
-    /// `?wait=` in seconds, which may be fractional and has to be valid; else `Prefer: wait=` (RFC 7240) in whole seconds,
-    /// which is shortened if it is too long, and ignored if it is not valid, as the RFC wants it.
+    /// Reads the wait from `?wait=`, or else from `Prefer: wait=`. Returns nil if the client does not want to wait.
+    ///
+    /// The query parameter is in seconds, may be fractional, and must be valid. The header is in whole seconds. As RFC
+    /// 7240 specifies, an excessive header value is capped and an invalid value is ignored.
     static func parse(query: String?, prefer: [String]) throws(Problem) -> RequestedWait? {
         if let query {
             guard let seconds = Double(query), (0...Double(Limits.waitSeconds)).contains(seconds) else {
@@ -75,14 +79,14 @@ struct RequestedWait: Hashable {
         return nil
     }
 
-    /// The header that says what was applied.
+    /// Adds the `Preference-Applied` header if the wait came from the `Prefer` header.
     func addPreferenceApplied(to headers: inout HTTPFields) {
         if isFromPreferHeader { headers[.preferenceApplied] = "wait=\(duration.milliseconds / 1000)" }
     }
 }
 
 extension HTTPField.Name {
-    /// Proxies that gather answers pass this one on as it comes.
+    /// The header that makes a buffering proxy forward a response as it arrives.
     static let accelBuffering = constant("X-Accel-Buffering")
     static let preferenceApplied = constant("Preference-Applied")
     static let prefer = constant("Prefer")
@@ -90,7 +94,7 @@ extension HTTPField.Name {
     static let traceParent = constant("traceparent")
     static let idempotentReplayed = constant("Idempotent-Replayed")
 
-    /// A name that is a token, so that there always is one.
+    /// Returns the header name for a string constant. Traps if the string is not a valid HTTP token.
     static func constant(_ name: String) -> HTTPField.Name {
         guard let field = HTTPField.Name(name) else { preconditionFailure("\(name) is not a valid header name") }
         return field

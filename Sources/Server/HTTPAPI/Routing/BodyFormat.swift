@@ -1,22 +1,24 @@
 import ApusWebServer
 import HTTPTypes
 
-/// What a request's body is, by its header.
+/// The format of a request body, according to its `Content-Type` header.
 enum BodyFormat: Hashable {
     case json
     case ndjson
-    /// No `Content-Type`: taken for JSON.
+    /// The request has no `Content-Type`, so the body is assumed to be JSON.
     case unspecified
 
-    /// Throws 415 for what is not JSON in UTF-8. Strict, since form types, which any web page may send anywhere, would
-    /// otherwise submit tasks.
+    /// Returns the body's format, or throws a 415 problem unless the body is JSON in UTF-8.
+    ///
+    /// The check is strict, because any web page can send form content types to any address, and could otherwise submit
+    /// tasks.
     static func validate(_ headers: HTTPFields, allowsNDJSON: Bool) throws(Problem) -> BodyFormat {
         if let coding = headers[.contentEncoding], coding.lowercased() != "identity" {
             throw unsupportedMediaProblem(
                 "Content-Encoding \(quoted(coding))", allowsNDJSON, fix: "an uncompressed body")
         }
         guard let field = headers[.contentType] else { return .unspecified }
-        // What nearly every request says, without the strings made below.
+        // This fast path covers nearly all requests, and avoids the string allocations below.
         if field == "application/json" { return .json }
         let parts = field.split(separator: ";").map { $0.filter { $0 != " " && $0 != "\t" && $0 != "\"" }.lowercased() }
         for charset in parts.dropFirst() where charset.hasPrefix("charset=") {

@@ -4,9 +4,9 @@ import ApusPrimitives
 import ApusWebServer
 import HTTPTypes
 
-/// An error that a client gets to see (RFC 9457).
+/// An error that is returned to the client as an RFC 9457 problem document.
 struct Problem: Error {
-    /// What can go wrong: the whole catalogue, shown by `/docs`.
+    /// All kinds of API errors, as listed in `/docs`.
     enum Kind: String, CaseIterable {
         case malformedJSON = "malformed-json"
         case malformedRequest = "malformed-request"
@@ -166,7 +166,7 @@ struct Problem: Error {
                 pointer: "/endpoint", detail: "requires a webhook secret on this node")
         ])
 
-    /// One parameter or header that is wrong.
+    /// Returns the problem for one invalid parameter, header or field.
     static func invalid(_ pointer: String, _ detail: String) -> Problem {
         Problem(
             .invalidInput, pointer.isEmpty ? detail : "\(pointer): \(detail)",
@@ -202,7 +202,7 @@ struct Problem: Error {
         return Response(status: status, headers: fields, body: JSONWriter.bytes(of: document))
     }
 
-    /// What no route gets to see.
+    /// Creates the problem for a request that the HTTP server rejected before routing.
     init(_ fault: RequestFault, settings: ServerSettings) {
         let limits = settings.limits
         switch fault {

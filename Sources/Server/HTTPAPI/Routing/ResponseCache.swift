@@ -3,23 +3,24 @@ import ApusWebServer
 import HTTPTypes
 import Synchronization
 
-/// Answers that may be given again to those who allow it by `max_age`, so that twenty equal pages cost as much as one.
+/// Caches responses for clients that pass `max_age`, so that twenty identical dashboard pages cost as much as one.
 ///
-/// An answer is as old as the moment at which its making began. So one that is under way is shared like one that is there.
-/// Only a 200 is shared: after anything else, each who waited for it asks for himself. Each address of a node has its own.
+/// A response's age counts from the time its handler started, so a response that is still being built is shared like a
+/// finished response. Only 200 responses are shared. After any other result, each waiting request runs the handler
+/// itself. Each listening address of a node has its own cache.
 final class ResponseCache: Sendable {
     struct Key: Hashable, Sendable {
-        /// The digest of the caller's token; nil: he has none.
+        /// The digest of the caller's token. Nil if the caller has no token.
         let token: [UInt8]?
-        /// Path and query, without `max_age`.
+        /// The request's path and query, without `max_age`.
         let target: String
     }
 
     struct CachedResponse: Sendable {
         var response: Response
-        /// How long its making took.
+        /// The time that the handler took to build the response.
         var buildTime: Duration
-        /// How long before the request that began.
+        /// The time from the start of the handler to the arrival of the current request.
         var age = Duration.zero
     }
 
@@ -29,17 +30,17 @@ final class ResponseCache: Sendable {
         let key: Key
         let number: UInt64
         let startedAt: ContinuousClock.Instant
-        /// Nil: it is under way.
+        /// The finished response. Nil while the response is being built.
         var cached: CachedResponse?
 
         var bytes: Int { key.target.utf8.count + (cached?.response.body.count ?? 0) }
     }
 
     private struct State {
-        /// The oldest first.
+        /// The cache entries, oldest first.
         var entries: [Entry] = []
-        /// By the numbers of answers that are under way, also of those that have lost their entry.
-        var waiters: [UInt64: [Waiter]] = [:]  // Bound: connections.
+        /// The requests that wait for a response being built, by entry number. The entry may already have been evicted.
+        var waiters: [UInt64: [Waiter]] = [:]  // Bound: one waiter per connection.
         var lastNumber: UInt64 = 0
 
         mutating func evictEntries(at now: ContinuousClock.Instant) {
@@ -59,7 +60,9 @@ final class ResponseCache: Sendable {
 
     private let state = Mutex(State())
 
-    /// - Parameter now: when the request came.
+    /// Returns a cached response that is younger than `maxAge`, or calls `build` and caches its response.
+    ///
+    /// - Parameter now: The time at which the request arrived.
     func cachedResponse(
         for key: Key, maxAge: Duration, at now: ContinuousClock.Instant = .now,
         _ build: () async throws -> CachedResponse
@@ -80,7 +83,7 @@ final class ResponseCache: Sendable {
         }
     }
 
-    /// Requests that wait for the answer of another one.
+    /// The number of requests that are waiting for another request's response.
     var waiterCount: Int { state.withLock { $0.waiters.values.reduce(0) { $0 + $1.count } } }
 
     private func findOrReserveEntry(for key: Key, maxAge: Duration, at now: ContinuousClock.Instant) -> Lookup {
@@ -97,12 +100,12 @@ final class ResponseCache: Sendable {
         }
     }
 
-    /// Nil: there is none to share.
+    /// Returns the entry's response, waiting for it if necessary. Nil if the response cannot be shared.
     private func waitForResponse(of entry: Entry) async -> CachedResponse? {
         if let cached = entry.cached { return cached }
         return await withCheckedContinuation { (waiter: Waiter) in
             state.withLock { state in
-                // It may have been finished since the entry was read.
+                // The response may have been finished since the entry was read.
                 if state.waiters[entry.number]?.append(waiter) == nil {
                     waiter.resume(returning: state.entries.first { $0.number == entry.number }?.cached)
                 }
@@ -124,9 +127,10 @@ final class ResponseCache: Sendable {
 
 extension APILimits {
     static let maxAgeSeconds = 60
-    /// Answers that one address keeps, and their bytes together.
+    /// The maximum number of cached responses per listening address. `responseCacheBytes` limits their total size.
     static let cachedResponses = 64
     static let responseCacheBytes = 8 << 20
-    /// A larger answer is made for each client, who may have to wait for room then (`ClientPresence.hasRoom`).
+    /// The maximum size of one cached response, in bytes. A larger response is built for each client, which may have to
+    /// wait for buffer capacity (see `ClientPresence`).
     static let cachedResponseBytes = 1 << 20
 }

@@ -2,7 +2,7 @@ import ApusAPIModel
 import HTTPTypes
 
 extension Route {
-    /// All there is.
+    /// All routes of the HTTP API.
     static let all: [Route] =
         tasks + taskChanges + externalCompletion + files + errors + deadLetters + workflows + workflowRetry + queues
         + topics + schedules + apps

@@ -2,30 +2,30 @@ import ApusWebServer
 import Foundation
 import HTTPTypes
 
-/// One operation of the API: what answers it, and what the OpenAPI document says of it.
+/// One API operation: its method, path, required scope, handler and OpenAPI description.
 struct Route: Sendable {
     let method: HTTPRequest.Method
-    /// Canonical; at most one `{parameter}`, as a whole segment.
+    /// The canonical path, with at most one `{parameter}`, which must be a whole segment.
     let path: String
-    /// Other paths with the same answer.
+    /// Other paths that lead to the same handler.
     var aliases: [String] = []
-    /// It has no default, so that nobody forgets to think of it.
+    /// The scope that a token needs. This property has no default, so that every route must choose a scope.
     let scope: Scope
     var patternCheck = PatternCheck.reject
-    /// If set, this route is deprecated in favor of that path. It keeps working and stays in the OpenAPI document,
-    /// because generated clients depend on its operation ID.
+    /// The path that replaces this deprecated route, if any. A deprecated route keeps working and stays in the OpenAPI
+    /// document, because generated clients depend on its operation ID.
     var replacedBy: String?
     let operation: Operation
     let handler: @Sendable (API, APIRequest) async throws -> Response
 }
 
-/// What answers at one path.
+/// The routes at one path, one per HTTP method.
 struct Endpoint: Sendable {
     fileprivate var routes: [Route] = []
 
     subscript(method: HTTPRequest.Method) -> Route? { routes.first { $0.method == method } }
 
-    /// The value of the header `Allow`.
+    /// The value of the `Allow` header.
     var allow: String {
         var methods = routes.map(\.method.rawValue)
         if methods.contains("GET") { methods.append("HEAD") }
@@ -33,11 +33,11 @@ struct Endpoint: Sendable {
     }
 }
 
-/// Finds the endpoint of a path. A slash at the end makes no difference.
+/// Maps request paths to endpoints. A trailing slash is ignored.
 struct RouteTable: Sendable {
     let routes: [Route]
-    private var exact: [String: Endpoint] = [:]  // Bound: routes.
-    /// Paths with a parameter, by what is before and after it.
+    private var exact: [String: Endpoint] = [:]  // Bound: one entry per route path or alias.
+    /// The paths that have a parameter, each split into the text before and after that parameter.
     private var parameterizedPaths: [(prefix: String, suffix: String, endpoint: Endpoint)] = []
 
     init(_ routes: [Route]) {

@@ -5,8 +5,8 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Reads the body of a PUT of a schedule: JSON in, a draft or all that is wrong with it out. Whether a time zone is known is
-/// for the node to say: it has the files.
+/// Parses the body of `PUT /api/schedules/{schedule}` into a draft, or reports all its validation errors. The node
+/// checks later whether the time zone exists, because the node has the time zone files.
 struct ScheduleParser {
     static let fieldNames = ["cron", "interval", "time_zone", "jitter", "overlap", "catch_up", "paused", "task"]
 
@@ -30,7 +30,9 @@ struct ScheduleParser {
         self.settings = settings
     }
 
-    /// - Parameter settings: what apps say of the type of its task.
+    /// Parses a schedule, or throws a problem that lists all validation errors.
+    ///
+    /// - Parameter settings: The cluster settings, which supply the defaults that apps declare for the task's type.
     static func parse(
         _ body: [UInt8], name: String, now: Timestamp, settings: ClusterSettings?
     ) throws(Problem) -> ScheduleDraft {

@@ -54,14 +54,14 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `GET /api/schedules`
+    /// Handles `GET /api/schedules`.
     func handleListSchedules(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         let reports = await service.schedules(named: nil)
         return jsonResponse(SchedulesDocument(reports), reserving: 256 + 1024 * reports.count)
     }
 
-    /// `GET /api/schedules/{schedule}`
+    /// Handles `GET /api/schedules/{schedule}`.
     func handleGetSchedule(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         guard NodeName.isValid(request.pathParameter),
@@ -72,7 +72,7 @@ extension API {
         return jsonResponse(ScheduleDocument(report), reserving: 2048)
     }
 
-    /// `PUT /api/schedules/{schedule}`
+    /// Handles `PUT /api/schedules/{schedule}`.
     func handlePutSchedule(_ request: APIRequest) async throws -> Response {
         let name = request.pathParameter
         _ = try request.parseQuery(allowing: [])
@@ -102,7 +102,7 @@ extension API {
         }
     }
 
-    /// `DELETE /api/schedules/{schedule}`
+    /// Handles `DELETE /api/schedules/{schedule}`.
     func handleDeleteSchedule(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         guard NodeName.isValid(request.pathParameter) else { throw scheduleNotFoundProblem(for: request) }

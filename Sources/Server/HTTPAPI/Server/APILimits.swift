@@ -1,13 +1,13 @@
 import ApusPrimitives
 
-/// Bounds of the API that are not settings.
+/// The fixed limits of the HTTP API.
 enum APILimits {
-    /// Errors told about one task; the rest are found by the next try.
+    /// The maximum number of validation errors reported for one task. The client sees further errors on its next try.
     static let reportedErrors = 32
-    /// The same about each task of a batch.
+    /// The maximum number of validation errors reported for each task of a batch.
     static let reportedBatchErrors = 4
-    /// Text of a client that an error message repeats.
+    /// The maximum number of bytes of client input that an error message quotes.
     static let quotedBytes = 64
-    /// `retry.base` and `retry.max`, in seconds (30 days).
+    /// The maximum value of `retry.base` and `retry.max`, in seconds (30 days).
     static let retryDelaySeconds = 2_592_000
 }

@@ -2,10 +2,10 @@ import ApusWebServer
 import HTTPTypes
 import Logging
 
-/// Finds the route of a request and turns whatever it throws into a problem document.
+/// Routes a request to its handler, and converts any thrown error into a problem document.
 ///
-/// `HEAD` answers like `GET` (the server leaves the body out), `OPTIONS` tells the methods; a path that exists answers any other method
-/// with 405 and `Allow`.
+/// `HEAD` is handled like `GET`, and the server omits the body. `OPTIONS` lists the allowed methods. Any other
+/// unsupported method on an existing path gets 405 with an `Allow` header.
 struct APIResponder: Sendable {
     let api: API
     let routes: RouteTable

@@ -5,9 +5,9 @@ public import ApusWebServer
 import Glibc
 public import Logging
 
-/// The HTTP server of a node, on the node's loop.
+/// A node's HTTP API server, which runs on the node's event loop.
 public struct APIServer: Sendable {
-    /// What is parsed on the loop: more would hold it up.
+    /// The largest request body that is parsed directly on the event loop. A larger body would stall the loop.
     private static let inlineBodyBytes = 16 << 10
 
     private let address: Address
@@ -15,13 +15,15 @@ public struct APIServer: Sendable {
     private let logger: Logger
     private let requestMetrics: RequestMetrics
 
+    /// Creates a server for one listening address.
+    ///
     /// - Parameters:
-    ///   - address: where to listen; port 0 lets the system choose.
-    ///   - sites: what browsers call the node behind its proxies.
-    ///   - isReadOnly: refuses whatever would change something.
-    ///   - isSecure: `network` speaks TLS.
-    ///   - gate: the same for all addresses of a node; nil: this is its only one.
-    ///   - sibling: another address of the same node. Their requests are counted together.
+    ///   - address: The address to listen on. With port 0, the system chooses a port.
+    ///   - publicOrigins: The origins under which browsers reach the node through proxies.
+    ///   - isReadOnly: Whether to reject all requests that make changes.
+    ///   - isSecure: Whether `network` uses TLS.
+    ///   - authenticator: The authenticator shared by all addresses of the node. Nil if this is the only address.
+    ///   - sibling: A server for another address of the same node, with which this server shares its request metrics.
     public init(
         service: any ClusterService, address: Address, on network: any StreamNetwork, scheduler: any Scheduler,
         settings: ServerSettings = ServerSettings(), publicOrigins: [WebOrigin] = [], isReadOnly: Bool = false,
@@ -43,13 +45,14 @@ public struct APIServer: Sendable {
         self.logger = logger
         server = HTTPServer(
             on: network, scheduler: scheduler, settings: settings,
-            // A submission costs less than the way to another thread and back. What is asked for may be long.
+            // A submission costs less than a hop to another thread and back. Reads are not inlined, because they can be
+            // large.
             runsInline: { $0.method == .post && $0.body.count <= Self.inlineBodyBytes },
             faultResponse: { Problem($0, settings: settings).response.withCacheAndCORSHeaders(for: .untrusted) },
             handler: { await responder.respond(to: $0) })
     }
 
-    /// - Returns: where it listens.
+    /// Starts listening, and returns the bound address.
     public func start() async throws(SystemError) -> Address {
         try await server.start(at: address) { [logger] error in
             logger.warning("could not accept a client connection", metadata: ["reason": "\(error)"])
@@ -59,11 +62,12 @@ public struct APIServer: Sendable {
     /// The number of successful requests so far, except probes and monitoring.
     public var servedRequests: UInt64 { UInt64(requestMetrics.served.total) }
 
-    /// Stops accepting, answers what it has begun (long polls at once, with what is known then), and closes the connections.
+    /// Stops accepting connections, finishes the requests in progress, and closes the connections. Long polls return
+    /// immediately with the current state.
     public func shutdown() async { await server.shutdown() }
 }
 
-/// Milliseconds since 1970 by the system's clock.
+/// Returns the system's current time, in milliseconds since the Unix epoch.
 @Sendable func wallClock() -> Timestamp {
     var time = timespec()
     clock_gettime(CLOCK_REALTIME, &time)

@@ -4,7 +4,7 @@ import ApusWebServer
 import HTTPTypes
 public import Logging
 
-/// The HTTP API without a server, for programs in the same process.
+/// In-process access to the HTTP API, without a server or a network connection.
 public struct DirectAPI: Sendable {
     private var api: API
     private let routes = RouteTable(Route.all)

@@ -1,7 +1,7 @@
 import ApusWebServer
 
-/// Runs `operation` and cancels it when nobody waits for it any more: the client has gone, or the server is about to end.
-/// The operation is expected to return soon after that, with what it has.
+/// Runs `operation`, and cancels it when the client disconnects or the server shuts down. After cancellation, the
+/// operation should promptly return its current result.
 func runUntilClientDisconnects<Value: Sendable>(
     _ client: ClientPresence, _ operation: @escaping @Sendable () async -> Value
 ) async -> Value {

@@ -2,34 +2,40 @@ import ApusPrimitives
 import ApusWebServer
 import HTTPTypes
 
-/// Keeps out web pages of others: a browser sends what any page wants to every address that it reaches, those of its own
-/// machine included. Pages of members may do all: the dashboard goes on at another node when its own is gone.
+/// Protects the API against cross-site request forgery and DNS rebinding.
 ///
-/// | a request | is refused with |
+/// A browser sends requests for any web page to any address that it can reach, including loopback. Pages served by
+/// cluster members are trusted, so that the dashboard can fail over to another node.
+///
+/// | Request | Rejected with |
 /// | --- | --- |
-/// | that changes something, from a page of nobody in the cluster | 403 |
-/// | for a `Host` that may be a web site, at a node that listens on loopback only | 421: the site's name was pointed at this machine, and its page would read the answer |
+/// | A change from a page whose origin is not a cluster member | 403 |
+/// | A `Host` that is a registrable domain, on a node that listens only on loopback | 421 |
 ///
-/// Programs send no `Origin`, and name this machine by what no web site can be called.
+/// The second rule stops DNS rebinding, in which a site points its domain at this machine so that its page can read the
+/// response. Non-browser clients pass both rules, because they send no `Origin`, and address this machine by a name
+/// that cannot be registered.
 ///
-/// Behind a proxy a browser knows the node by another address. The node is told of it (`sites`), or the browser says itself that page
-/// and request have the same: `Sec-Fetch-Site`, which no page can set. It comes over TLS and on one's own machine only, so no name that
-/// was pointed here by others has it. What any page may send, such as `X-Forwarded-Host`, proves nothing.
+/// Behind a proxy, a browser reaches the node under another origin. That origin is accepted if it is in
+/// `publicOrigins`, or if the browser declares the request same-origin in `Sec-Fetch-Site`, which pages cannot set.
+/// Browsers send that header only over TLS and to loopback, so a rebound domain never has it. Headers that any page can
+/// send, such as `X-Forwarded-Host`, are not trusted.
 struct OriginGuard: Sendable {
-    /// Whose page a request comes from.
+    /// The kind of web page that a request comes from.
     enum RequestOrigin: Hashable {
-        /// Of none, or of this node.
+        /// The request comes from a page of this node, or from no web page at all.
         case sameOrigin
-        /// Of another node, or of this one behind a proxy: it may read the answer.
+        /// The request comes from a page of another member, or of this node behind a proxy. CORS headers let the page
+        /// read the response.
         case trusted(origin: String)
-        /// The browser does not show it the answer.
+        /// The request comes from an unknown origin, so the browser hides the response from the page.
         case untrusted
     }
 
-    /// Only the node's own machine reaches it.
+    /// Whether the node listens only on loopback.
     var isOnLoopback = false
 
-    /// What browsers call the node behind its proxies.
+    /// The origins under which browsers reach the node through proxies.
     var publicOrigins: [WebOrigin] = []
 
     init() {}
@@ -39,7 +45,10 @@ struct OriginGuard: Sendable {
         self.publicOrigins = publicOrigins
     }
 
-    /// - Parameter members: where nodes of the cluster answer clients; asked for only if a page of another place asks.
+    /// Classifies the request's origin, or throws if the request is not allowed.
+    ///
+    /// - Parameter members: Returns the HTTP addresses of the cluster's members. Called only for a cross-origin
+    ///   request.
     func checkOrigin(of request: RequestHead, members: () async -> [Address]) async throws(Problem) -> RequestOrigin {
         let host = request.host ?? ""
         if isOnLoopback, !Self.isIPv4Literal(host), Self.isRegistrableDomain(host.lowercased()), !isPublicHost(host) {
@@ -49,12 +58,12 @@ struct OriginGuard: Sendable {
                     + "localhost, or, behind a proxy, start the node with --public-url http://\(truncatedHost(host)) (or https://)"
             )
         }
-        // Over a WebSocket a browser gives any page the answer.
+        // A WebSocket upgrade is treated like a change, because browsers let any page read from a WebSocket.
         let isMutating =
             request.method != .get && request.method != .head && request.method != .options
             || request.headers[.upgrade] != nil
         guard let origin = request.headers[.origin] else {
-            // Browsers say so of forms that come without an origin.
+            // Browsers mark a cross-site form submission with this header even if they send no `Origin`.
             guard isMutating, request.headers[.fetchSite] == "cross-site" else { return .sameOrigin }
             throw Problem(.crossOrigin, "cross-site browser requests are not allowed to make changes")
         }
@@ -75,7 +84,7 @@ struct OriginGuard: Sendable {
                 + (advice ?? ""))
     }
 
-    /// Some proxies leave the port out.
+    /// Returns whether the host belongs to one of `publicOrigins`. The port is ignored, because some proxies omit it.
     private func isPublicHost(_ host: String) -> Bool {
         guard !publicOrigins.isEmpty, let (name, _) = WebOrigin.splitHostAndPort(host.lowercased()[...]) else {
             return false
@@ -85,7 +94,8 @@ struct OriginGuard: Sendable {
 
     private func truncatedHost(_ host: String) -> String { String(host.prefix(APILimits.quotedBytes)) }
 
-    /// Every name of this machine counts as the same: people type `localhost`, and nodes name an address.
+    /// Returns whether the origin refers to the member's address. All loopback names are equivalent, because people
+    /// type `localhost` while nodes advertise an IP address.
     private static func isSameAddress(_ site: WebOrigin, _ member: Address) -> Bool {
         guard site.port == member.port else { return false }
         let host = member.host.contains(":") ? "[\(member.host)]" : member.host
@@ -97,13 +107,14 @@ struct OriginGuard: Sendable {
             || host.hasPrefix("127.") && isIPv4Literal(host)
     }
 
-    /// An IPv4 address, with or without a port: what nearly all requests have.
+    /// Returns whether the host is an IPv4 address, with or without a port. This is a fast path for nearly all
+    /// requests.
     private static func isIPv4Literal(_ host: String) -> Bool {
         host.utf8.allSatisfy { (0x30...0x39).contains($0) || $0 == UInt8(ascii: ".") || $0 == UInt8(ascii: ":") }
     }
 
-    /// Whether somebody could have registered the name: it has a dot, and is neither an address nor under a name that is
-    /// reserved for networks of one's own (RFC 2606, 6761, 6762, 8375).
+    /// Returns whether the host could be a registered domain: it contains a dot, is not an IP address, and is not under
+    /// a domain reserved for private networks (RFC 2606, 6761, 6762, 8375).
     private static func isRegistrableDomain(_ authority: String) -> Bool {
         guard !authority.hasPrefix("[") else { return false }
         var name = authority.prefix { $0 != ":" }
@@ -115,16 +126,16 @@ struct OriginGuard: Sendable {
 }
 
 extension Response {
-    /// As it goes out to a page of that kind.
+    /// Returns the response with a default `Cache-Control` header and, for a trusted origin, with CORS headers.
     func withCacheAndCORSHeaders(for requestOrigin: OriginGuard.RequestOrigin) -> Response {
         var response = self
-        // Each answer is one of its moment, and caches may keep what does not say so.
+        // Responses describe a point in time, and caches may store any response that does not forbid it.
         if response.headers[.cacheControl] == nil { response.headers[.cacheControl] = "no-store" }
         guard case .trusted(let origin) = requestOrigin else { return response }
         return response.withCORSHeaders(allowing: origin)
     }
 
-    /// Lets a page of that origin read the answer.
+    /// Returns the response with the CORS headers that let a page from `origin` read it.
     func withCORSHeaders(allowing origin: String) -> Response {
         var response = self
         response.headers[.accessControlAllowOrigin] = origin
@@ -134,7 +145,7 @@ extension Response {
         return response
     }
 
-    /// What a browser asks before it sends a request of such a page.
+    /// Returns the response to a CORS preflight request from a trusted origin.
     static func preflight(_ allowed: String) -> Response {
         Response(
             status: .noContent,

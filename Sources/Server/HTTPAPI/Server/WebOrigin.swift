@@ -1,11 +1,11 @@
-/// Where a browser has a page from: scheme, host and port.
+/// The origin of a web page: scheme, host and port.
 public struct WebOrigin: Hashable, Sendable, CustomStringConvertible {
     let isSecure: Bool
-    /// In small letters; an IPv6 address has its brackets.
+    /// The host in lowercase. An IPv6 address includes its brackets.
     let host: String
     let port: UInt16
 
-    /// - Parameter text: `https://queue.example.com`, with or without a port and a path.
+    /// Parses a URL such as `https://queue.example.com`, with an optional port and path.
     public init?(_ text: String) {
         let text = text.lowercased()
         guard let scheme = ["http://", "https://"].first(where: { text.hasPrefix($0) }) else { return nil }
@@ -22,13 +22,13 @@ public struct WebOrigin: Hashable, Sendable, CustomStringConvertible {
         "\(isSecure ? "https" : "http")://\(host)" + (port == (isSecure ? 443 : 80) ? "" : ":\(port)")
     }
 
-    /// Whether a request with this `Host` is for it. Browsers leave the usual port out.
+    /// Returns whether a `Host` header refers to this origin. Browsers omit the scheme's default port.
     func matches(hostHeader host: String) -> Bool {
         guard let (name, port) = Self.splitHostAndPort(host.lowercased()[...]) else { return false }
         return name == self.host && (port ?? (isSecure ? 443 : 80)) == self.port
     }
 
-    /// Host and port; nil: it is neither.
+    /// Splits an authority into its host and optional port. Returns nil if the authority is malformed.
     static func splitHostAndPort(_ authority: Substring) -> (host: String, port: UInt16?)? {
         let end = authority.hasPrefix("[") ? authority.firstIndex(of: "]").map { authority.index(after: $0) } : nil
         let colon = authority[(end ?? authority.startIndex)...].firstIndex(of: ":")

@@ -8,9 +8,10 @@ extension HTTPField.Name {
 }
 
 extension API {
-    /// Has the cluster take tasks of the types that `Apus-Declared: resize, "3d view"` names, though no worker has served them yet.
+    /// Registers the task types in a header such as `Apus-Declared: resize, "3d view"`, so that the cluster accepts
+    /// them before any worker has served them.
     ///
-    /// To be called when all else of the request is right: what is refused leaves no types behind.
+    /// Call this method after validating the rest of the request, so that a rejected request registers no types.
     func declareTypes(of request: APIRequest) async throws {
         let types = try Self.declaredTypes(request.headers)
         try requireWithinPatterns(types: types)
@@ -46,8 +47,8 @@ extension Problem {
         "the cluster has reached its limit of \(Limits.workerTypes) task types; remove one with "
             + "DELETE /api/task-types/NAME (types are also removed after 30 days without a worker)")
 
-    /// Keep "Apus-Declared" in this message: without it, released Python clients assume an older node and append
-    /// different advice.
+    /// Returns the error message for unknown task types. The message must contain "Apus-Declared". Otherwise, released
+    /// Python clients assume an older node and append different advice.
     static func unknownTypesMessage(_ types: [String], nearest: String?) -> String {
         guard !types.contains(TaskSpec.backupType) else {
             return

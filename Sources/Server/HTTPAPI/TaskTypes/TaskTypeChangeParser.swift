@@ -2,7 +2,8 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusViews
 
-/// Reads the body of a PATCH of a task type: the settings to change, at least one; null takes a setting back.
+/// Parses the body of `PATCH /api/task-types/{type}`. The body must have at least one setting, and null resets a
+/// setting.
 struct TaskTypeChangeParser {
     private static let fieldNames = ["endpoint", "concurrency_per_node", "breaker"]
     private static let breakerNames = ["failures", "rest"]
@@ -28,7 +29,7 @@ struct TaskTypeChangeParser {
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: Self.fieldNames)
         while let (key, fieldPointer) = try reader.nextMember(&members) {
-            // What is wrong reads as nil as well, and was reported.
+            // An invalid value also reads as nil, but the reported error then fails the request.
             switch key {
             case "endpoint": fields.append(.endpoint(try reader.readURL(fieldPointer)))
             case "concurrency_per_node":

@@ -52,14 +52,14 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `GET /api/task-types`
+    /// Handles `GET /api/task-types`.
     func handleListTaskTypes(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         let reports = await service.taskTypeReports()
         return jsonResponse(TaskTypesDocument(reports), reserving: 128 * (reports.count + 1))
     }
 
-    /// `PATCH /api/task-types/{type}`
+    /// Handles `PATCH /api/task-types/{type}`.
     func handleChangeTaskType(_ request: APIRequest) async throws -> Response {
         let name = request.pathParameter
         _ = try request.parseQuery(allowing: [])
@@ -79,7 +79,7 @@ extension API {
         return jsonResponse(TypeSettingsDocument(settings.type(name)))
     }
 
-    /// `DELETE /api/task-types/{type}`
+    /// Handles `DELETE /api/task-types/{type}`.
     func handleRemoveTaskType(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         guard await service.deleteTaskType(request.pathParameter) else {

@@ -5,8 +5,8 @@ import ApusTaskLedger
 /// List filters that the node handling the request applies itself. They need no support from the tasks' owners, so they
 /// also work while some nodes run an older version.
 extension API {
-    /// Reads the results of `query` until `keep` has let a full page through, the list ends, or the scan reaches its limit.
-    /// In the last case the page is short, and its cursor continues the scan.
+    /// Reads the results of `query` until `keep` has accepted a full page, the list ends, or the scan reaches its
+    /// limit. In the last case the page is short, and its cursor continues the scan.
     func fetchFilteredPage(of query: TaskQuery, keeping keep: ([TaskSnapshot]) async -> [TaskSnapshot]) async
         -> TaskPage
     {
@@ -31,7 +31,7 @@ extension API {
         return page
     }
 
-    /// The tasks of `query` that a client can complete or fail now.
+    /// Returns the tasks that match `query` and that a client can complete or fail now.
     func tasksAwaitingApproval(_ query: TaskQuery) async -> TaskPage {
         guard query.taskType == nil || query.taskType == TaskSpec.waitType,
             query.statuses.isEmpty || query.statuses.contains(.blocked)
@@ -44,7 +44,8 @@ extension API {
 }
 
 extension TaskSnapshot {
-    /// Signals, files and the marker of an incomplete workflow are `apus.wait` tasks too, but nobody approves them.
+    /// Whether a client can complete or fail this task now. Signals, files and the marker of an incomplete workflow are
+    /// also `apus.wait` tasks, but do not await approval.
     fileprivate var isAwaitingApproval: Bool {
         guard status == .blocked, spec.isExternalWait, !spec.storesValue, !spec.isGate else { return false }
         let needed = min(Int(spec.dependencies.needed ?? .max), parents.count)
@@ -54,7 +55,7 @@ extension TaskSnapshot {
 }
 
 extension APILimits {
-    /// The number of pages that one filtered request reads at most, and their minimum size.
+    /// The maximum number of pages that one filtered request scans. `scannedPageSize` is their minimum size.
     static let scannedPages = 25
     static let scannedPageSize = 200
 }

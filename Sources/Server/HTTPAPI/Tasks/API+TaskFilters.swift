@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Reads the filters that lists of tasks take in their query.
+/// Parses the query parameters that filter task lists.
 extension API {
     static let metadataPrefix = "metadata."
     static let taskFilters = [
@@ -34,7 +34,7 @@ extension API {
         return query
     }
 
-    /// `text`, `in`, `ids`, `waiting`, `workflow` and `group`.
+    /// Reads the `text`, `in`, `ids`, `waiting`, `workflow` and `group` filters into `query`.
     func readSearchFilters(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
         func parseParameter<Value>(_ name: String, _ expected: String, _ read: (String) -> Value?) throws(Problem)
             -> Value?
@@ -63,13 +63,13 @@ extension API {
         query.group = try parseParameter("group", "an error group ID (8 hexadecimal digits)") { ErrorGroupID($0) }
     }
 
-    /// Of a queue, or of a type. One that no task can have is a mistake.
+    /// Returns the value of a queue or task type filter. Throws if the value is too long for any task to match.
     func parseNameFilter(_ parameter: String, _ parameters: [String: String]) throws(Problem) -> String? {
         guard let name = parameters[parameter], name.utf8.count > Limits.nameBytes else { return parameters[parameter] }
         throw Problem.invalid("?\(parameter)", "must be at most \(Limits.nameBytes) bytes, got \(quoted(name))")
     }
 
-    /// `metadata.KEY=VALUE`, as often as there are keys.
+    /// Reads the `metadata.KEY=VALUE` filters into `query`, one per key.
     func readMetadataFilters(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
         for (name, value) in parameters.sorted(by: { $0.key < $1.key }) where name.hasPrefix(Self.metadataPrefix) {
             let key = String(name.dropFirst(Self.metadataPrefix.count))
@@ -89,7 +89,7 @@ extension API {
         }
     }
 
-    /// The range of submission times.
+    /// Reads the range of submission times into `query`.
     func readSubmissionTimeRange(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
         func usedParameterName(_ name: String, alias: String) throws(Problem) -> String {
             guard parameters[alias] != nil else { return name }
@@ -121,7 +121,7 @@ extension API {
 
     func parseTimestamp(_ name: String, _ parameters: [String: String]) throws(Problem) -> Timestamp? {
         guard let text = parameters[name] else { return nil }
-        // A plus sign that was not escaped may have become a space.
+        // An unescaped plus sign in the query may have been decoded as a space.
         guard let time = Timestamp(rfc3339: text) ?? Timestamp(rfc3339: text.replacing(" ", with: "+")) else {
             throw Problem.invalid(
                 "?\(name)", "must be an RFC 3339 timestamp such as \(clock().rfc3339), got \(quoted(text))")
@@ -129,7 +129,8 @@ extension API {
         return time
     }
 
-    /// `queue`, `task_type`, `age`, `since`, `until`, `error`, `group` and `text`.
+    /// Builds a dead-letter query from the `queue`, `task_type`, `age`, `since`, `until`, `error`, `group` and `text`
+    /// filters.
     func parseDeadLetterQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
         var query = TaskQuery(
             statuses: [.failed], queue: try parseNameFilter("queue", parameters),
@@ -155,14 +156,15 @@ extension API {
 }
 
 extension TaskStatus {
-    /// The values that a `status` filter accepts for these statuses.
+    /// Returns the values that a `status` filter accepts for these statuses.
     static func filterNames(of statuses: [TaskStatus]) -> [String] {
         statuses.flatMap { $0 == .processing ? ["running", $0.name] : [$0.name] }
     }
 }
 
 extension Operation.Parameter {
-    /// `since` and `until`. `subject` completes "Only ... at or after this time", as in "tasks that finished".
+    /// Returns the `since` and `until` parameters. `subject` completes "Only ... at or after this time", as in "tasks
+    /// that finished".
     static func timeRange(of subject: String) -> [Self] {
         [
             .query("since", Schemas.time, "Only \(subject) at or after this time."),

@@ -60,7 +60,7 @@ extension Route {
 }
 
 extension API {
-    /// `PATCH /api/tasks/{id}`: `priority` and `run_at` of a task that waits.
+    /// Handles `PATCH /api/tasks/{id}`, which changes the `priority` or `run_at` of a waiting task.
     func handleChangeTask(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
@@ -69,7 +69,7 @@ extension API {
         return try await applyChange(change, toTask: id)
     }
 
-    /// `POST /api/tasks/{id}/retry`: a new run of a task that ended without success.
+    /// Handles `POST /api/tasks/{id}/retry`, which starts a new run of a failed, cancelled or expired task.
     func handleRetryTask(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
@@ -81,8 +81,10 @@ extension API {
         return try await applyChange(.retryWithPayloads([NewPayload(ref: "", payload: payload)]), toTask: id)
     }
 
-    /// Who may only submit could else have a backup sent anywhere, or anything signed as a callback. And a token with
-    /// patterns could start any workflow.
+    /// Throws unless the caller may replace the task's payload in a retry.
+    ///
+    /// Without this check, a token with only the `submit` scope could send a backup to any destination or have
+    /// arbitrary content signed as a webhook. A restricted token could start any workflow.
     private func requireReplaceablePayload(of id: TaskID) async throws(Problem) {
         switch await service.task(id, wait: nil) {
         case .found(let task) where task.spec.isDelivery || task.spec.type == TaskSpec.backupType:
@@ -162,12 +164,12 @@ extension API {
         }
     }
 
-    // MARK: Histories
+    // MARK: Task history and diagnosis
 
-    /// `GET /api/tasks/{id}?at=`
+    /// Handles `GET /api/tasks/{id}?at=`, which returns the task as it was at an earlier time.
     func handleGetTaskAtTime(_ id: TaskID, at text: String, omitsWait: Bool) async throws -> Response {
         guard omitsWait else { throw Problem.invalid("?wait", "cannot be combined with the \"at\" parameter") }
-        // A plus sign that was not escaped has become a space.
+        // An unescaped plus sign in the query was decoded as a space.
         guard let time = Timestamp(rfc3339: text) ?? Timestamp(rfc3339: text.replacing(" ", with: "+")) else {
             throw Problem.invalid(
                 "?at", "must be an RFC 3339 timestamp such as \(clock().rfc3339), got \(quoted(text))")
@@ -188,7 +190,7 @@ extension API {
         }
     }
 
-    /// `GET /api/tasks/{id}/events`
+    /// Handles `GET /api/tasks/{id}/events`.
     func handleGetTaskEvents(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
@@ -205,7 +207,7 @@ extension API {
             id: id)
     }
 
-    /// `GET /api/tasks/{id}/why`
+    /// Handles `GET /api/tasks/{id}/why`.
     func handleExplainTask(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
@@ -227,7 +229,7 @@ extension API {
                 let detail = "The task has finished. See /api/tasks/\(id) for its final state."
                 return jsonResponse(TaskExplanationDocument(id, Explanation(reason: .ended, detail: detail)))
             case .unknown: throw taskNotFoundProblem(id)
-            // The very thing that is asked for.
+            // An unreachable owner is itself the explanation that the client requested.
             case .unavailable(let reason), .unconfirmed(let reason):
                 let detail = "The task's state is unknown: \(reason)."
                 return jsonResponse(TaskExplanationDocument(id, Explanation(reason: .ownerUnreachable, detail: detail)))
@@ -236,7 +238,7 @@ extension API {
     }
 }
 
-/// A dead letter was forgotten.
+/// The response body that confirms the deletion of a dead letter.
 struct PurgedDocument: JSONWritable {
     var id: TaskID
 

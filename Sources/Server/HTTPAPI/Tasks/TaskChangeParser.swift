@@ -3,7 +3,8 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Reads the body of a PATCH: `priority` and `run_at` (null: at once), at least one of them.
+/// Parses the body of `PATCH /api/tasks/{id}`, which must set `priority`, `run_at` or both. A null `run_at` makes the
+/// task due immediately.
 struct TaskChangeParser {
     private var reader: FieldReader
     private var priority: Priority?
@@ -52,7 +53,8 @@ struct TaskChangeParser {
 }
 
 extension FieldReader {
-    /// Whether an object comes next; anything else, null too, is skipped and reported for the whole body.
+    /// Returns whether the body is a JSON object. Any other value, including null, is skipped and reported as an error
+    /// of the whole body.
     mutating func expectRootObject(describedAs expected: String) throws(JSONError) -> Bool {
         let kind = try parser.peek()
         if kind == .object { return true }
@@ -61,7 +63,7 @@ extension FieldReader {
         return false
     }
 
-    /// 1...10, or a word for one of them.
+    /// Reads a priority, which is an integer from 1 to 10 or a name such as `high`.
     mutating func readPriority(_ pointer: String) throws(JSONError) -> Priority? {
         guard try parser.peek() == .string else {
             return try readInteger(pointer, in: 1...10).flatMap { Priority($0) }

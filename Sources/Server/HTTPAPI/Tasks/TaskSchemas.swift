@@ -12,7 +12,8 @@ extension Schemas {
         "Events": events, "Why": explanation, "Cancelled": cancelled,
     ]
 
-    /// A task, but for what it cannot have in `place`; nil: by itself.
+    /// Returns the schema of a submission, limited to the fields that `context` allows. A nil context means a
+    /// standalone task.
     static func submission(in context: TaskField.Context? = nil, with members: [String: JSONValue] = [:]) -> JSONValue {
         var properties: [String: JSONValue] = [:]
         for field in TaskField.allCases where context.map(field.isAllowed) ?? true {

@@ -150,7 +150,7 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `POST /api/tasks`
+    /// Handles `POST /api/tasks`: parses and submits one task, and optionally waits for the task to finish.
     func handleSubmitTask(_ request: APIRequest) async throws -> Response {
         let query = try request.parseQuery(allowing: ["wait"])
         let wait = try RequestedWait.parse(query: query["wait"], prefer: request.headers[values: .prefer])
@@ -176,7 +176,7 @@ extension API {
         if accepted.isRepeated { headers[.idempotentReplayed] = "true" }
         if let wait {
             if wait.duration > keepAliveInterval * 3 {
-                // Whether it has ended decides about the status: so that is sent as late as proxies bear.
+                // The status code depends on whether the task finishes, so it is sent as late as proxies tolerate.
                 let early = jsonResponse(
                     AcceptedDocument(accepted, of: spec), status: accepted.isRepeated ? .ok : .accepted,
                     headers: headers)
@@ -186,7 +186,7 @@ extension API {
             case .found(let task) where task.status.isFinal:
                 return jsonResponse(TaskDocument(task), headers: headers, reserving: estimatedDocumentSize(of: task))
             case .archived(let document): return try archivedDocumentResponse(document, accepted.id, headers)
-            // Accepted it is, whatever cannot be said of it now.
+            // The task was accepted, even if its current state is unavailable.
             case .found, .unknown, .expired, .unavailable: break
             }
         }
@@ -199,13 +199,14 @@ extension API {
             return jsonResponse(TaskDocument(task), headers: headers, reserving: estimatedDocumentSize(of: task))
         case .found(let task): repeated.status = task.status
         case .archived(let document): return try archivedDocumentResponse(document, accepted.id, headers)
-        // Accepted it was, whatever cannot be said of it now.
+        // The task was accepted earlier, even if its current state is unavailable.
         case .unknown, .expired, .unavailable: break
         }
         return jsonResponse(AcceptedDocument(repeated, of: spec), headers: headers)
     }
 
-    /// A structured string (RFC 9651), as the draft of the header wants it, or the bare key that most clients send.
+    /// Returns the value of the `Idempotency-Key` header. The value can be a quoted string (RFC 9651), as the IETF
+    /// draft specifies, or the bare key that most clients send.
     func idempotencyKey(from request: APIRequest) throws(Problem) -> String? {
         guard var key = request.headers[.idempotencyKey] else { return nil }
         if key.utf8.count >= 2, key.hasPrefix("\""), key.hasSuffix("\"") { key = String(key.dropFirst().dropLast()) }
@@ -272,7 +273,7 @@ extension API {
                         pointer: "/depends_on/\(position)",
                         detail: "refers to a task that does not exist or whose result_ttl has passed")
                 })
-        // Its id would let him see a task that may be somebody else's.
+        // The task ID is withheld, because it would let the caller read a task that may belong to another client.
         case .keyConflict where restrictedToken != nil || caller?.token.scopes.implied.contains(.read) == false:
             Problem(
                 .keyConflict,
@@ -304,7 +305,7 @@ extension API {
         }
     }
 
-    /// `GET /api/tasks/{id}`
+    /// Handles `GET /api/tasks/{id}`.
     func handleGetTask(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         let query = try request.parseQuery(allowing: ["wait", "at"])
@@ -333,7 +334,8 @@ extension API {
         }
     }
 
-    /// How far those are told who are to be told of its end.
+    /// Returns the status of the task that delivers this task's webhook. Nil if there is no such task or it cannot be
+    /// found.
     private func callbackStatus(of task: TaskSnapshot) async -> TaskStatus? {
         guard let id = task.webhookTaskID, case .found(let delivery) = await service.task(id, wait: nil) else {
             return nil
@@ -341,11 +343,12 @@ extension API {
         return delivery.status
     }
 
-    /// The same, with an answer that may begin early: it does once the task is known to be there.
+    /// Fetches a task like `fetchTask`, but lets the response start early during a long wait, once the task is known to
+    /// exist.
     private func fetchTaskWithEarlyResponse(_ id: TaskID, _ wait: RequestedWait?, _ request: APIRequest) async
         -> TaskLookup
     {
-        // Before the connection asks for the first time what it could begin with.
+        // The first lookup ends before the connection's first keep-alive, which needs the early response.
         let first = keepAliveInterval * 2 / 3
         guard var wait, wait.duration > first else { return await fetchTask(id, wait, request) }
         let remainingWait = wait.duration - first
@@ -365,7 +368,7 @@ extension API {
     }
 
     private func fetchTask(_ id: TaskID, _ wait: RequestedWait?, _ request: APIRequest) async -> TaskLookup {
-        // The result itself, and the document that it becomes a part of.
+        // Twice the size is reserved: for the result itself, and for the document that contains it.
         let hasCapacity = { @Sendable [client = request.client] bytes in await client.reserveResponseBytes(2 * bytes) }
         guard let wait else { return await service.task(id, wait: nil, hasCapacity: hasCapacity) }
         let lookup = await runUntilClientDisconnects(request.client) { [service] in
@@ -374,7 +377,8 @@ extension API {
         return authorizationProblem(for: .task).map { .unavailable($0.document.detail) } ?? lookup
     }
 
-    /// A document as the registry kept it. What comes from there is not trusted to be JSON.
+    /// Returns a response with a document from the registry. The document is validated first, because the registry is
+    /// not trusted to hold valid JSON.
     func archivedDocumentResponse(_ document: [UInt8], _ id: TaskID, _ headers: HTTPFields) throws(Problem) -> Response
     {
         do {
@@ -389,12 +393,12 @@ extension API {
         return jsonResponse(RawJSON(document), headers: headers, reserving: document.count)
     }
 
-    /// About how many bytes its document takes.
+    /// Returns the approximate size of the task's JSON document, in bytes.
     private func estimatedDocumentSize(of task: TaskSnapshot) -> Int {
         1024 + task.spec.payload.count + (task.result?.count ?? 0)
     }
 
-    /// `GET /api/tasks`
+    /// Handles `GET /api/tasks`.
     func handleListTasks(_ request: APIRequest) async throws -> Response {
         let parameters = try request.parseQuery(
             allowing: Self.taskFilters + ["in", "ids", "awaiting_approval", "limit", "cursor"],
@@ -405,7 +409,7 @@ extension API {
         return jsonResponse(TaskListDocument(page), reserving: 256 + 1024 * page.tasks.count)
     }
 
-    /// `DELETE /api/tasks`
+    /// Handles `DELETE /api/tasks`.
     func handleCancelTasks(_ request: APIRequest) async throws -> Response {
         let parameters = try request.parseQuery(
             allowing: Self.taskFilters + ["in", "cursor", "all", "dry_run"], orPrefix: Self.metadataPrefix)
@@ -418,7 +422,7 @@ extension API {
                 "must be true to cancel all unfinished tasks; otherwise filter by \(Self.taskFilters.joined(separator: ", "))"
             )
         }
-        // An empty text fits all tasks.
+        // An empty search string would match every task.
         guard parameters["text"] != "" else {
             throw Problem.invalid("?text", "must not be empty; use all=true to cancel all unfinished tasks")
         }
@@ -428,7 +432,8 @@ extension API {
                 "?status", "cannot include \(status.name), because only unfinished tasks can be cancelled")
         }
         let isDryRun = try parseFlag("dry_run", parameters)
-        // Looking takes no time, and one answer has to have all: parts of several nodes could overlap.
+        // Counting is fast, and a dry run needs a single response, because partial results from several nodes could
+        // overlap.
         if isDryRun { query.scanLimit = nil }
         return jsonResponse(CancelledDocument(await service.cancelAll(query, isDryRun: isDryRun), isDryRun: isDryRun))
     }
@@ -457,7 +462,7 @@ extension API {
         }
     }
 
-    /// `DELETE /api/tasks/{id}`
+    /// Handles `DELETE /api/tasks/{id}`.
     func handleCancelTask(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         try await requireWorkflowWithinPatterns(of: id)

@@ -3,7 +3,7 @@ import ApusWebServer
 import HTTPTypes
 import Logging
 
-/// The way of every request to its route: who asks, whether he may, and what the log keeps of it.
+/// The path of every request to its handler: authentication, authorization and audit logging.
 extension API {
     func authorizeAndDispatch(_ request: APIRequest, to route: Route) async throws -> Response {
         var caller: Caller?
@@ -17,7 +17,8 @@ extension API {
             } else {
                 response = try await route.invokeHandler(self, request)
             }
-            // What is only told can be kept back. What has changed something has to be answered, and routes that wait see to it.
+            // The token is checked again, because the result of a read can still be withheld. A change must be
+            // acknowledged, so routes that wait recheck the token themselves.
             if route.method == .get, let problem = authenticator?.authorizationProblem(for: caller, route.scope) {
                 throw problem
             }
@@ -52,16 +53,18 @@ extension API {
         }
     }
 
-    /// Why the caller is told nothing more of a route of this scope; nil: he is.
+    /// Returns the error to send if the current caller may no longer use routes of this scope. Nil if the caller is
+    /// still authorized.
     func authorizationProblem(for scope: Scope) -> Problem? { authenticator?.authorizationProblem(for: caller, scope) }
 
-    /// A line `audit`: who, what, which, and the outcome. Never a body, a query or a token.
+    /// Logs an `audit` line with the caller, operation, resource and status. The line never contains a body, query or
+    /// token.
     private func writeAuditLog(_ route: Route, _ request: APIRequest, of caller: Caller?, status: Int) {
         var metadata: Logger.Metadata = [
             "who": "\(caller?.token.name ?? "-")", "from": "\(request.client.host ?? "-")",
             "what": "\(route.operation.id)", "outcome": "\(status)",
         ]
-        // People paste a token where its name belongs.
+        // The value is redacted if it looks like a token, because users sometimes paste a token instead of its name.
         let resource = request.pathParameter.contains(Caller.prefix) ? "***" : request.pathParameter
         if !resource.isEmpty { metadata["which"] = "\(resource.prefix(APILimits.quotedBytes))" }
         logger.notice("audit", metadata: metadata)
@@ -69,12 +72,13 @@ extension API {
 }
 
 extension Route {
-    /// Whatever an operator changes stands in the log.
+    /// Whether requests to this route are audited, which applies to all administrative changes.
     fileprivate var isAudited: Bool { scope == .admin && method != .get }
 }
 
 extension APIRequest {
-    /// Routes that know no trials may not read their query at all.
+    /// Returns whether the request is a dry run. Routes without a `dry_run` parameter may ignore their query, so the
+    /// parameter counts only if the route declares it.
     fileprivate func isDryRun(of route: Route) -> Bool {
         route.operation.parameters.contains { $0.name == "dry_run" }
             && request.head.query?.split(separator: "&").contains("dry_run=true") == true

@@ -6,17 +6,18 @@ import ApusViews
 import Foundation
 import Synchronization
 
-/// Keeps a token within its patterns for queues and types. To it, a task elsewhere does not exist.
+/// Enforces a token's queue and task type patterns. A task outside the patterns appears not to exist.
 ///
-/// Workflows and messages are refused: their tasks make further tasks, which would lead around the patterns.
+/// Restricted tokens cannot use workflows or pub/sub messages, because those create further tasks that would bypass the
+/// patterns.
 extension API {
-    /// The caller's token, if it has patterns.
+    /// The caller's token if it has queue or task type patterns, otherwise nil.
     var restrictedToken: APITokenSettings? {
         guard let caller, caller.token.hasPatterns else { return nil }
         return caller.token
     }
 
-    /// What can be said before the route is called.
+    /// Applies the route's `PatternCheck` before its handler is called.
     func checkPatterns(_ route: Route, _ request: APIRequest) async throws(Problem) {
         guard let token = restrictedToken else { return }
         switch route.patternCheck {
@@ -44,10 +45,10 @@ extension API {
         guard try await isWithinPatterns(id) != false else { throw taskNotFoundProblem(id) }
     }
 
-    /// For a task outside the caller's patterns: its outcome without its input, if a task within the patterns depends on it.
-    /// A worker needs this for a parent's result that is too large for the lease.
+    /// Returns the outcome, without the input, of a task outside the caller's patterns, provided that a task within the
+    /// patterns depends on it. A worker needs this for a parent's result that is too large for the lease.
     ///
-    /// - Returns: nil if the caller may read the whole task.
+    /// - Returns: Nil if the caller may read the whole task.
     func redactedParentOutcome(_ id: TaskID) async throws(Problem) -> TaskDocument? {
         guard let token = restrictedToken, try await isWithinPatterns(id) == false else { return nil }
         var document: TaskDocument?
@@ -64,7 +65,7 @@ extension API {
                             || child.spec.join.map { $0.group == nil || $0.group == task.spec.group } == true)
                 }
             }
-        // Dropped: what is no task's document is no parent's either.
+        // Dropped: a record that is not a task document cannot be a parent.
         case .archived(let bytes): document = try? JSONDecoder().decode(TaskDocument.self, from: Data(bytes))
         case .unavailable(let reason): throw .unavailable(reason)
         case .unknown, .expired: break
@@ -79,7 +80,8 @@ extension API {
         return outcome
     }
 
-    /// Retrying, cancelling or failing a step affects its whole workflow, so all of that has to be within the patterns.
+    /// Throws unless all tasks of a step's workflow are within the caller's patterns, because retrying, cancelling or
+    /// failing a step affects the whole workflow.
     func requireWorkflowWithinPatterns(of id: TaskID) async throws(Problem) {
         guard let token = restrictedToken else { return }
         do throws(TaskLookupError) {
@@ -90,7 +92,7 @@ extension API {
             let followUps =
                 specs.compactMap(\.workflow?.compensation) + (workflow.root.spec.plan?.callbacks.map(\.followUp) ?? [])
             let targets = specs.map { ($0.queue, $0.type) } + followUps.map { ($0.queue, $0.type) }
-            // Only a sample of each group is known here, and nothing about an outer workflow.
+            // Groups are only sampled here and an outer workflow is unknown, so neither can be checked.
             if workflow.root.groups.isEmpty, workflow.root.spec.startingTask == nil,
                 targets.allSatisfy({ token.covers(queue: $0) && token.covers(type: $1) })
             {
@@ -105,7 +107,8 @@ extension API {
         throw .tokenRestricted(token, "this request could affect other steps of the task's workflow")
     }
 
-    /// Of leases whose tasks this node has handed out itself, it needs to ask nobody.
+    /// Throws if the task of any lease is outside the caller's patterns. Tasks that this node leased recently are
+    /// checked without a lookup.
     func requireWithinPatterns(_ leases: @autoclosure () -> [WorkerLease]) async throws(Problem) {
         guard let token = restrictedToken else { return }
         for id in leases().map(\.attempt.id) where authenticator?.recentLeases.contains(id, for: token) != true {
@@ -113,14 +116,15 @@ extension API {
         }
     }
 
-    /// - Returns: nil: nobody has the task, so each route tells nothing of it.
+    /// Returns whether the task is within the caller's patterns. Nil if no node has the task, in which case no route
+    /// can reveal anything about it.
     private func isWithinPatterns(_ id: TaskID) async throws(Problem) -> Bool? {
         guard let token = restrictedToken else { return true }
         let target: (queue: String, type: String)
         switch await service.task(id, wait: nil) {
         case .found(let task): target = (task.spec.queue, task.spec.type)
         case .archived(let document):
-            // Dropped: what is no task's document is a workflow's, or damaged, and within no patterns.
+            // Dropped: a record that is not a task document is a workflow or corrupt, and matches no pattern.
             guard let task = try? JSONDecoder().decode(TaskDocument.self, from: Data(document)) else { return false }
             target = (task.queue, task.taskType)
         case .unknown, .expired: return nil
@@ -130,7 +134,8 @@ extension API {
             && token.covers(type: target.type)
     }
 
-    /// Why the caller may not submit this; nil: he may. A task is given the results of those that it depends on, so they count.
+    /// Returns the error to send if the caller's patterns forbid this submission, or nil if it is allowed. Dependencies
+    /// are checked too, because a task receives their results.
     func patternViolation(in spec: TaskSpec) async -> Problem? {
         guard let token = restrictedToken else { return nil }
         guard token.covers(queue: spec.queue) else {
@@ -153,7 +158,8 @@ extension API {
         return hidden.isEmpty ? nil : submissionProblem(for: .unknownParents(hidden), taskType: spec.type)
     }
 
-    /// An attempt is told the results of what it has waited for. One that may not know them fails, and holds up no other outcome.
+    /// Replaces each wait for a signal or an inaccessible task with a permanent failure, because the next attempt would
+    /// receive the awaited results. The other outcomes are unaffected.
     func failingForbiddenWaits(_ outcomes: [LeaseParser.Outcome]) async throws(Problem) -> [LeaseParser.Outcome] {
         guard let token = restrictedToken else { return outcomes }
         var checked = outcomes
@@ -192,17 +198,18 @@ extension API {
     }
 }
 
-/// The tasks that this node has lately given to workers whose tokens have patterns. For any thread.
+/// A thread-safe cache of the queue and type of the tasks that this node recently leased to workers with restricted
+/// tokens.
 final class RecentLeases: Sendable {
     private struct Key: Hashable {
         var id: TaskID
-        /// The place is that of a task which depends on this one.
+        /// If true, the entry holds the queue and type of a leased task that depends on the task `id`.
         var isParent = false
     }
     private typealias Targets = [Key: (queue: String, type: String)]
 
-    /// When the newer ones are too many, the older ones go.
-    private let targets = Mutex<(newer: Targets, older: Targets)>(([:], [:]))  // Bound: twice `Limits.handedOut`.
+    /// Two generations of entries. When the newer generation is full, it replaces the older generation.
+    private let targets = Mutex<(newer: Targets, older: Targets)>(([:], [:]))  // Bound: twice `Limits.recentLeaseEntries`.
 
     func recordLeases(_ tasks: [LeasedTask]) {
         targets.withLock { targets in
@@ -219,7 +226,8 @@ final class RecentLeases: Sendable {
 
     func contains(_ id: TaskID, for token: APITokenSettings) -> Bool { contains(Key(id: id), for: token) }
 
-    /// Whether one of them depends on this task, and its lease lacked the result.
+    /// Returns whether a recently leased task within the token's patterns depends on task `id`, and was leased without
+    /// that task's result.
     func containsChild(of id: TaskID, for token: APITokenSettings) -> Bool {
         contains(Key(id: id, isParent: true), for: token)
     }

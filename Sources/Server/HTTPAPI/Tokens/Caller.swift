@@ -7,14 +7,15 @@ import ApusViews
 import ApusWebServer
 import HTTPTypes
 
-/// Who asks: the holder of a token that the node has found right.
+/// An authenticated client: the holder of an API token that the node has verified.
 struct Caller: Sendable {
     let token: APITokenSettings
 
-    /// Of the operator's token, which is made of the cluster key and stands in no view.
+    /// The name of the operator's root token, which is derived from the cluster key and is not stored in the view.
     static let rootName = "root"
     static let prefix = "apus_"
-    /// A page cannot give a WebSocket a header, so it offers this protocol, and one more that has the token.
+    /// The WebSocket subprotocol of the event stream. Browsers cannot set headers on a WebSocket, so a page offers this
+    /// subprotocol and a second one that contains the token.
     static let webSocketProtocol = "apus"
     private static let tokenProtocol = "apus.token."
 
@@ -34,12 +35,14 @@ struct Caller: Sendable {
         token.dropLast(Secret.characters) == "\(prefix)\(rootName)_"
     }
 
-    /// Whether its checksum holds: if not, it was cut or mistyped.
+    /// Returns whether the token's checksum is valid. An invalid checksum means that the token was truncated or
+    /// mistyped.
     static func hasValidChecksum(_ token: Substring) -> Bool {
         Secret.decode(String(token), after: String(token.dropLast(Secret.characters))) != nil
     }
 
-    /// The token of a request. What else stands in `Authorization` may be meant for a proxy, and is none.
+    /// Returns the request's API token, if any. Other `Authorization` values are ignored, because they may be meant for
+    /// a proxy.
     static func token(in headers: HTTPFields) -> Substring? {
         if let value = headers[.authorization] {
             let parts = value.split(separator: " ")
@@ -53,7 +56,8 @@ struct Caller: Sendable {
         headers[.secWebSocketProtocol]?.split { $0 == "," || $0 == " " } ?? []
     }
 
-    /// Makes a request under an idempotency key this token's own. Another token that repeats it is told a conflict, not the task.
+    /// Mixes the token's name into the request digest. If another token repeats the request, that caller gets a
+    /// conflict instead of the task.
     func bindIdempotencyToToken(_ idempotency: inout TaskSpec.Idempotency?) {
         guard !isRoot, let body = idempotency?.body else { return }
         idempotency?.body = Fingerprint.digest(ofBytes: Array("\(token.name) \(body.high) \(body.low)".utf8))

@@ -2,21 +2,25 @@ import ApusPrimitives
 import ApusWebServer
 import Synchronization
 
-/// The requests of each token that wait for news: how many there are, and that they end when their token does.
+/// Tracks the open long polls of each API token, limits their number, and ends them when the token expires or is
+/// revoked.
 final class LongPollTracker: Sendable {
     private struct Polls {
         let caller: Caller
-        var clients: [ObjectIdentifier: ClientPresence] = [:]  // Bound: `Limits.longPollsOfToken`.
+        var clients: [ObjectIdentifier: ClientPresence] = [:]  // Bound: `Limits.longPollsPerToken`.
     }
 
     private struct State {
-        var byToken: [[UInt8]: Polls] = [:]  // Bound: connections.
+        var byToken: [[UInt8]: Polls] = [:]  // Bound: at most one entry per connection.
         var isCheckRunning = false
     }
 
     private let state = Mutex(State())
 
-    /// - Parameter hasEnded: whether a token holds no more; asked now and then while anybody waits.
+    /// Registers a long poll, or throws if the caller's token has reached its limit.
+    ///
+    /// - Parameter isTokenInvalid: Returns whether a caller's token has expired or was revoked. Called periodically
+    ///   while any poll is open.
     func registerPoll(
         _ client: ClientPresence, of caller: Caller, isTokenInvalid: @escaping @Sendable (Caller) -> Bool
     ) throws(Problem) {
@@ -43,10 +47,11 @@ final class LongPollTracker: Sendable {
         }
     }
 
-    /// Safety does not rest on this, since each answer is checked. It lets a worker's tasks go to others soon.
+    /// Periodically ends the long polls of invalid tokens, so that a revoked worker's tasks soon go to other workers.
+    /// Security does not depend on this loop, because every response is checked.
     private func dismissPollsOfInvalidTokens(_ isTokenInvalid: @Sendable (Caller) -> Bool) async {
         while true {
-            try? await Task.sleep(for: Limits.longPollTokenCheckInterval)  // Dropped: nobody cancels it.
+            try? await Task.sleep(for: Limits.longPollTokenCheckInterval)  // Dropped: this task is never cancelled.
             let callers = state.withLock { state in
                 state.isCheckRunning = !state.byToken.isEmpty
                 return state.byToken.values.map(\.caller)
@@ -61,7 +66,7 @@ final class LongPollTracker: Sendable {
 }
 
 extension Limits {
-    /// Requests of one token that wait at one node.
+    /// The maximum number of open long polls per token on one node.
     static let longPollsPerToken = 1000
     fileprivate static let longPollTokenCheckInterval = Duration.milliseconds(250)
 }

@@ -2,21 +2,22 @@ import ApusViews
 
 /// The permission that a route requires.
 enum Scope: String, CaseIterable, Sendable {
-    /// Everybody, also without a token.
+    /// The route is public and needs no token.
     case none
-    /// Every token.
+    /// The route accepts a token with any scope.
     case any
     case submit
     case work
     case watch
     case read
     case admin
-    /// What became of one task: for who submits, for who reads, and for workers, who need the results of its parents.
+    /// The route reads a single task. Submitters and readers may use it, and so may workers, which need the results of
+    /// a task's parents.
     case task
-    /// Files: for who submits, and for workers, whose tasks make some.
+    /// The route uploads files. Submitters may use it, and so may workers, whose tasks produce files.
     case contribute
 
-    /// A token needs one of these.
+    /// The token scopes that grant this permission. A token needs any one of them.
     var grantingScopes: TokenScopes {
         switch self {
         case .none, .any: .all
@@ -30,20 +31,21 @@ enum Scope: String, CaseIterable, Sendable {
         }
     }
 
-    /// As a sentence has it.
+    /// The granting scopes as a phrase for messages, such as "submit or work".
     var text: String { grantingScopes.names.joined(separator: " or ") }
 }
 
-/// How a route keeps a token within its patterns for queues and types.
+/// How a route enforces a token's queue and task type patterns.
 enum PatternCheck: Sendable {
-    /// Such a token is refused. So it is with every route that says nothing else, but for those that tell only numbers.
+    /// Restricted tokens are rejected. This is the default, but routes with the `watch` or `any` scope are exempt,
+    /// because they return only statistics.
     case reject
-    /// The path names a task, which has to be within them.
+    /// The task in the path must be within the token's patterns.
     case task
-    /// The path names a lease, whose task has to be within them.
+    /// The task of the lease in the path must be within the token's patterns.
     case lease
-    /// The query has to name a queue and a type within them.
+    /// The query must filter by a queue and task type within the token's patterns.
     case filter
-    /// The route looks for itself.
+    /// The route's handler checks the patterns itself.
     case inHandler
 }

@@ -5,24 +5,26 @@ import ApusWebServer
 import HTTPTypes
 import Synchronization
 
-/// Decides who may ask a node. One for all its addresses, and for any thread.
+/// Authenticates and authorizes API requests. One thread-safe instance serves all listening addresses of a node.
 ///
-/// | the node listens | it wants a token |
+/// | The node listens on | A token is required |
 /// | --- | --- |
-/// | on loopback only | if it was told to |
-/// | elsewhere, too | also if the cluster requires them, or if it has a key and no view yet. From loopback as well: proxies come from there |
+/// | Loopback only | If `isAlwaysRequired` is set |
+/// | Other addresses too | Also if the cluster requires tokens, or the node has a cluster key but no view yet |
 ///
-/// A token that is sent is checked even where none is wanted, unless the node knows no token at all.
+/// In the second case, requests from loopback need a token too, because proxies connect from there. A token that a
+/// client sends is verified even if none is required, unless the node knows no tokens at all.
 ///
-/// A revocation is answered once every node has the view with it, or has no permit any more. So a node without a permit cannot
-/// tell whether a token holds. It answers only what `watch` allows then, and everything to the operator's token.
+/// A revocation is confirmed once every node has either installed the new view or lost its permit. A node without a
+/// permit therefore cannot know whether a token is still valid. Such a node serves only routes with the `watch` or
+/// `any` scope, except that the root token keeps full access.
 public final class TokenAuthenticator: Sendable {
-    /// Counts by names within one second of the clock.
+    /// A rate limiter that counts events per name in fixed one-second windows.
     private struct RateCounter {
         private var second: Int64 = 0
-        private var counts: [String: Int] = [:]  // Bound: the requests of one second.
+        private var counts: [String: Int] = [:]  // Bound: the number of requests in one second.
 
-        /// - Returns: whether this one is within the limit.
+        /// Counts one event, and returns whether the count for the current second is still within `limit`.
         mutating func incrementAndCheck(_ name: String, upTo limit: Int, at now: Timestamp) -> Bool {
             if now.milliseconds / 1000 != second { (second, counts) = (now.milliseconds / 1000, [:]) }
             counts[name, default: 0] += 1
@@ -31,7 +33,7 @@ public final class TokenAuthenticator: Sendable {
     }
 
     private struct State {
-        var rootDigests: Set<[UInt8]> = []  // Bound: the keys of a node.
+        var rootDigests: Set<[UInt8]> = []  // Bound: one entry per cluster key of this node.
         var requests = RateCounter()
         var invalidTokens = RateCounter()
         var rejections = RateCounter()
@@ -45,9 +47,11 @@ public final class TokenAuthenticator: Sendable {
     let longPolls = LongPollTracker()
     let recentLeases = RecentLeases()
 
+    /// Creates the authenticator for a node.
+    ///
     /// - Parameters:
-    ///   - addresses: all that the node listens at, those for other nodes included.
-    ///   - isAlwaysRequired: whatever the cluster says, and on loopback, too.
+    ///   - addresses: All addresses that the node listens on, including its peer addresses.
+    ///   - isAlwaysRequired: Whether to require a token regardless of the cluster setting, even on loopback.
     public convenience init(_ service: any ClusterService, addresses: [Address], isAlwaysRequired: Bool = false) {
         self.init(service, addresses: addresses, isAlwaysRequired: isAlwaysRequired, clock: wallClock)
     }
@@ -62,7 +66,7 @@ public final class TokenAuthenticator: Sendable {
         self.clock = clock
     }
 
-    /// The operator's tokens, one for each cluster key that the node accepts. Those of before hold no more.
+    /// Replaces the valid root tokens. There is one root token for each cluster key that the node accepts.
     public func setRootTokens(_ tokens: [String]) {
         let digests = Set(tokens.map { Caller.digest(of: $0) })
         state.withLock { $0.rootDigests = digests }
@@ -74,9 +78,11 @@ public final class TokenAuthenticator: Sendable {
         isAlwaysRequired || !isOnLoopback && (service.tokenRules?.isRequired ?? hasRootToken)
     }
 
-    // MARK: A request
+    // MARK: Checking requests
 
-    /// - Returns: who asks; nil: somebody without a token, who needs none.
+    /// Verifies the request's token, and throws if the token is invalid, or missing but required.
+    ///
+    /// - Returns: The caller, or nil if the request has no token and needs none.
     func authenticate(_ request: Request, for scope: Scope) throws(Problem) -> Caller? {
         guard scope != .none else { return nil }
         guard let text = Caller.token(in: request.headers), isRequired || hasTokens(ofSameKindAs: text) else {
@@ -91,7 +97,7 @@ public final class TokenAuthenticator: Sendable {
         let known = service.tokenRules?.token(withDigest: digest)
         if let known, !known.hasExpired(at: now) { return Caller(token: known) }
         let isRoot = Caller.hasRootPrefix(text)
-        // It may be one that was added a moment ago.
+        // The token may have been created in a view that this node has not installed yet.
         if known == nil, !hasCurrentSettings, !isRoot, Caller.hasValidChecksum(text) {
             throw .cannotVerifyToken(service.nodeName)
         }
@@ -112,12 +118,13 @@ public final class TokenAuthenticator: Sendable {
                 : "this token was revoked or belongs to another cluster")
     }
 
-    /// Who has a token for another cluster in his environment is not kept from one that has none.
+    /// Returns whether this node has any token of the same kind (root or regular). If not, the client's token is
+    /// ignored, so that a token for another cluster in the client's environment does not lock the client out.
     private func hasTokens(ofSameKindAs text: Substring) -> Bool {
         Caller.hasRootPrefix(text) ? hasRootToken : service.tokenRules?.tokens.isEmpty == false
     }
 
-    /// Whether he may ask a route of this scope now. It counts towards his rate.
+    /// Throws unless the caller may use a route of this scope now. The request counts toward the token's rate limit.
     func authorize(_ caller: Caller, for scope: Scope) throws(Problem) {
         let token = caller.token
         guard !token.scopes.implied.isDisjoint(with: scope.grantingScopes) else { throw .missingScope(token, scope) }
@@ -131,7 +138,8 @@ public final class TokenAuthenticator: Sendable {
         }
     }
 
-    /// Why somebody who was let in is told nothing more; nil: he still is. Asked again before each answer that took time.
+    /// Returns the error to send if an authenticated caller is no longer authorized, otherwise nil. This check is
+    /// repeated before each delayed response.
     func authorizationProblem(for caller: Caller?, _ scope: Scope) -> Problem? {
         guard scope != .none else { return nil }
         guard let caller else { return isRequired ? .missingToken(at: service.nodeName) : nil }
@@ -140,7 +148,8 @@ public final class TokenAuthenticator: Sendable {
         return isSafe ? nil : .cannotVerifyToken(service.nodeName)
     }
 
-    /// Why his token holds no more; nil: as far as this node knows, it does.
+    /// Returns the error to send if the caller's token has expired or was revoked. Nil if the token is valid as far as
+    /// this node knows.
     func invalidTokenProblem(for caller: Caller) -> Problem? {
         let token = caller.token
         let isKnown =
@@ -151,7 +160,7 @@ public final class TokenAuthenticator: Sendable {
         return token.hasExpired(at: clock()) ? .tokenExpired(token) : nil
     }
 
-    /// Whether one more refusal may be written into the log.
+    /// Counts a rejected request, and returns whether the audit log's rate limit allows logging it.
     func mayLogRejection() -> Bool {
         let now = clock()
         return state.withLock { $0.rejections.incrementAndCheck("", upTo: Limits.auditedRejectionsPerSecond, at: now) }
@@ -192,8 +201,8 @@ extension Problem {
 }
 
 extension Limits {
-    /// Wrong tokens in a second from one address that are told why.
+    /// The number of invalid tokens per second and client address that get a specific error. Further requests get 429.
     static let invalidTokensPerSecond = 10
-    /// Refusals in a second that the log tells of.
+    /// The maximum number of rejected requests per second that are written to the audit log.
     static let auditedRejectionsPerSecond = 10
 }

@@ -2,14 +2,16 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusViews
 
-/// Reads what a new token is to allow.
+/// Parses the body of `POST /api/tokens/{name}`: the new token's scopes, patterns, rate limit and lifetime.
 struct TokenParser {
     private static let fieldNames = ["scopes", "queues", "types", "rate", "expires_in"]
 
     private var reader: FieldReader
     private var token: APITokenSettings
 
-    /// - Parameter token: has its name, its digest and its time.
+    /// Parses the body, and returns `token` with the requested permissions.
+    ///
+    /// - Parameter token: The new token, with its name, digest and creation time already set.
     static func parse(_ body: [UInt8], into token: APITokenSettings) throws(Problem) -> APITokenSettings {
         var parser = TokenParser(
             reader: FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors), token: token)
@@ -88,6 +90,6 @@ struct TokenParser {
 }
 
 extension Limits {
-    /// The longest life that a token can be given: 10 years.
+    /// The maximum lifetime of a token that expires, in seconds (10 years).
     static let tokenLifetimeSeconds = 3650 * 86_400
 }

@@ -78,13 +78,13 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `GET /api/tokens`
+    /// Handles `GET /api/tokens`.
     func handleListTokens(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         return jsonResponse(TokensDocument(try currentSettings()))
     }
 
-    /// `POST /api/tokens/{name}`
+    /// Handles `POST /api/tokens/{name}`.
     func handleCreateToken(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
@@ -98,7 +98,7 @@ extension API {
         return jsonResponse(NewTokenDocument(secret, token), status: .created)
     }
 
-    /// `DELETE /api/tokens/{name}`
+    /// Handles `DELETE /api/tokens/{name}`.
     func handleRevokeToken(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         let name = try tokenName(from: request)
@@ -113,7 +113,8 @@ extension API {
             )
         }
         try await requireClusterTokenSupport()
-        // Also if it is gone here: an earlier revocation may not hold everywhere yet.
+        // The revocation is applied even if the token is unknown here, because an earlier revocation may not have
+        // reached every node.
         _ = try await changeSettings(.revokeToken(name))
         guard before.token(name) != nil else {
             let nearest = nearestName(to: name, among: before.tokens.map(\.name))
@@ -138,7 +139,7 @@ extension API {
         return name
     }
 
-    /// `GET /api/access`
+    /// Handles `GET /api/access`.
     func handleGetAccess(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         let isRequired = try currentSettings().requiresTokens
@@ -148,7 +149,7 @@ extension API {
             AccessDocument(required: isRequired, withoutToken: report.hosts, missing: report.missing.map(\.rawValue)))
     }
 
-    /// `POST /api/access/require` and `relax`
+    /// Handles `POST /api/access/require` and `POST /api/access/relax`.
     func setTokensRequired(_ isRequired: Bool, _ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         let hasAdmin = !adminTokenNames(in: try currentSettings()).isEmpty
@@ -163,13 +164,14 @@ extension API {
         return jsonResponse(TokensDocument(try await changeSettings(.requireTokens(isRequired))))
     }
 
-    /// The names of the unexpired tokens with the scope `admin`.
+    /// Returns the names of the unexpired tokens with the `admin` scope.
     private func adminTokenNames(in settings: ClusterSettings) -> [String] {
         let now = clock()
         return settings.tokens.filter { $0.scopes.contains(.admin) && !$0.hasExpired(at: now) }.map(\.name)
     }
 
-    /// A member of an earlier version would let everybody in, and could not read the view.
+    /// Throws unless all members support API tokens. An older member would accept every request, and could not decode
+    /// the view.
     private func requireClusterTokenSupport() async throws(Problem) {
         switch await service.upgradeBlockerForTokens() {
         case nil: break

@@ -4,12 +4,12 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Reads subscriptions, and messages that are published.
+/// Parses pub/sub subscriptions and published messages.
 ///
-/// The task of a subscription is kept as its client sent it, and read again for every message: delays count from then, and
-/// the queue's settings of that time hold.
+/// A subscription's task is stored as the client sent it, and is parsed again for every message. Delays therefore count
+/// from the time of publishing, and the queue's settings at that time apply.
 enum TopicParser {
-    /// Why a task cannot have a field that is one of many, of later.
+    /// Returns the error message for a task field that is not allowed in a subscription.
     private static func disallowedFieldMessage(for field: TaskField) -> String {
         switch field {
         case .runAt: "is not allowed in a subscription; use delay, which counts from when the message is published"
@@ -27,7 +27,9 @@ enum TopicParser {
 
     // MARK: Subscriptions
 
-    /// - Returns: also its task, as it would be of a message of now.
+    /// Parses the body of `PUT /api/subscriptions/{subscription}`.
+    ///
+    /// - Returns: The subscription, and the task that it would create for a message published now.
     static func parseSubscription(
         _ name: String, _ body: [UInt8], now: Timestamp
     ) throws(Problem) -> (subscription: Subscription, task: TaskSpec) {
@@ -61,7 +63,7 @@ enum TopicParser {
         return (Subscription(name: name, pattern: pattern, task: task), spec)
     }
 
-    /// Nil: something is wrong with it, and was reported.
+    /// Validates a subscription's task, and returns its spec. Nil if an error was reported.
     private static func validateSubscriptionTask(
         _ task: [UInt8], _ now: Timestamp, _ reader: inout FieldReader
     ) throws(JSONError) -> TaskSpec? {
@@ -101,7 +103,9 @@ enum TopicParser {
 
     // MARK: Messages
 
-    /// - Parameter key: the header `Idempotency-Key`.
+    /// Parses the body of `POST /api/topics/{topic}`.
+    ///
+    /// - Parameter header: The value of the `Idempotency-Key` header.
     static func parseMessage(_ topic: String, _ body: [UInt8], key header: String?) throws(Problem) -> TopicMessage {
         var reader = FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors)
         var message = TopicMessage(topic: topic)
@@ -139,17 +143,18 @@ enum TopicParser {
         return message
     }
 
-    /// The task of a subscription, for a message of now; nil: another version has taken it, and this one does not.
+    /// Returns a subscription's task for a message published now. Nil if another version accepted a task definition
+    /// that this version rejects.
     static func parseTask(of subscription: Subscription, now: Timestamp, settings: ClusterSettings) -> TaskSpec? {
         var parser = JSONPullParser(subscription.task)
-        // Dropped: whoever publishes is told of the subscription.
+        // Dropped: the publisher gets an error that names the subscription.
         guard case .spec(let spec)? = try? SubmissionParser.parse(&parser, now: now, settings: settings) else {
             return nil
         }
         return spec
     }
 
-    /// Each member of the body, which is an object.
+    /// Calls `read` with the name and JSON pointer of each member of the body, which must be an object.
     private static func forEachMember(
         _ reader: inout FieldReader, of names: [String],
         _ read: (inout FieldReader, String, String) throws(JSONError) -> Void

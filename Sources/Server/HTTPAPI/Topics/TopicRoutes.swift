@@ -75,7 +75,7 @@ extension Route {
 }
 
 extension API {
-    /// `POST /api/topics/{topic}`
+    /// Handles `POST /api/topics/{topic}`.
     func handlePublish(_ request: APIRequest) async throws -> Response {
         let topic = request.pathParameter
         _ = try request.parseQuery(allowing: [])
@@ -90,7 +90,7 @@ extension API {
         let trace = TraceParent(of: request.headers)
         let task = { @Sendable (subscription: Subscription, settings: ClusterSettings) -> TaskSpec? in
             guard var spec = TopicParser.parseTask(of: subscription, now: now, settings: settings) else { return nil }
-            // The topic and the subscription come to it.
+            // Two metadata entries are reserved for the topic and the subscription name.
             trace?.addToMetadata(of: &spec, reserving: 2)
             return spec
         }
@@ -138,14 +138,14 @@ extension API {
         }
     }
 
-    /// The message that was published by the same request before.
+    /// Returns the response for a message that an earlier request with the same idempotency key published.
     private func replayedPublishResponse(_ id: TaskID, on topic: String) async throws -> Response {
         let headers: HTTPFields = [.location: "/api/workflows/\(id)", .idempotentReplayed: "true"]
         do {
             let workflow = try await service.workflow(id)
             return jsonResponse(PublishedDocument(topic: topic, WorkflowDocument(workflow)), headers: headers)
         } catch .archived(let bytes) {
-            // Dropped: the client is told that it is damaged.
+            // Dropped: the client gets an error that reports the record as corrupt.
             guard let document = try? JSONDecoder().decode(WorkflowDocument.self, from: Data(bytes)) else {
                 throw Problem(.internalError, "the record of message \(id) in Redis is corrupt", id: id)
             }
@@ -164,13 +164,13 @@ extension API {
 
     // MARK: Subscriptions
 
-    /// `GET /api/subscriptions`
+    /// Handles `GET /api/subscriptions`.
     func handleListSubscriptions(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         return jsonResponse(SubscriptionsDocument(try currentSettings().subscriptions))
     }
 
-    /// `GET /api/subscriptions/{subscription}`
+    /// Handles `GET /api/subscriptions/{subscription}`.
     func handleGetSubscription(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         return jsonResponse(SubscriptionDocument(try findSubscription(named: request.pathParameter)))
@@ -187,7 +187,7 @@ extension API {
         return found
     }
 
-    /// `PUT /api/subscriptions/{subscription}`
+    /// Handles `PUT /api/subscriptions/{subscription}`.
     func handleSubscribe(_ request: APIRequest) async throws -> Response {
         let name = request.pathParameter
         _ = try request.parseQuery(allowing: [])
@@ -197,7 +197,7 @@ extension API {
         }
         let (subscription, task) = try TopicParser.parseSubscription(name, request.body, now: clock())
         try await declareTypes(of: request)
-        // Else every message that fits would be refused, for all its subscribers.
+        // A subscription with an unknown task type would make every matching message fail for all subscribers.
         let types = service.taskTypes
         if let type = task.requiredTypes.first(where: {
             !types.contains($0) && $0 != TaskSpec.nestedType && ($0 != TaskSpec.waitType || task.isExternalWait)
@@ -215,7 +215,7 @@ extension API {
             headers: isNew ? [.location: "/api/subscriptions/\(name)"] : [:])
     }
 
-    /// `DELETE /api/subscriptions/{subscription}`
+    /// Handles `DELETE /api/subscriptions/{subscription}`.
     func handleUnsubscribe(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         _ = try findSubscription(named: request.pathParameter)

@@ -3,7 +3,7 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// What a worker sends: what it would take and what it has, and how attempts have ended.
+/// Parses the request bodies that workers send: lease requests, progress reports and attempt outcomes.
 struct LeaseParser {
     typealias Outcome = (lease: WorkerLease, outcome: LeaseOutcome)
 
@@ -39,14 +39,14 @@ struct LeaseParser {
         return value
     }
 
-    // MARK: Asking for tasks
+    // MARK: Lease requests
 
-    /// Body of `POST /api/leases`.
+    /// Parses the body of `POST /api/leases`.
     static func parseLeaseRequest(_ body: [UInt8]) throws(Problem) -> (request: LeaseRequest, outcomes: [Outcome]) {
         let (request, outcomes) = try parseBody(body, in: "request") { (parser) throws(JSONError) in
             try parser.readLeaseRequest()
         }
-        // An error was reported if it is missing.
+        // A missing worker name has already been reported as an error, so this guard only unwraps the request.
         guard let request else { throw Problem.invalid("/worker", "is required") }
         return (request, outcomes)
     }
@@ -127,7 +127,7 @@ struct LeaseParser {
         }
     }
 
-    /// Body of `POST /api/leases/{lease}/extend`.
+    /// Parses the body of `POST /api/leases/{lease}/extend`.
     static func parseLeaseDuration(_ body: [UInt8]) throws(Problem) -> Duration {
         try parseBody(body, in: "request") { (parser) throws(JSONError) in
             guard try parser.reader.expectRootObject(describedAs: "an object with \"lease_seconds\"") else {
@@ -153,9 +153,9 @@ struct LeaseParser {
         }
     }
 
-    // MARK: While it runs
+    // MARK: Progress reports
 
-    /// Body of `POST /api/leases/{lease}/progress`.
+    /// Parses the body of `POST /api/leases/{lease}/progress`.
     static func parseProgress(_ body: [UInt8], of attempt: AttemptID, at time: Timestamp) throws(Problem)
         -> AttemptUpdate
     {
@@ -185,7 +185,7 @@ struct LeaseParser {
         }
     }
 
-    /// JSON, byte for byte; null: nothing any more.
+    /// Reads a checkpoint as raw JSON. Null yields an empty array, which clears the checkpoint.
     private mutating func readCheckpoint(_ fieldPointer: String) throws(JSONError) -> [UInt8] {
         let isNull = try reader.parser.peek() == .null
         let range = try reader.parser.skipValue()
@@ -197,7 +197,7 @@ struct LeaseParser {
 
     // MARK: Outcomes
 
-    /// Body of `POST /api/leases/outcomes`.
+    /// Parses the body of `POST /api/leases/outcomes`.
     static func parseOutcomes(_ body: [UInt8]) throws(Problem) -> [Outcome] {
         try parseBody(body, in: "outcomes") { (parser) throws(JSONError) in try parser.readOutcomes("") }
     }
@@ -246,7 +246,7 @@ struct LeaseParser {
         return (lease, outcome)
     }
 
-    /// Body of `POST /api/leases/{lease}/complete`: none is a result of null.
+    /// Parses the body of `POST /api/leases/{lease}/complete`. An empty body means a null result.
     static func parseResult(_ body: [UInt8]) throws(Problem) -> [UInt8] {
         guard !body.isEmpty else { return Array("null".utf8) }
         return try parseBody(body, in: "result") { (parser) throws(JSONError) in
@@ -261,7 +261,7 @@ struct LeaseParser {
         }
     }
 
-    /// JSON, byte for byte.
+    /// Reads a result as raw JSON.
     private mutating func parseResult(_ fieldPointer: String) throws(JSONError) -> [UInt8] {
         let range = try reader.parser.skipValue()
         if range.count > Limits.resultBytes {
@@ -270,13 +270,14 @@ struct LeaseParser {
         return Array(reader.parser.bytes[range])
     }
 
-    /// Body of `POST /api/leases/{lease}/fail`.
+    /// Parses the body of `POST /api/leases/{lease}/fail`.
     static func parseFailure(_ body: [UInt8]) throws(Problem) -> TaskFailure {
         let failure = try parseBody(body, in: "error") { (parser) throws(JSONError) in try parser.parseFailure("") }
         return failure ?? TaskFailure(type: "", message: "", isRetryable: true)
     }
 
-    /// A long text loses its middle: most languages begin a trace of calls with its cause, and Python ends it so.
+    /// Removes the middle of an oversized error message. Both ends are kept, because most languages put the cause at
+    /// the start of a stack trace, and Python puts it at the end.
     private static func truncatedInMiddle(_ message: String) -> String {
         guard message.utf8.count > Limits.errorBytes else { return message }
         let start = message.truncatedPrefix(maxBytes: Limits.errorBytes / 2) + "\n"
@@ -306,7 +307,7 @@ struct LeaseParser {
         return failure
     }
 
-    /// Body of `POST /api/leases/{lease}/wait`.
+    /// Parses the body of `POST /api/leases/{lease}/wait`.
     static func parseSuspension(_ body: [UInt8]) throws(Problem) -> Suspension {
         try parseBody(body, in: "wait request") { (parser) throws(JSONError) in try parser.parseSuspension("") }
             ?? Suspension()
@@ -345,7 +346,7 @@ struct LeaseParser {
         return wait
     }
 
-    // MARK: Parts
+    // MARK: Helpers
 
     private static func parseLeaseID(_ text: String, _ fieldPointer: String, _ reader: inout FieldReader)
         -> WorkerLease?
@@ -369,7 +370,8 @@ struct LeaseParser {
         return values
     }
 
-    /// Past the limit nothing is read, so that a long array costs no more than its bytes.
+    /// Calls `read` for each element of the next array. Elements beyond `limit` are skipped, so that an oversized array
+    /// allocates no extra memory.
     private mutating func forEachElement(
         _ pointer: String, upTo limit: Int, orNull: Bool,
         _ read: (inout LeaseParser, String) throws(JSONError) -> Void

@@ -123,7 +123,7 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `POST /api/leases`
+    /// Handles `POST /api/leases`.
     func handleLeaseRequest(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
@@ -136,7 +136,7 @@ extension API {
             outcomes.isEmpty
             ? (verdicts: [], tasks: []) : await service.reportOutcomes(outcomes, andLease: leaseRequest)
         if request.client.hasLeft, !settled.tasks.isEmpty {
-            // Nobody would get them: others need not wait until their leases end.
+            // The worker has disconnected, so its tasks are released now instead of when their leases expire.
             _ = await service.reportOutcomes(settled.tasks.map { ($0.lease, .released) })
             settled.tasks = []
         }
@@ -167,7 +167,7 @@ extension API {
             return jsonResponse(LeasesDocument(tasks, stopped: stopped, verdicts: verdicts), reserving: size)
         case .tooManyTypes: throw Problem.tooManyTypes
         case .unavailable(let reason):
-            // What was said of outcomes must not be lost with it.
+            // The verdicts on the reported outcomes must reach the worker even though leasing failed.
             guard verdicts.isEmpty else { return jsonResponse(LeasesDocument([], stopped: [], verdicts: verdicts)) }
             throw Problem.unavailable("\(reason); try another node")
         }
@@ -184,7 +184,7 @@ extension API {
         }
     }
 
-    /// `POST /api/leases/outcomes`
+    /// Handles `POST /api/leases/outcomes`.
     func handleReportOutcomes(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
@@ -204,7 +204,7 @@ extension API {
         return lease
     }
 
-    /// `POST /api/leases/{lease}/complete`, `fail`, `wait` and `release`
+    /// Handles `POST /api/leases/{lease}/complete`, `/fail`, `/wait` and `/release`.
     func handleReportOutcome(_ request: APIRequest, _ outcome: ([UInt8]) throws(Problem) -> LeaseOutcome) async throws
         -> Response
     {
@@ -224,7 +224,7 @@ extension API {
         }
     }
 
-    /// `POST /api/leases/{lease}/extend`
+    /// Handles `POST /api/leases/{lease}/extend`.
     func handleExtendLease(_ request: APIRequest) async throws -> Response {
         let lease = try workerLease(from: request)
         _ = try request.parseQuery(allowing: [])
@@ -237,7 +237,7 @@ extension API {
         return jsonResponse(ExtendedLeaseDocument(lease: lease, leaseDuration: leaseDuration))
     }
 
-    /// `POST /api/leases/{lease}/progress`
+    /// Handles `POST /api/leases/{lease}/progress`.
     func handleReportProgress(_ request: APIRequest) async throws -> Response {
         let lease = try workerLease(from: request)
         _ = try request.parseQuery(allowing: [])

@@ -4,7 +4,7 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// What workers send and get.
+/// The schemas of the worker protocol's requests and responses.
 extension Schemas {
     static let leaseSchemas: [String: JSONValue] = [
         "LeaseRequest": leaseRequest, "Leases": leases, "LeaseOutcomes": leaseOutcomes, "LeaseVerdict": leaseVerdict,

@@ -8,9 +8,10 @@ extension HTTPField.Name {
 }
 
 extension WorkerInfo {
-    /// `Apus-Worker: host="web-3", pid=77, slots=8, stuck=0, app="shop 41", library="python 1.2"`
+    /// Parses a header such as `Apus-Worker: host="web-3", pid=77, slots=8, stuck=0, app="shop 41", library="python
+    /// 1.2"`.
     ///
-    /// Members that this version does not know are left out, and so is what is too long for a list.
+    /// Unknown members are ignored, and strings that are too long for a worker list are truncated.
     init(of headers: HTTPFields) throws(Problem) {
         self.init()
         let members = try StructuredField.parseDictionary(.apusWorker, of: headers) ?? [:]

@@ -5,30 +5,34 @@ import ApusTaskLedger
 import Foundation
 import Synchronization
 
-/// `apus.workflow`: a task whose payload is a workflow. So steps, schedules and subscriptions can start one.
+/// The handler of `apus.workflow`, a task whose payload is a workflow. This task type lets steps, schedules and
+/// subscriptions start a workflow.
 ///
-/// The first attempt submits the workflow and waits for its end. The next one returns `{"workflow": ID, "results": {REF: ...}}`
-/// with the results of the last steps, or fails if the workflow has.
+/// The first attempt submits the workflow and waits for it to finish. The next attempt returns `{"workflow": ID,
+/// "results": {REF: ...}}` with the results of the final steps, or fails if the workflow failed.
 ///
-/// The link between the two is durable in both directions. The task's checkpoint names the workflow, so that a new run retries
-/// it. The workflow's idempotency key names the task (`TaskSpec.startingTask`), so that it is cancelled when the task ends.
+/// The link between the task and the workflow is durable in both directions. The task's checkpoint names the workflow,
+/// so that a new run of the task retries the workflow. The workflow's idempotency key names the task
+/// (`TaskSpec.startingTask`), so that the workflow is cancelled when the task finishes.
 public final class NestedWorkflowHandler: TaskHandler {
     public let taskType = TaskSpec.nestedType
     private let api = Mutex<DirectAPI?>(nil)
 
     public init() {}
 
-    /// A node needs its handlers before it has a service: this is called before it starts.
+    /// Connects the handler to the node's API. Call this before the node starts. The API cannot be passed to `init`,
+    /// because a node needs its handlers before its service exists.
     public func attach(to api: DirectAPI) { self.api.withLock { $0 = api } }
 
     /// Breaks the reference cycle between a node and this handler.
     package func detachFromAPI() { api.withLock { $0 = nil } }
 
-    /// The checkpoint, which a new run keeps unless the task has completed.
+    /// The task's checkpoint, which links the task to its workflow. A new run keeps the checkpoint unless the task has
+    /// completed.
     private struct Link: Codable {
-        /// A retry with another payload starts another workflow.
+        /// The digest of the task's payload. A retry with a different payload starts a new workflow.
         var payloadDigest: String
-        /// The run in the workflow's idempotency key.
+        /// The run number in the workflow's idempotency key.
         var keyRun: UInt32
         /// The latest run that has submitted or retried the workflow.
         var run: UInt32
@@ -47,10 +51,10 @@ public final class NestedWorkflowHandler: TaskHandler {
         let digest = Fingerprint.digest(ofBytes: attempt.payload)
         let fresh = Link(
             payloadDigest: "\(digest.high).\(digest.low)", keyRun: attempt.token.run, run: attempt.token.run)
-        // Dropped: a checkpoint that is not a link is the same as none.
+        // Dropped: a checkpoint that is not a link is treated as missing.
         let saved = try? JSONDecoder().decode(Link.self, from: Data(attempt.checkpoint))
         var link = saved?.payloadDigest == fresh.payloadDigest ? saved ?? fresh : fresh
-        // Apus 1.2 saved no link.
+        // Apus 1.2 saved no link, so the workflow is taken from the tasks that the attempt awaited.
         if saved == nil, let awaited = attempt.awaited.last,
             awaited.outcome?.end != .completed || attempt.token.run == 1
         {
@@ -64,7 +68,7 @@ public final class NestedWorkflowHandler: TaskHandler {
         if link.run < attempt.token.run {
             switch try await sendRequest("POST", "/api/workflows/\(id)/retry").status {
             case 202: link.run = attempt.token.run
-            // It is still running, or has completed: its end decides.
+            // The workflow is still running or has completed, so the attempt waits for its outcome.
             case 409 where outcome == nil: break
             default:
                 link = fresh
@@ -79,7 +83,8 @@ public final class NestedWorkflowHandler: TaskHandler {
         throw AttemptSuspended(Suspension(tasks: [link.workflow ?? id], checkpoint: try link.bytes))
     }
 
-    /// Saves the link first, so that a later run finds the workflow even if this attempt ends right after submitting it.
+    /// Submits the workflow and returns its ID. The link is saved first, so that a later run finds the workflow even if
+    /// this attempt ends right after the submission.
     private func submitWorkflow(_ attempt: TaskAttempt, _ link: Link) async throws -> TaskID {
         try await attempt.saveCheckpoint(try link.bytes)
         var headers = ["Idempotency-Key": TaskSpec.nestedWorkflowKey(of: attempt.id, run: link.keyRun)]
@@ -106,7 +111,7 @@ public final class NestedWorkflowHandler: TaskHandler {
             let result = JSONPullParser.value(at: ["result"], in: task) ?? Array("null".utf8)[...]
             if json.last != UInt8(ascii: "{") { json.append(UInt8(ascii: ",")) }
             json += JSONWriter.bytes(of: step.ref) + [UInt8(ascii: ":")] + result
-            // A thousand steps may have gigabytes.
+            // The size is checked after each step, because a thousand results could total gigabytes.
             guard json.count <= Limits.resultBytes else {
                 throw HandlerError(
                     type: "result_too_large",
@@ -129,7 +134,8 @@ public final class NestedWorkflowHandler: TaskHandler {
         return response.body
     }
 
-    /// A cluster that changes costs no retry: the attempt waits, and the next one sends the request again.
+    /// Sends a request to the in-process API. If the cluster is temporarily unavailable, the attempt is suspended for a
+    /// second without using a retry, and the next attempt repeats the request.
     private func sendRequest(
         _ method: String, _ path: String, _ body: [UInt8] = [], _ headers: [String: String] = [:],
         isInSaga: Bool = false
@@ -143,7 +149,7 @@ public final class NestedWorkflowHandler: TaskHandler {
 
     private static func handlerError(_ status: Int, _ body: [UInt8]) -> HandlerError {
         let detail =
-            // Dropped: what is no problem's document has no detail.
+            // Dropped: a body that is not a problem document has no detail.
             (try? JSONDecoder().decode(ProblemDocument.self, from: Data(body)))?.detail ?? "HTTP status \(status)"
         return HandlerError(type: "workflow_refused", message: detail, isRetryable: status != 422 && status != 410)
     }

@@ -2,15 +2,16 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Reads the bodies of retries, which may give tasks other payloads.
+/// Parses the bodies of task and workflow retry requests, which can replace payloads.
 enum RetryRequestParser {
-    /// Of a task; nil: it keeps its own. A body that is no object of JSON was never read, and still is not.
+    /// Returns the new payload for a task retry, or nil if the task keeps its payload. A body that is not a JSON object
+    /// is ignored, for compatibility with earlier releases.
     static func parseTaskPayload(of request: APIRequest) throws(Problem) -> [UInt8]? {
         guard request.body.first(where: { $0 > 0x20 }) == UInt8(ascii: "{") else { return nil }
         return try parseBody(request) { reader throws(JSONError) in try readPayload("", &reader) }
     }
 
-    /// Of a workflow.
+    /// Returns the new step payloads for a workflow retry. Empty if the request has no body.
     static func parseStepPayloads(of request: APIRequest) throws(Problem) -> [NewPayload] {
         guard !request.body.isEmpty else { return [] }
         return try parseBody(request) { reader throws(JSONError) in
@@ -74,7 +75,7 @@ enum RetryRequestParser {
     private static func parseBody<Value>(
         _ request: APIRequest, _ body: (inout FieldReader) throws(JSONError) -> Value
     ) throws(Problem) -> Value {
-        // Scripts send an empty object with whatever type their tool chooses.
+        // The media type of a tiny body is not checked, because scripts send `{}` with their tool's default type.
         if request.body.count > 4 { _ = try BodyFormat.validate(request.headers, allowsNDJSON: false) }
         var reader = FieldReader(JSONPullParser(request.body), limit: APILimits.reportedErrors)
         let value: Value

@@ -4,7 +4,8 @@ import ApusService
 import ApusTaskLedger
 import ApusWebServer
 
-/// A workflow's own record is `blocked` for as long as it runs.
+/// Maps the workflow statuses of the API to task statuses. A workflow's own task is `blocked` for as long as the
+/// workflow runs.
 private let workflowStatuses: KeyValuePairs<String, TaskStatus> = [
     "running": .blocked, "paused": .blocked, "completed": .completed, "failed": .failed, "cancelled": .cancelled,
 ]
@@ -26,7 +27,7 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `GET /api/workflows`
+    /// Handles `GET /api/workflows`.
     func handleListWorkflows(_ request: APIRequest) async throws -> Response {
         let parameters = try request.parseQuery(
             allowing: Operation.Parameter.workflowFilters.map(\.name) + ["limit", "cursor"])
@@ -42,7 +43,8 @@ extension API {
         return jsonResponse(document, reserving: 256 + 512 * document.workflows.count)
     }
 
-    /// Being paused is not stored. It follows from the step counts, so owners cannot filter by it.
+    /// Lists the paused and finished workflows that match `query`. The paused state is derived from the step counts and
+    /// is not stored, so owners cannot filter by it.
     private func pausedOrFinishedWorkflows(_ query: TaskQuery) async -> WorkflowListDocument {
         var progressByID: [TaskID: WorkflowProgress] = [:]  // Bound: the workflows that one request scans.
         var unresponsiveOwners: [NodeName] = []
@@ -59,7 +61,8 @@ extension API {
         return WorkflowListDocument(found, progressByID: progressByID)
     }
 
-    /// It has no budget: a workflow that runs is found behind any number of newer tasks.
+    /// Builds the query for a workflow list. The query has no scan budget, so that a running workflow is found behind
+    /// any number of newer tasks.
     private func parseWorkflowQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
         var query = TaskQuery()
         query.listsWorkflows = true

@@ -3,7 +3,7 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Makes a graph of the tasks that were read: their names become places, and cycles are refused.
+/// Builds the dependency graph of the parsed steps: resolves refs to step indices, and rejects cycles.
 extension WorkflowParser {
     mutating func buildDraft(_ known: [String: TaskID]) -> WorkflowDraft {
         if hasTaskList, hasChain { reportError("/chain", "cannot be combined with \"tasks\"") }
@@ -54,7 +54,8 @@ extension WorkflowParser {
         return WorkflowDraft(name: name, plan: plan, steps: steps, callbackURL: callbackURL)
     }
 
-    /// The last tasks are too many to be named: they become a group, for which `gather` waits.
+    /// Puts the leaf steps into a group for which the `gather` step waits. This is used when there are too many leaves
+    /// to list as dependencies.
     private mutating func groupLeaves(_ leaves: Set<String>, for gather: inout UnresolvedStep) {
         let stepIndices = tasks.indices.filter { leaves.contains(tasks[$0].ref) }
         let arePlain = stepIndices.allSatisfy { stepIndex in
@@ -95,7 +96,8 @@ extension WorkflowParser {
                     "is not allowed for a task of type \(TaskSpec.waitType); add a step between the group and this task"
                 )
             }
-            // Its steps may come later: by a part, or by a step that it depends on.
+            // The group's steps may be added later, by another part of the workflow or by a step that this step depends
+            // on.
             if !groups.contains(awaited), !isExtension, !hasMore, task.dependsOn.isEmpty {
                 let nearest = nearestName(to: awaited, among: groups.sorted()).map { "; did you mean \"\($0)\"?" }
                 reportError(
@@ -114,7 +116,7 @@ extension WorkflowParser {
             if let stepIndex = stepIndices[name] {
                 parents.append(stepIndex)
             } else if let id = known[name] ?? TaskID(name) {
-                // Two names may be one task: its ref and its id, or the id in capitals.
+                // Two names can refer to the same task: its ref and its ID, or its ID in a different letter case.
                 if spec.dependencies.parents.contains(id) {
                     reportError("\(task.pointer)/depends_on/\(position)", "must not appear more than once")
                 }
@@ -136,8 +138,7 @@ extension WorkflowParser {
                 group: group, onFailure: policy, timeoutMilliseconds: task.groupTimeoutMilliseconds)
         }
         if !task.dependsOn.isEmpty {
-            // What a step waits for has failed: unless its client wants otherwise it is not run, which is no failure of its
-            // own.
+            // By default, a step whose dependency fails is cancelled, because the step itself has not failed.
             spec.dependencies.onFailure = task.policy ?? .cancel
             if case .some(let count)? = task.gather {
                 if count > task.dependsOn.count {
@@ -156,7 +157,8 @@ extension WorkflowParser {
         return WorkflowDraft.Step(ref: task.ref, spec: spec, parents: parents, compensation: task.compensation)
     }
 
-    /// The places of a cycle, its first one last as well; nil: there is none.
+    /// Returns the step indices of a dependency cycle, with the first index repeated at the end. Nil if the graph is
+    /// acyclic.
     private func findCycle(in steps: [WorkflowDraft.Step]) -> [Int]? {
         var steps = steps
         let groups = Dictionary(grouping: steps.indices) { steps[$0].spec.group }
@@ -175,7 +177,7 @@ extension WorkflowParser {
                 if waiting[child] == 0 { ready.append(child) }
             }
         }
-        // A step that still waits has a parent that does: going back ends in a cycle.
+        // Every unvisited step has an unvisited parent, so following those parents leads into a cycle.
         guard var stepIndex = waiting.firstIndex(where: { $0 > 0 }) else { return nil }
         var path: [Int] = []
         while !path.contains(stepIndex) {
@@ -189,6 +191,6 @@ extension WorkflowParser {
 }
 
 extension Limits {
-    /// Milliseconds within which the last part of a workflow has to come: a day.
+    /// The time within which the last part of a multi-part workflow must arrive (one day).
     fileprivate static let lastPartTimeoutMilliseconds: UInt64 = 86_400_000
 }

@@ -4,12 +4,13 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Reads a submitted workflow: JSON in, a valid draft or all that is wrong with it out.
+/// Parses a workflow submission into a valid draft, or reports all its validation errors.
 ///
-/// Its tasks are read as any submitted task is (`SubmissionParser`), after what belongs to workflows alone was taken out:
-/// `ref`, `depends_on` (refs of this workflow, or ids of tasks that exist), `compensate`, `gather`, and what is about groups.
+/// The parser first extracts each step's workflow-only fields: `ref`, `depends_on` (refs of this workflow or IDs of
+/// existing tasks), `compensate`, `gather` and the group fields. `SubmissionParser` then parses the remaining fields as
+/// an ordinary task.
 struct WorkflowParser {
-    /// A task before the refs of all tasks are known.
+    /// A parsed step whose dependencies have not been resolved yet.
     struct UnresolvedStep {
         var ref: String
         var spec: TaskSpec?
@@ -20,13 +21,13 @@ struct WorkflowParser {
         var signals: [String] = []
         var group: String?
         var afterGroup: String?
-        /// Milliseconds.
+        /// The value of `wait_at_most`: how long the step waits for `afterGroup`.
         var groupTimeoutMilliseconds: UInt64?
-        /// Where it stands in the body.
+        /// The JSON pointer of the step in the request body.
         var pointer: String
     }
 
-    /// What the tasks of workflows have, and others have not, or otherwise.
+    /// The fields that only workflow steps have, or that have a different meaning in a step.
     private static let workflowOnlyFields: Set<String> = [
         "ref", "depends_on", "on_dependency_failure", "compensate", "gather", "policy", "group", "after_group",
         "wait_at_most",
@@ -38,9 +39,9 @@ struct WorkflowParser {
     }
 
     private let now: Timestamp
-    /// What the queues of its tasks say where the tasks do not.
+    /// The cluster settings, which supply the type and queue defaults for omitted fields.
     private let settings: ClusterSettings?
-    /// They are more tasks for a workflow that exists.
+    /// Whether the request adds steps to an existing workflow.
     let isExtension: Bool
     private var idempotencyFields: IdempotencyFields
     private(set) var errors: [ProblemDocument.Item] = []
@@ -51,18 +52,18 @@ struct WorkflowParser {
     private(set) var hasTaskList = false
     private(set) var hasChain = false
     private(set) var gatherStep: UnresolvedStep?
-    /// More parts follow.
+    /// Whether further parts of the workflow will follow.
     private(set) var hasMore = false
-    /// This part is the last one.
+    /// Whether this request is the last part of a multi-part workflow.
     private(set) var isLast = false
-    /// The step that adds these steps.
+    /// The ID of the step that adds these steps, if any.
     private(set) var addedBy: TaskID?
 
-    /// Reads the body.
+    /// Parses the body. Throws only if the body is not valid JSON; `validatedDraft` reports the validation errors.
     ///
     /// - Parameters:
-    ///   - key: the header `Idempotency-Key`.
-    ///   - settings: what the tasks' queues say where the tasks do not.
+    ///   - key: The value of the `Idempotency-Key` header.
+    ///   - settings: The cluster settings, which supply the type and queue defaults for omitted fields.
     init(
         _ body: [UInt8], now: Timestamp, key: String? = nil, settings: ClusterSettings?, isExtension: Bool
     ) throws(Problem) {
@@ -79,7 +80,9 @@ struct WorkflowParser {
         }
     }
 
-    /// - Parameter known: the steps of a workflow that exists, if these are more tasks for it.
+    /// Parses and validates a workflow.
+    ///
+    /// - Parameter known: The IDs of the existing steps by ref, if the request adds steps to an existing workflow.
     static func parse(
         _ body: [UInt8], now: Timestamp, key: String? = nil, settings: ClusterSettings? = nil,
         known: [String: TaskID]? = nil
@@ -88,7 +91,7 @@ struct WorkflowParser {
         return try workflow.validatedDraft(body, known: known ?? [:])
     }
 
-    /// What is wrong with the payload of a task that starts a workflow.
+    /// Returns the validation errors in the payload of a nested workflow task.
     static func errors(inNested body: [UInt8], now: Timestamp, settings: ClusterSettings?) -> [ProblemDocument.Item] {
         do {
             let draft = try parse(body, now: now, settings: settings)
@@ -101,13 +104,16 @@ struct WorkflowParser {
         }
     }
 
-    /// All that its tasks are called, and wait for.
+    /// All refs that the parsed steps define or depend on, sorted.
     var refs: [String] { Set(tasks.flatMap { [$0.ref] + $0.dependsOn }).sorted() }
 
-    /// - Parameter known: steps that the workflow has already. They are left out of the draft, and may be waited for.
+    /// Builds the draft, or throws a problem that lists all validation errors.
+    ///
+    /// - Parameter known: The steps that the workflow already has. They are left out of the draft, but new steps may
+    ///   depend on them.
     mutating func validatedDraft(_ body: [UInt8], known: [String: TaskID]) throws(Problem) -> WorkflowDraft {
         var draft = buildDraft(known)
-        // The same request is one with the same bytes.
+        // Two workflow submissions count as the same request only if their bytes are equal.
         draft.idempotency = idempotencyFields.idempotency(of: Fingerprint.digest(ofBytes: body))
         if let problem = idempotencyFields.problem { reportError(problem.pointer, problem.detail) }
         guard errors.isEmpty else { throw Problem.invalid(errors, in: "workflow", effect: "nothing was accepted") }
@@ -123,7 +129,7 @@ struct WorkflowParser {
         errors.append(ProblemDocument.Item(pointer: pointer, detail: detail))
     }
 
-    // MARK: The body
+    // MARK: Top-level fields
 
     private mutating func readBody(_ parser: inout JSONPullParser) throws(JSONError) {
         let kind = try parser.peek()
@@ -244,9 +250,11 @@ struct WorkflowParser {
         }
     }
 
-    // MARK: One task
+    // MARK: Steps
 
-    /// - Parameter defaultRef: nil: it has to have a ref of its own.
+    /// Reads one step.
+    ///
+    /// - Parameter defaultRef: The ref to use if the step has none. If nil, the step must set its own ref.
     private mutating func readTask(
         _ pointer: String, defaultRef: String?, _ parser: inout JSONPullParser
     ) throws(JSONError) -> UnresolvedStep {
@@ -259,8 +267,9 @@ struct WorkflowParser {
         return step
     }
 
-    /// Takes out what belongs to workflows alone.
-    /// - Returns: the rest, as a task.
+    /// Reads the workflow-only fields of the next object into `step`.
+    ///
+    /// - Returns: A JSON object with the remaining fields, which describe an ordinary task.
     private mutating func extractWorkflowFields(
         _ pointer: String, _ parser: inout JSONPullParser, into step: inout UnresolvedStep
     ) throws(JSONError) -> [UInt8] {
@@ -310,7 +319,9 @@ struct WorkflowParser {
         return taskJSON + [UInt8(ascii: "}")]
     }
 
-    /// - Returns: an empty name in the place of each signal.
+    /// Reads a `depends_on` array, and appends its signals to `signals`.
+    ///
+    /// - Returns: The refs and task IDs, with an empty string at the position of each signal.
     private func readDependencyNames(
         _ pointer: String, _ reader: inout FieldReader, signals: inout [String]
     ) throws(JSONError) -> [String] {
@@ -372,7 +383,8 @@ struct WorkflowParser {
         }
     }
 
-    /// A task that is enqueued later: none of its times can be told now.
+    /// Reads a callback or compensation task. Such a task is enqueued at an unknown later time, so it cannot set a
+    /// start time or expiry.
     private mutating func readFollowUp(_ pointer: String, _ parser: inout JSONPullParser) throws(JSONError) -> FollowUp?
     {
         let range = try parser.skipValue()

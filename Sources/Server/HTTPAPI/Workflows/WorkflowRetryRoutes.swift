@@ -53,7 +53,7 @@ extension Schemas {
 }
 
 extension API {
-    /// `POST /api/workflows/{id}/retry`
+    /// Handles `POST /api/workflows/{id}/retry`.
     func handleRetryWorkflow(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
@@ -63,7 +63,7 @@ extension API {
             "workflow \(id) has finished, and some of its steps are no longer stored; submit it "
                 + "again, and set \"on_task_failure\": \"pause\" to keep a workflow available for retry", id: id)
         let outcome = try await mapLookupErrors(forWorkflow: id, gone: gone) {
-            // A task that is no workflow must not be run again here.
+            // This lookup fails for a task that is not a workflow, which this route must not retry.
             _ = try await service.workflow(id)
             try await requireCurrentFeatureLevel()
             return try await service.applyChange(.retryWithPayloads(payloads), to: id)
@@ -71,7 +71,7 @@ extension API {
         if case .rejected(let decision, let root) = outcome {
             throw workflowRetryProblem(for: decision, root, id, gone: gone)
         }
-        // Dropped: that it goes on matters more to the client than why the rest cannot be told.
+        // Dropped: the client needs to know that the workflow resumed, not why the lookup failed.
         guard let workflow = try? await service.workflow(id) else {
             throw Problem(.unconfirmed, "workflow \(id) has resumed, but its current state is unavailable", id: id)
         }
@@ -108,7 +108,7 @@ extension API {
         }
     }
 
-    /// `GET /api/tasks/{id}/parents`
+    /// Handles `GET /api/tasks/{id}/parents`.
     func handleListParents(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         var query = TaskQuery()

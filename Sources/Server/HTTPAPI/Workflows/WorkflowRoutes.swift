@@ -93,7 +93,7 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// `POST /api/workflows`
+    /// Handles `POST /api/workflows`.
     func handleSubmitWorkflow(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         let key = try idempotencyKey(from: request)
@@ -137,7 +137,7 @@ extension API {
         }
     }
 
-    /// The workflow that was accepted for the same request before.
+    /// Returns the response for a workflow that an earlier request with the same idempotency key submitted.
     private func replayedWorkflowResponse(_ id: TaskID) async throws -> Response {
         let headers: HTTPFields = [.location: "/api/workflows/\(id)", .idempotentReplayed: "true"]
         do {
@@ -160,7 +160,8 @@ extension API {
         }
     }
 
-    /// `POST /api/workflows/{id}/tasks`: tasks that it has already, by their refs, are answered and not added again.
+    /// Handles `POST /api/workflows/{id}/tasks`. Steps whose refs already exist are listed in the response but not
+    /// added again.
     func handleExtendWorkflow(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
@@ -182,7 +183,8 @@ extension API {
         let finishingProblem = Problem(
             .wrongState, "cannot add tasks to workflow \(id), because it is finishing or has finished", id: id)
         var all = known
-        // Also if none is new: what is there may not be committed, and is once this is answered.
+        // The request is sent even without new steps, because its response confirms that the existing steps are
+        // committed.
         switch try await mapLookupErrors(
             forWorkflow: id, gone: gone, { try await service.extendWorkflow(id, with: draft) })
         {
@@ -196,7 +198,7 @@ extension API {
             throw Problem(.wrongState, "a concurrent request added a step with one of these refs; try again", id: id)
         case .tooLarge: throw Problem.invalid("/tasks", "\(WorkflowDraft.sizeLimitMessage); nothing was added")
         }
-        // An owner of Apus 1.2 leaves the step `(more)` open, and may have cancelled it since.
+        // An owner that runs Apus 1.2 leaves the `(more)` step unfinished, and may have cancelled that step since.
         if parser.isLast, let gate = known[TaskSpec.gateRef] {
             let outcome = try await mapLookupErrors(forWorkflow: id, gone: gone) {
                 do {
@@ -228,7 +230,7 @@ extension API {
             errors: [ProblemDocument.Item(pointer: "/tasks", detail: "names an unknown task type")])
     }
 
-    /// `GET /api/workflows/{id}`
+    /// Handles `GET /api/workflows/{id}`.
     func handleGetWorkflow(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
@@ -245,7 +247,7 @@ extension API {
         }
     }
 
-    /// `GET /api/workflows/{id}/graph`
+    /// Handles `GET /api/workflows/{id}/graph`.
     func handleGetWorkflowGraph(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
@@ -258,7 +260,7 @@ extension API {
                 let blocker = await service.workflowProgress(of: [workflow.root])[id]?.blockers.first
                 return WorkflowGraphDocument(WorkflowDocument(workflow), blocker: blocker)
             } catch TaskLookupError.archived(let document) {
-                // Dropped: the client is told, and `GET /api/workflows/{id}` shows what the registry has.
+                // Dropped: the client gets an error, and `GET /api/workflows/{id}` shows the stored record.
                 guard let workflow = try? JSONDecoder().decode(WorkflowDocument.self, from: Data(document)) else {
                     throw Problem(.internalError, "the record of workflow \(id) in Redis is corrupt", id: id)
                 }
@@ -268,17 +270,17 @@ extension API {
         return jsonResponse(graph, reserving: 512 + 512 * graph.boxes.count)
     }
 
-    /// `DELETE /api/workflows/{id}`
+    /// Handles `DELETE /api/workflows/{id}`.
     func handleCancelWorkflow(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
         let ended = Problem(.alreadyFinished, "workflow \(id) has already finished and cannot be cancelled", id: id)
         try await mapLookupErrors(forWorkflow: id, gone: ended) {
-            // A task that is no workflow must not be cancelled here.
+            // This lookup fails for a task that is not a workflow, which this route must not cancel.
             _ = try await service.workflow(id)
             if case .finished = try await service.cancel(id) { throw ended }
         }
-        // Dropped: that it is cancelled matters more to the client than why the rest cannot be told.
+        // Dropped: the client needs to know that cancellation was requested, not why the lookup failed.
         guard let workflow = try? await service.workflow(id) else {
             throw Problem.unavailable(
                 "cancellation of workflow \(id) was requested, but its current state is unavailable")

@@ -2,19 +2,23 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Repeats under an idempotency key that are spelled otherwise: members in another order, or a default said aloud.
+/// Recognizes a repeated submission that has the same idempotency key and meaning as the original but different bytes,
+/// such as reordered members or an explicit default value.
 ///
-/// The home of a key compares digests of bytes, which stored keys and older nodes have. So after a conflict this node looks the task
-/// up. If it means the same, the request is sent again with the digest of that task. It stays a conflict where that cannot be told:
+/// A key's home node compares byte digests, because stored keys and older nodes have only those. After a conflict, this
+/// node therefore looks up the existing task. If the task is equivalent, the node resubmits the request with that
+/// task's digest. The conflict stands if equivalence cannot be established:
 ///
-/// - The task is not at its owner any more, was retried by hand, or has taken other requests in.
-/// - The request names a time. A task keeps only how long after its submission that was.
-/// - The request has a token, and names another submitter. Then nothing says whose the task is.
+/// - The owner no longer stores the task, or the task was retried manually or has merged other submissions.
+/// - The request has an absolute time. A task stores such a time only as an offset from its submission.
+/// - The request has a token and names a different submitter, so the task's real submitter is unknown.
 extension API {
-    /// Tasks that are looked up at a time.
+    /// The maximum number of concurrent task lookups.
     private static let concurrentLookups = 8
 
-    /// - Parameter body: of the request that has them.
+    /// Submits tasks, and resolves idempotency key conflicts that are caused only by formatting differences.
+    ///
+    /// - Parameter body: The body of the request that contains the tasks.
     func submitTasks(_ specs: [TaskSpec], requestBody body: [UInt8]) async -> [SubmissionOutcome] {
         var outcomes = await service.submit(specs)
         var conflicts: [(place: Int, task: TaskID)] = []
@@ -34,7 +38,8 @@ extension API {
         return outcomes
     }
 
-    /// - Returns: those that mean the same as their tasks, with the digests of these.
+    /// Returns the conflicting submissions that are equivalent to their existing tasks, each with the digest of its
+    /// existing task.
     private func equivalentSubmissions(
         among conflicts: [(place: Int, task: TaskID)], of specs: [TaskSpec]
     ) async -> [(place: Int, spec: TaskSpec)] {
@@ -52,7 +57,7 @@ extension API {
                 spec.idempotency = task.spec.idempotency
                 repeats.append((place, spec))
             }
-            // An owner that does not answer would hold up a batch once for each of its tasks.
+            // An unresponsive owner would otherwise delay the batch once for each of its tasks.
             if found.contains(where: { if case .unavailable = $0.1 { true } else { false } }) { break }
         }
         return repeats.sorted { $0.place < $1.place }
@@ -60,14 +65,15 @@ extension API {
 }
 
 extension TaskSpec {
-    /// Whether both ask for the same.
+    /// Returns whether both specs describe the same task, ignoring JSON formatting and trace context.
     func isEquivalent(to other: TaskSpec) -> Bool {
         guard normalized == other.normalized else { return false }
         return payload == other.payload
             || CanonicalJSON.canonicalize(payload).map { $0 == CanonicalJSON.canonicalize(other.payload) } == true
     }
 
-    /// Without what depends on spelling, and without the trace, which each try of a client has anew.
+    /// A copy without the parts that depend on JSON formatting, and without the trace context, which changes on each
+    /// client retry.
     private var normalized: TaskSpec {
         var spec = self
         spec.payload = []

@@ -1,25 +1,28 @@
 import ApusPrimitives
 import ApusViews
 
-/// Reads the tasks of a batch: a JSON array, or NDJSON (one task a line, blank lines skipped).
+/// Parses a batch submission: a JSON array, or NDJSON with one task per line. Blank lines are skipped.
 ///
-/// An array that is not JSON is refused as a whole; of NDJSON only the line that is not.
+/// A syntax error in an array rejects the whole batch. In NDJSON, a syntax error rejects only the affected line.
 enum BatchParser {
     enum Item {
         case task(SubmissionParser.Outcome)
         case malformed(JSONError)
-        /// The token of the request does not allow it.
+        /// The request's token is not allowed to submit this task.
         case rejected(Problem)
     }
 
-    /// - Parameter isLines: NDJSON, as the media type says; nil: it does not say, so an array is what begins with `[`.
+    /// Parses the body into one item per task.
+    ///
+    /// - Parameter isNDJSON: Whether the media type declares NDJSON. If nil, a body that starts with `[` is an array,
+    ///   and any other body is NDJSON.
     static func parse(_ body: [UInt8], isNDJSON: Bool?, now: Timestamp, settings: ClusterSettings? = nil)
         throws(Problem)
         -> [Item]
     {
         var parser = JSONPullParser(body)
         parser.skipWhitespace()
-        // No lines at all are a batch only for who says that there are lines.
+        // An empty body is a valid batch only if the media type declares NDJSON.
         let startsArray = parser.position == body.count || body[parser.position] == UInt8(ascii: "[")
         return isNDJSON ?? !startsArray ? try parseNDJSON(body, now, settings) : try parseArray(parser, now, settings)
     }
@@ -47,7 +50,7 @@ enum BatchParser {
         } catch let problem as Problem {
             throw problem
         } catch {
-            // Nothing else is thrown above; the compiler cannot know.
+            // This case is unreachable, but the compiler cannot prove that no other error is thrown.
             throw Problem(.internalError, "could not parse the batch")
         }
         return items

@@ -7,12 +7,12 @@ import HTTPTypes
 extension API {
     private static let multiStatus = HTTPResponse.Status(code: 207, reasonPhrase: "Multi-Status")
 
-    /// `POST /api/tasks/batch`: 202 if every task was accepted, else 207.
+    /// Handles `POST /api/tasks/batch`. Responds with 202 if every task was accepted, and with 207 otherwise.
     func handleSubmitBatch(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         try rejectIdempotencyKeyHeader(in: request)
         let format = try BodyFormat.validate(request.headers, allowsNDJSON: true)
-        // The media type decides; `application/json` may be one of the many clients that send NDJSON by that name.
+        // Many clients send NDJSON as `application/json`, so only an NDJSON media type fixes the format.
         var items = try BatchParser.parse(
             request.body, isNDJSON: format == .ndjson ? true : nil, now: clock(), settings: service.settings)
         for index in restrictedToken == nil ? 0..<0 : items.indices {
@@ -49,7 +49,7 @@ extension API {
             reserving: 64 + 48 * items.count)
     }
 
-    /// When what was refused for lack of room, or of a majority, is worth sending again.
+    /// Returns a `Retry-After` header if a task was rejected temporarily, for example for lack of capacity or a quorum.
     private func retryAfterHeader(for outcomes: [SubmissionOutcome]) -> HTTPFields {
         for case .rejected(let rejection) in outcomes {
             if let wait = submissionProblem(for: rejection, taskType: "").headers[.retryAfter] {

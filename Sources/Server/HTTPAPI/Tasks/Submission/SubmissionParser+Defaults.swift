@@ -2,13 +2,14 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusTaskLedger
 
-/// What an app declares of a type: fields of a submission that its tasks have if nobody says otherwise.
+/// Parses and applies the defaults that an app declares for a task type. A default applies if the submission omits that
+/// field.
 extension SubmissionParser {
     static let defaultableFieldNames = [
         "queue", "priority", "max_retries", "retry", "timeout", "delivery", "result_ttl",
     ]
 
-    /// - Returns: what is wrong with them.
+    /// Returns the validation errors in a task type's defaults.
     static func errors(inDefaults bytes: [UInt8], now: Timestamp) throws(JSONError) -> [ProblemDocument.Item] {
         var parser = SubmissionParser(
             JSONPullParser(bytes), now: now, key: nil, settings: nil, errorLimit: APILimits.reportedErrors)
@@ -24,7 +25,7 @@ extension SubmissionParser {
         return parser.reader.errors
     }
 
-    /// Takes those that the client has left out.
+    /// Applies the task type's defaults to the fields that the client omitted.
     mutating func applyTypeDefaults(_ defaults: [UInt8]) {
         var otherReader = FieldReader(JSONPullParser(defaults), limit: 1)
         swap(&reader, &otherReader)
@@ -41,7 +42,8 @@ extension SubmissionParser {
                 defaultedFields.insert(field)
             }
         } catch {
-            // They were read before they became a part of the settings: what is left of them counts.
+            // The defaults were validated before they were stored. After a syntax error, the fields read so far still
+            // apply.
         }
     }
 }

@@ -2,7 +2,7 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusTaskLedger
 
-/// The tasks that a submitted one waits for.
+/// Parses the dependencies of a submitted task.
 extension SubmissionParser {
     mutating func readDependsOn(_ pointer: String) throws(JSONError) {
         guard try reader.expectValue(of: .array, pointer, "an array of task IDs") else { return }
@@ -12,7 +12,7 @@ extension SubmissionParser {
         while try reader.parser.nextElement(isFirst: &isFirst) {
             let entry = "\(pointer)/\(position)"
             position += 1
-            // Past the bound nothing is kept, so that a long array costs no more than its bytes.
+            // Elements beyond the limit are skipped, so that an oversized array allocates no extra memory.
             guard position <= Limits.dependencies else {
                 try reader.parser.skipValue()
                 if position == Limits.dependencies + 1 {
@@ -47,7 +47,7 @@ extension SubmissionParser {
         }
     }
 
-    /// A policy for nothing is a mistake of its client.
+    /// Reports an error if the client set `on_dependency_failure` without any dependencies.
     mutating func checkDependencies(policyGiven: Bool) {
         guard spec.dependencies.isEmpty else { return }
         let hasDependencyError = reader.errors.contains { $0.pointer.hasPrefix("/depends_on") }
@@ -59,7 +59,7 @@ extension SubmissionParser {
 }
 
 extension FieldReader {
-    /// `{"signal": NAME}`, which comes next.
+    /// Reads a dependency of the form `{"signal": NAME}`, and returns the name. The next value must be an object.
     mutating func readSignalDependency(_ pointer: String) throws(JSONError) -> String? {
         try parser.beginObject()
         var members = Members(of: ["signal"], at: pointer)
@@ -69,7 +69,7 @@ extension FieldReader {
         return name
     }
 
-    /// The name of a signal.
+    /// Reads and validates a signal name.
     mutating func readSignalName(_ pointer: String) throws(JSONError) -> String? {
         guard let name = try readString(pointer, "a signal name", orNull: false) else { return nil }
         guard Self.isValidSignalName(name) else {

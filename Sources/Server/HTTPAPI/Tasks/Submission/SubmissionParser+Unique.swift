@@ -3,16 +3,16 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// The member `unique` of a task, before the other fields are known.
+/// A submission's parsed `unique` field, before it is checked against the other fields.
 struct UniqueFields {
-    /// Its key may still have places for values of the payload.
+    /// The deduplication settings. The key may still contain placeholders for payload values.
     var value = Uniqueness(key: "", onRepeat: .keep)
-    /// Milliseconds of its tumbling windows.
+    /// The length of the tumbling windows, in milliseconds.
     var align: UInt64?
 }
 
 extension FieldReader {
-    /// An object, or only a key.
+    /// Reads the `unique` field, which is either an object or just a key string.
     mutating func readUnique(_ pointer: String) throws(JSONError) -> UniqueFields? {
         var fields = UniqueFields()
         if try parser.peek() == .string {
@@ -58,7 +58,8 @@ extension FieldReader {
 }
 
 extension SubmissionParser {
-    /// Makes the task's lane of its queue, its type and its key.
+    /// Validates and applies the `unique` field. The task gets an internal ordering key that is derived from its queue,
+    /// type and deduplication key.
     mutating func applyUniqueFields(_ fields: UniqueFields) {
         for field in [TaskField.orderingKey, .dependsOn] where hasNonNullValue(field) {
             reader.reportError("/unique", "cannot be combined with \"\(field.rawValue)\"")
@@ -89,17 +90,17 @@ extension SubmissionParser {
             spec.payload = [UInt8(ascii: "[")] + spec.payload + [UInt8(ascii: "]")]
         }
         spec.unique = unique
-        // No queue and no type has a line break.
+        // A newline is a safe separator, because queue names and task types cannot contain one.
         spec.orderingKey = Uniqueness.orderingKey(
             for: Fingerprint.digest(ofBytes: Array("\(spec.queue)\n\(spec.type)\n\(key)".utf8)))
     }
 
-    /// The key with the values of the payload that it names; nil: that was reported.
+    /// Returns the key with its placeholders replaced by payload values. Nil if an error was reported.
     private mutating func expandPlaceholders(in key: String) -> String? {
         guard key.utf8.contains(UInt8(ascii: "{")) else { return key }
         var missing: String?
         let payload = spec.payload
-        // The space keeps a text that is nothing but one place from becoming the value itself.
+        // The leading space keeps the result a string even if the key consists of a single placeholder.
         let json = PayloadTemplate(JSONWriter.bytes(of: " " + key)).rendered(upTo: 8 * Limits.keyBytes) { path in
             let steps = path.split(separator: ".")
             let value = steps.first == "payload" ? JSONPullParser.value(at: steps.dropFirst(), in: payload) : nil
@@ -111,7 +112,7 @@ extension SubmissionParser {
             return nil
         }
         var parser = JSONPullParser(json ?? [])
-        // Dropped: the template gives JSON, or nothing when it is too long.
+        // Dropped: the template yields valid JSON, or nothing if the result is too long.
         guard let text = try? parser.readString(), (2...Limits.keyBytes + 1).contains(text.utf8.count) else {
             reader.reportError(
                 "/unique/key", "must be 1 to \(Limits.keyBytes) bytes long after payload values are substituted")

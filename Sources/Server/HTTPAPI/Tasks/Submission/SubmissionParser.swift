@@ -4,10 +4,10 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Reads one submitted task: JSON in, a valid `TaskSpec` or all that is wrong with it out.
+/// Parses one task submission into a valid `TaskSpec`, or reports all its validation errors.
 ///
-/// Stricter than most: unknown fields, a field given twice (also under two of its names), and fields of a later version
-/// are errors, since each of them would be a task that is not the one its client meant.
+/// The parser is deliberately strict. Unknown fields, fields of a newer version and duplicate fields (also through an
+/// alias) are errors, because ignoring them would create a task that the client did not intend.
 struct SubmissionParser {
     enum Outcome: Hashable {
         case spec(TaskSpec)
@@ -23,11 +23,11 @@ struct SubmissionParser {
     var idempotencyFields: IdempotencyFields
     var unique: UniqueFields?
     private var isScheduled = false
-    /// Fields that were met, and under which name.
+    /// The fields seen so far, each with the name or alias that the client used.
     private var seenFields: [(field: TaskField, name: String)] = []
-    /// Fields that the task has from the declaration of its type.
-    var defaultedFields: Set<TaskField> = []  // Bound: the fields.
-    /// Where their values stand.
+    /// The fields whose values came from the task type's declared defaults.
+    var defaultedFields: Set<TaskField> = []  // Bound: one entry per task field.
+    /// The byte range of each field's value in the request body.
     private var values: [(field: TaskField, range: Range<Int>)] = []
 
     init(
@@ -39,11 +39,11 @@ struct SubmissionParser {
         idempotencyFields = IdempotencyFields(header: key)
     }
 
-    /// Reads the next value of `parser` as a task. Throws only if it is not JSON.
+    /// Parses the next value of `parser` as a task. Throws only if the input is not valid JSON.
     ///
     /// - Parameters:
-    ///   - key: the header `Idempotency-Key`.
-    ///   - settings: what the task's queue says where the task does not.
+    ///   - key: The value of the `Idempotency-Key` header.
+    ///   - settings: The cluster settings, which supply the type and queue defaults for omitted fields.
     static func parse(
         _ parser: inout JSONPullParser, now: Timestamp, key: String? = nil, settings: ClusterSettings? = nil,
         errorLimit: Int = APILimits.reportedErrors
@@ -54,9 +54,9 @@ struct SubmissionParser {
         return outcome
     }
 
-    /// Reads the task of a schedule: it has no keys, time or dependencies of its own.
+    /// Parses the task of a schedule, which cannot have its own keys, start time or dependencies.
     ///
-    /// - Returns: also what its queue says when it fires.
+    /// - Returns: The parse outcome, and the fields that the task inherits from its queue at each firing.
     static func parse(
         scheduled parser: inout JSONPullParser, now: Timestamp, settings: ClusterSettings?
     ) throws(JSONError) -> (outcome: Outcome, inherited: ScheduleSettings.Inherited) {
@@ -76,7 +76,7 @@ struct SubmissionParser {
         hasNonNullValue(field) || defaultedFields.contains(field)
     }
 
-    /// Given, and not as null.
+    /// Returns whether the submission sets the field to a value other than null.
     func hasNonNullValue(_ field: TaskField) -> Bool {
         values.contains { value in
             value.field == field && reader.parser.bytes[value.range].last != UInt8(ascii: "l")
@@ -137,7 +137,7 @@ struct SubmissionParser {
 
     mutating func readTaskType(_ pointer: String) throws(JSONError) {
         guard let type = try reader.readString(pointer) else { return }
-        // C0 and C1 controls, and the characters that reorder text.
+        // C0 and C1 control characters and bidirectional formatting characters are rejected.
         let hasControls = type.unicodeScalars.contains { scalar in
             switch scalar.value {
             case ..<0x20, 0x7F...0x9F, 0x202A...0x202E, 0x2066...0x2069: true
@@ -167,7 +167,7 @@ struct SubmissionParser {
         while let key = try reader.parser.nextKey(isFirst: &isFirst) {
             let entry = pointer + ApusHTTPAPI.pointerSegment(for: key)
             count += 1
-            // Past the bound nothing is kept, so that a long object costs no more than its bytes.
+            // Entries beyond the limit are skipped, so that an oversized object allocates no extra memory.
             guard count <= Limits.metadataEntries else {
                 try reader.parser.skipValue()
                 if count == Limits.metadataEntries + 1 {
@@ -206,7 +206,7 @@ struct SubmissionParser {
     private mutating func applyDefaults() {
         guard let settings else { return }
         if let defaults = settings.defaults(ofType: spec.type) { applyTypeDefaults(defaults) }
-        // The queue of a schedule's task says it when the task is submitted.
+        // A schedule's task gets its queue's defaults later, each time the schedule fires.
         guard !isScheduled, !settings.queues.isEmpty else { return }
         func isUnset(_ field: TaskField) -> Bool { !isPresent(field) && !defaultedFields.contains(field) }
         let queue = settings.queue(spec.queue)
@@ -219,7 +219,7 @@ struct SubmissionParser {
         if let timeout = queue.timeout, isUnset(.timeout) { spec.timeout = timeout }
     }
 
-    /// What the cluster's own types need, and cannot have.
+    /// Validates the extra restrictions on the reserved task types `apus.wait` and `apus.workflow`.
     private mutating func validateReservedType() {
         if spec.isExternalWait {
             if isScheduled { reader.reportError("/task_type", "cannot be \(TaskSpec.waitType) in a schedule") }
@@ -265,7 +265,7 @@ struct SubmissionParser {
         }
         if let expiresAt {
             if expiresAt <= now, idempotencyFields.hasKey, !isScheduled {
-                // It may be a request of before that is sent again: the home of its key knows.
+                // This may be a repeat of an earlier, valid request, so the key's home node decides.
                 spec.expiry = 0
                 return
             } else if expiresAt <= now {

@@ -2,10 +2,10 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusTaskLedger
 
-/// The fields of a submitted task. This file declares each of them once: its names, which tasks may have it, its schema, and
-/// how it is read. `TaskSpec` keeps it, `TaskDocument` and `SubmissionDocument` show it.
+/// The fields of a task submission. This file defines each field's names, the contexts that allow it, its schema and
+/// its parsing. `TaskSpec` stores the values, and `TaskDocument` and `SubmissionDocument` output them.
 ///
-/// `Fingerprint` takes them in this order, so fields that clients know do not change places.
+/// `Fingerprint` hashes the fields in declaration order, so released fields must not be reordered.
 enum TaskField: String, CaseIterable {
     case taskType = "task_type"
     case payload, priority, queue
@@ -27,7 +27,8 @@ enum TaskField: String, CaseIterable {
     case submittedBy = "submitted_by"
     case unique
 
-    /// What nearly every task has is compared first: that costs less than the search among all names.
+    /// Finds the field with this name or alias. The most common fields are matched first, which is faster than
+    /// searching all names.
     init?(_ name: String) {
         switch name {
         case "task_type", "name", "type": self = .taskType
@@ -36,7 +37,7 @@ enum TaskField: String, CaseIterable {
         }
     }
 
-    /// The names that clients may use, the canonical one first.
+    /// The names that clients may use for the field, starting with the canonical name.
     var names: [String] {
         switch self {
         case .taskType: TaskSpec.typeFieldNames
@@ -45,8 +46,8 @@ enum TaskField: String, CaseIterable {
         }
     }
 
-    /// Where a task is described that is submitted later, or with others. An follow-up is a callback or a compensation of a
-    /// workflow.
+    /// A context in which a task is defined without being submitted on its own. A follow-up is a workflow's callback or
+    /// compensation.
     enum Context { case schedule, subscription, workflow, followUp }
 
     func isAllowed(in context: Context) -> Bool {
@@ -61,10 +62,10 @@ enum TaskField: String, CaseIterable {
 }
 
 extension Schemas {
-    /// What a task has for which its client says nothing else.
+    /// A task with the default value in every field.
     private static let defaultSpec = TaskSpec(type: "")
 
-    /// As clients send it.
+    /// Returns the schema of a field in a submission request.
     static func requestSchema(for field: TaskField) -> JSONValue {
         switch field {
         case .taskType: described(name, "The task type, which selects the handler. Aliases: `name`, `type`.")
@@ -149,7 +150,7 @@ extension Schemas {
         }
     }
 
-    /// What a task and a schedule tell as it was set.
+    /// The schemas of the submitted fields that both task and schedule responses include.
     static let echoedFields: [String: JSONValue] = [
         "task_type": string, "queue": string, "priority": count, "max_retries": count, "retry": retryPolicy,
         "timeout": number, "delivery": stringEnum(TaskSpec.Delivery.allCases.map(\.name)), "result_ttl": number,
