@@ -74,7 +74,7 @@ public struct PartlyRefused: Error, Sendable, CustomStringConvertible {
     }
 }
 
-/// One request with many tasks.
+/// Builds and sends `POST /api/tasks/batch` requests.
 private enum BatchRequest {
     struct Body {
         let index: Int
@@ -89,11 +89,11 @@ private enum BatchRequest {
         var results: [Result]
     }
 
-    /// What a node takes. Of its 16 MiB half is enough for one request.
+    /// The maximum number of tasks that a node accepts per request. `maxBytes` is half of the node's 16 MiB body limit.
     private static let maxTasks = 10_000
     private static let maxBytes = 8 << 20
 
-    /// The first of them, as many as go together: one at least.
+    /// Returns the longest prefix of `bodies` that fits in one request, with at least one task.
     static func nextBatch(from bodies: ArraySlice<Body>) -> ArraySlice<Body> {
         var total = 0
         let fitting = bodies.prefix(maxTasks).prefix { body in
@@ -107,7 +107,7 @@ private enum BatchRequest {
         _ bodies: [Data], to cluster: any ClusterTransport, _ headers: [String: String]
     ) async throws -> [Response.Result] {
         let body = Data.jsonArray(of: bodies)
-        // Many tasks take a disk longer than one.
+        // Writing many tasks to disk takes longer than writing one.
         let response = try await cluster.sendWithRetry(
             "POST", "/api/tasks/batch", body, headers: headers, wait: .seconds(20))
         let results = try JSONDecoder().decode(Response.self, from: response).results
@@ -118,13 +118,13 @@ private enum BatchRequest {
     }
 }
 
-/// For how long tasks are sent again that a node did not take.
+/// Exponential backoff for resubmitting tasks that a node was temporarily unable to accept.
 private struct ResubmitBackoff {
     private static let timeout = Duration.seconds(30)
     private var delay = Duration.milliseconds(50)
     private var deadline = ContinuousClock.now + timeout
 
-    /// Waits for a while if some are to be sent again. False: for too long none has been accepted.
+    /// Sleeps before a retry if any tasks are pending. Returns false if no task has been accepted for `timeout`.
     mutating func waitBeforeRetry(pending count: Int, of all: Int) async throws -> Bool {
         if count < all { self = ResubmitBackoff() }
         guard count > 0 else { return true }

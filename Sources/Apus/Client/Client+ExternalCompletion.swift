@@ -8,7 +8,7 @@ public import Foundation
 ///     try await client.complete(approval.id, with: true)
 public struct Approval<Output: Codable & Sendable>: TaskParameters {
     public static var taskType: String { "apus.wait" }
-    /// The question shown to whoever reviews the task.
+    /// The prompt shown to whoever reviews the task.
     public var question: String?
 
     public init(_ question: String? = nil) { self.question = question }
@@ -79,7 +79,7 @@ extension Client {
             "GET", "/api/files/\(try Self.escapedPathSegment(id))", wait: Self.fileTransferTimeout)
     }
 
-    /// How much longer a file may be on its way than other requests.
+    /// Extra time that a file transfer may take, compared with other requests.
     private static let fileTransferTimeout = Duration.seconds(50)
 
     private func postCompletion(_ path: String, _ body: some Encodable) async throws -> Bool {
@@ -87,10 +87,11 @@ extension Client {
         return try JSONDecoder().decode(CompletionResponse.self, from: response).recorded
     }
 
-    /// An id or a name as one part of a path. It may come from a stranger, as from the URL of a page.
+    /// Percent-encodes an ID or name as one segment of a URL path. The input may be untrusted, for example taken from
+    /// the URL of a web page.
     static func escapedPathSegment(_ name: String) throws -> String {
         let plain = CharacterSet(charactersIn: "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
-        // A proxy may undo the escapes, and then follows the dots to another route.
+        // A proxy may decode the escapes, and then resolve dot segments to a different route.
         let hasDots = name.utf8.split(separator: UInt8(ascii: "/")).contains { "..".utf8.starts(with: $0) }
         guard !name.isEmpty, !hasDots, let text = name.addingPercentEncoding(withAllowedCharacters: plain) else {
             throw Refused(status: 0, detail: "\"\(name)\" is not a valid name or ID")

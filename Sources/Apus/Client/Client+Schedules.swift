@@ -23,7 +23,7 @@ extension Client {
         overlap: Schedule.Overlap = .skip, catchUp: Schedule.CatchUp = .none, jitter: Duration = .zero,
         isPaused: Bool? = nil
     ) async throws -> Schedule {
-        // What is left out would be as in a new schedule, and so would start one that somebody has paused.
+        // Omitting the field would apply the default and resume a paused schedule.
         let paused = if let isPaused { isPaused } else { try await schedule(name)?.isPaused ?? false }
         let body = ScheduleRequestBody(
             times: times, jitter: jitter.seconds, overlap: overlap, catchUp: catchUp, paused: paused,
@@ -131,7 +131,7 @@ extension Client {
     }
 }
 
-/// Body of `PUT /api/schedules/{schedule}`.
+/// The request body of `PUT /api/schedules/{schedule}`.
 private struct ScheduleRequestBody<Parameters: TaskParameters>: Encodable {
     var times: Client.Schedule.Times
     var jitter: Double

@@ -43,5 +43,5 @@ public struct Client: Sendable {
     }
 }
 
-/// What nodes answer to a task, a workflow or a file.
+/// The response to submitting a task or a workflow, or to uploading a file.
 struct AcceptedResponse: Decodable { var id: String }

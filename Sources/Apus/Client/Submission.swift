@@ -1,6 +1,6 @@
 import Foundation
 
-/// A task as it is submitted: its fields beside each other.
+/// The request body of a task submission: the type, payload and options in one flat JSON object.
 struct Submission<Parameters: TaskParameters>: Encodable {
     private let parameters: Parameters
     private let options: TaskOptions
@@ -26,31 +26,33 @@ struct Submission<Parameters: TaskParameters>: Encodable {
 }
 
 extension TaskOptions {
-    /// With a key at least of the library, so that a request can be repeated when its answer was lost.
+    /// Returns the options with a generated idempotency key if they have none, so that a request can be retried after a
+    /// lost response.
     func withIdempotencyKey() -> TaskOptions {
         guard idempotencyKey == nil else { return self }
         var options = self
         options.idempotencyKey = UUID().uuidString
-        // It serves to ask again, and nodes have room for some millions: a day for each would be too long.
+        // The key is needed only for retries. Nodes can hold a few million keys, so keeping each for a day would be too
+        // long.
         options.idempotencyWindow = idempotencyWindow ?? 600
         return options
     }
 }
 
-/// Says that a type is declared in code. So the cluster takes its tasks before any worker has served it, and still refuses a type that
-/// somebody has misspelt by hand.
+/// Builds the `Apus-Declared` header, which marks task types as declared in code. The cluster then accepts their tasks
+/// before any worker has served them, but still rejects a type that was misspelled by hand.
 enum DeclaredTypes {
     static func header<Parameters: TaskParameters>(of type: Parameters.Type) -> [String: String] {
         header(of: [type.taskType])
     }
 
-    /// The cluster's own types need none, and may have none.
+    /// Returns the header for these types. Built-in `apus.` types are omitted, because they must not be declared.
     static func header(of types: Set<String>) -> [String: String] {
         let names = types.filter { !$0.hasPrefix("apus.") }.sorted().map(StructuredField.encodeString)
         return names.isEmpty ? [:] : ["Apus-Declared": names.joined(separator: ", ")]
     }
 
-    /// The type of a task, or those in the workflow that it starts.
+    /// Returns the type of a task, or the types in the nested workflow that it starts.
     static func types<Parameters: TaskParameters>(in task: Parameters) -> Set<String> {
         (task as? NestedWorkflow)?.types ?? [Parameters.taskType]
     }

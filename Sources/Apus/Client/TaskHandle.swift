@@ -19,7 +19,7 @@ public struct TaskHandle<Parameters: TaskParameters>: Sendable {
             let state = try JSONDecoder().decode(TaskState.self, from: response)
             switch state.status {
             case "completed":
-                // Of what is lost the result reads as null, which may be one.
+                // A lost result is reported as null, which is also a valid result, so check the error first.
                 if let error = state.error, error.type == "result_lost" {
                     throw TaskFailed(id: id, status: state.status, failure: (error.type, error.message))
                 }
@@ -32,7 +32,7 @@ public struct TaskHandle<Parameters: TaskParameters>: Sendable {
         }
     }
 
-    /// Cancels the task. If it is running, its handler is asked to stop.
+    /// Cancels the task. If the task is running, its handler is cancelled cooperatively.
     public func cancel() async throws { _ = try await cluster.sendWithRetry("DELETE", path) }
 
     /// Retries a failed, cancelled or expired task. Retrying a workflow step also resumes its workflow.

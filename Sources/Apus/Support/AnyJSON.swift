@@ -1,9 +1,9 @@
-/// JSON of which only the handler knows what it is: it is kept, and written again.
+/// An arbitrary JSON value, for data that the library stores and re-encodes without knowing its type.
 package enum AnyJSON: Codable, Sendable {
     case null
     case bool(Bool)
     case integer(Int64)
-    /// Beyond `Int64`.
+    /// An integer greater than `Int64.max`.
     case unsigned(UInt64)
     case number(Double)
     case text(String)

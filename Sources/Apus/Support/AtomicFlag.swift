@@ -1,6 +1,6 @@
 import Synchronization
 
-/// Is read and set by anybody.
+/// A Boolean flag that any thread can read and set.
 final class AtomicFlag: Sendable {
     private let value = Atomic(false)
     var isSet: Bool { value.load(ordering: .relaxed) }

@@ -1,18 +1,18 @@
 package import Foundation
 
-/// How the library reads and writes JSON.
+/// The JSON encoder and decoder settings of the library.
 ///
-/// Members are written in the order of their names: under one idempotency key, nodes take a request for the same only if the values of its
-/// fields are the same bytes.
+/// Object members are written in sorted order, because nodes treat two requests with one idempotency key as the same
+/// only if their field values are byte-identical.
 ///
-/// Up to version 1.1 a `Date` was the number of seconds since 2001, which only Swift reads. Everybody else writes RFC 3339. This version reads
-/// both. What it writes depends on who may be of an older version on the other side:
+/// Up to version 1.1, a `Date` was encoded as seconds since 2001, which only Swift reads. Other languages use RFC 3339.
+/// This version decodes both. The encoding depends on whether the reader may run an older version:
 ///
-/// | | is written by | is read by | so it has |
+/// | Value | Writer | Reader | Date encoding |
 /// | --- | --- | --- | --- |
-/// | payload | who submits | any worker, perhaps an older one | numbers, unless the type says `hasTextDates` |
-/// | result | a worker | who submitted the task | what the payload had: no older program can have sent a text |
-/// | checkpoint | an attempt | the next one, perhaps at an older worker | numbers |
+/// | payload | the submitter | any worker, possibly older | numbers, unless the type sets `hasTextDates` |
+/// | result | a worker | the submitter | as in the payload, since older programs never send strings |
+/// | checkpoint | an attempt | the next attempt, possibly on an older worker | numbers |
 package enum JSON {
     static func encoder(hasTextDates: Bool = false) -> JSONEncoder {
         let encoder = JSONEncoder()
@@ -45,7 +45,7 @@ package enum JSON {
         return decoder
     }
 
-    /// A `Flag` in the `userInfo` of a decoder: it has met dates as texts.
+    /// The `userInfo` key of an `AtomicFlag` that the decoder sets when it reads a date encoded as a string.
     static let textDatesKey = userInfoKey("dates")
 
     static func userInfoKey(_ name: String) -> CodingUserInfoKey {
@@ -57,7 +57,7 @@ package enum JSON {
 }
 
 extension Data {
-    /// An array of JSON of these elements, which are JSON.
+    /// Joins encoded JSON values into a JSON array.
     static func jsonArray(of elements: [Data]) -> Data {
         var array = Data(capacity: 2 + elements.reduce(0) { $0 + $1.count + 1 })
         array.append(UInt8(ascii: "["))
@@ -69,11 +69,11 @@ extension Data {
         return array
     }
 
-    /// This object of JSON with one more member.
+    /// Returns this encoded JSON object with one more member.
     ///
     /// - Parameters:
-    ///   - name: needs no escapes.
-    ///   - value: JSON.
+    ///   - name: The member's name, which must not need escaping.
+    ///   - value: The member's value, encoded as JSON.
     func addingJSONMember(_ name: String, _ value: Data) -> Data {
         var object = Data(dropLast())
         object.append(contentsOf: "\(count > 2 ? "," : "")\"\(name)\":".utf8)
@@ -84,7 +84,7 @@ extension Data {
 }
 
 extension Date {
-    /// To the microsecond, as Python has it.
+    /// The date in RFC 3339 format, with microsecond precision as in Python.
     package var rfc3339: String {
         let microseconds = (timeIntervalSinceReferenceDate * 1e6).rounded()
         let seconds = (microseconds / 1e6).rounded(.down)
@@ -97,9 +97,9 @@ extension Date {
         let form = /(\d{4}-\d\d-\d\d)[Tt ]((?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d)(\.\d+)?([Zz]|[+-]\d\d:\d\d)/
         guard let match = text.wholeMatch(of: form) else { return nil }
         let (_, day, time, fraction, zone) = match.output
-        // Dropped: nil says so.
+        // Dropped: nil reports the parse failure.
         func parsed(_ text: String) -> Date? { try? Date(text, strategy: .iso8601) }
-        // The parser would take February 30 for a day in March.
+        // The parser would accept February 30 as a day in March.
         guard let midnight = parsed("\(day)T00:00:00Z"), midnight.rfc3339.hasPrefix(day),
             let date = parsed("\(day)T\(time)\(zone.uppercased())")
         else { return nil }
@@ -108,14 +108,14 @@ extension Date {
 }
 
 extension [any CodingKey] {
-    /// Where a value stands, below something that has a name: `result.prices[3]`.
+    /// Formats the coding path below a named root, such as `result.prices[3]`.
     func pathDescription(root name: String) -> String {
         reduce(name) { position, key in key.intValue.map { "\(position)[\($0)]" } ?? "\(position).\(key.stringValue)" }
     }
 }
 
 extension DecodingError {
-    /// What is wrong with a payload, and where.
+    /// A description of the error and its location in the payload.
     var payloadErrorDescription: String {
         let (context, key): (Context, [any CodingKey]) =
             switch self {

@@ -1,14 +1,14 @@
 extension Task where Success == Never, Failure == Never {
-    /// Waits for so long, or until the Swift task is cancelled: whoever calls it looks at that next.
+    /// Sleeps for `duration`, or until the Swift task is cancelled. The caller checks for cancellation afterward.
     static func sleepUnlessCancelled(for duration: Duration) async {
-        _ = try? await sleep(for: duration)  // Dropped: cancelled is what it may be.
+        _ = try? await sleep(for: duration)  // Dropped: the only error is cancellation.
     }
 }
 
 extension SingleValueDecodingContainer {
-    /// Nil: the value has another type.
+    /// Decodes the value, or returns nil if it has another type.
     func decodeIfMatching<Value: Decodable>(as type: Value.Type) -> Value? {
-        try? decode(type)  // Dropped: that is how the type of a value is found out.
+        try? decode(type)  // Dropped: a failure means that the value has another type.
     }
 }
 

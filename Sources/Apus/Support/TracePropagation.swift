@@ -1,14 +1,14 @@
 import Tracing
 
-/// The trace that a submission is part of goes on where its task is handled. On its way it is in the header `traceparent` of the request, and
-/// then in the task's metadata, where nodes put it.
+/// Propagates a submission's trace context to the task's handler. The context travels in the `traceparent` request
+/// header, and then in the task's metadata, where the node stores it.
 package enum TracePropagation {
     private struct DictionaryCarrier: Injector, Extractor {
         func inject(_ value: String, forKey key: String, into carrier: inout [String: String]) { carrier[key] = value }
         func extract(key: String, from carrier: [String: String]) -> String? { carrier[key] }
     }
 
-    /// What the current span tells those that are asked. Empty without a tracer.
+    /// The request headers that carry the current span's context. Empty if no tracer is installed.
     package static var headers: [String: String] {
         guard let context = InstrumentationContext.current else { return [:] }
         var headers: [String: String] = [:]
@@ -16,7 +16,7 @@ package enum TracePropagation {
         return headers
     }
 
-    /// The span of a submission, around the request.
+    /// Runs a submission request inside a producer span.
     static func withSubmitSpan<Value>(_ taskType: String, _ request: () async throws -> Value) async throws -> Value {
         try await withSpan("submit \(taskType)", ofKind: .producer) { span in
             setMessagingAttributes(span, operation: "send", taskType)
@@ -24,7 +24,7 @@ package enum TracePropagation {
         }
     }
 
-    /// The span of an attempt, around its handler.
+    /// Runs an attempt's handler inside a consumer span.
     static func withProcessSpan(_ task: LeasedTask, _ handler: () async -> HandlerOutcome) async -> HandlerOutcome {
         var context = InstrumentationContext.topLevel
         InstrumentationSystem.instrument.extract(task.metadata, into: &context, using: DictionaryCarrier())
@@ -42,7 +42,7 @@ package enum TracePropagation {
         }
     }
 
-    /// Names of OpenTelemetry's conventions for messaging.
+    /// Sets the attributes defined by OpenTelemetry's semantic conventions for messaging.
     private static func setMessagingAttributes(_ span: any Span, operation: String, _ taskType: String) {
         span.attributes["messaging.system"] = "apus"
         span.attributes["messaging.operation.type"] = operation

@@ -12,7 +12,7 @@ public struct Parent: Sendable {
     private let inlineResult: AnyJSON?
     private let cluster: any ClusterTransport
 
-    /// As a lease has it. A large result is left out.
+    /// A dependency as it appears in a lease. A large result is omitted.
     struct Summary: Decodable {
         var id: String
         var status: String?
@@ -31,7 +31,7 @@ public struct Parent: Sendable {
             ref = try container.decodeIfPresent(String.self, forKey: .ref)
             signal = try container.decodeIfPresent(String.self, forKey: .signal)
             error = try container.decodeIfPresent(Failure.self, forKey: .error)
-            // In a page `null` is the result itself. Asking again would cost a request for each step of a group.
+            // In a page, `null` is the actual result. Fetching it again would cost one request per step of a group.
             if result == nil, ref != nil, container.contains(.result) { result = .null }
         }
     }

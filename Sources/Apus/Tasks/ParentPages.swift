@@ -17,14 +17,14 @@ extension TaskContext {
 /// An asynchronous sequence of a task's dependencies, returned by `TaskContext.results()`.
 public struct ParentPages: AsyncSequence, Sendable {
     let inlineParents: [Parent]
-    /// Nil: there are no others.
+    /// The route that lists the dependencies. Nil if `inlineParents` has them all.
     let path: String?
     let cluster: any ClusterTransport
 
     public struct AsyncIterator: AsyncIteratorProtocol {
         let pages: ParentPages
         var buffered: ArraySlice<Parent>
-        /// Of the next page; nil: there is none.
+        /// The path and query of the next page. Nil after the last page.
         var nextPagePath: String?
 
         public mutating func next() async throws -> Parent? {

@@ -25,7 +25,7 @@ public struct Later: Error, Sendable {
     }
 }
 
-/// The member `wait` of an outcome.
+/// The `wait` member of an encoded outcome.
 package struct SuspensionBody: Codable, Sendable {
     package var seconds: Double?
     package var signals: [String]

@@ -141,7 +141,8 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
         if isAtMostOnce { try container.encode("at_most_once", forKey: .delivery) }
     }
 
-    /// These, and what the others say where these say nothing. Of a time and a number of seconds for the same only one is sent.
+    /// Returns these options, with unset values taken from `fallback`. An absolute time and its relative counterpart
+    /// are treated as one option, so only one of them is sent.
     func merging(defaults fallback: TaskOptions) -> TaskOptions {
         let hasStart = delay != nil || runAt != nil
         let hasExpiry = expiresIn != nil || expiresAt != nil
@@ -160,13 +161,14 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
             orderingKey: orderingKey ?? fallback.orderingKey, fairnessKey: fairnessKey ?? fallback.fairnessKey,
             metadata: metadata ?? fallback.metadata, submittedBy: submittedBy ?? fallback.submittedBy,
             dependsOn: dependsOn ?? fallback.dependsOn,
-            // Nodes refuse a policy for nothing.
+            // Nodes reject a dependency failure policy on a task without dependencies.
             onDependencyFailure: onDependencyFailure ?? (hasParents ? fallback.onDependencyFailure : nil),
             callbackURL: callbackURL ?? fallback.callbackURL, isAtMostOnce: isAtMostOnce || fallback.isAtMostOnce,
             signals: signals ?? fallback.signals, unique: unique ?? fallback.unique)
     }
 
-    /// Without what only a single task can have: each firing of a schedule is a task of its own, at its time.
+    /// The options without those that apply only to a single task. Each run of a schedule is a separate task with its
+    /// own start time.
     var applicableToSchedule: TaskOptions {
         var options = self
         (options.delay, options.runAt, options.expiresAt) = (nil, nil, nil)
@@ -205,7 +207,7 @@ extension TaskOptions {
         /// No delay between retries.
         public static let immediate = RetryPolicy(backoff: "none")
 
-        /// Before the attempt that follows so many, without the jitter.
+        /// Returns the delay after the given number of attempts, without jitter.
         package func delaySeconds(after attempts: Int) -> Double {
             let base = base ?? 1
             let delay =

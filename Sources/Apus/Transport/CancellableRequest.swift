@@ -5,8 +5,8 @@ import Synchronization
 import FoundationNetworking
 #endif
 
-/// One request and its answer. It ends as soon as its Swift task is cancelled, whatever the session does then: on Linux that sometimes
-/// never says how a cancelled request has ended.
+/// One HTTP request that ends as soon as its Swift task is cancelled. On Linux, `URLSession` sometimes never calls the
+/// completion handler of a cancelled request.
 final class CancellableRequest: Sendable {
     typealias Response = (Data, URLResponse)
 
@@ -25,7 +25,7 @@ final class CancellableRequest: Sendable {
         self.session = session
     }
 
-    /// To be called once.
+    /// Sends the request and waits for the response. Call this method only once.
     func send() async throws -> Response {
         try await withTaskCancellationHandler {
             try await withCheckedThrowingContinuation { continuation in
@@ -49,7 +49,7 @@ final class CancellableRequest: Sendable {
         }
     }
 
-    /// The first end counts.
+    /// Completes the request. Only the first call has any effect.
     private func finish(_ result: Result<Response, any Error>) {
         let (waiter, task) = state.withLock { state in
             guard state.result == nil else {

@@ -1,18 +1,18 @@
 package import Foundation
 package import Logging
 
-/// Whom clients and workers ask: the nodes of a cluster, or one that exists only in a test.
+/// Sends the requests of clients and workers to a cluster: remote nodes, an embedded node, or a test cluster.
 package protocol ClusterTransport: Sendable {
-    /// Asks one node.
+    /// Sends a request to one node, without retrying.
     ///
-    /// - Throws: `Refused` if the request is wrong; `Unavailable` if another node, or a later time, may help.
+    /// - Throws: `Refused` if the request is invalid, or `Unavailable` if a retry may succeed.
     func sendOnce(
         _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration
     ) async throws -> Data
 
-    /// Asks one node after the other until one answers, or `limit` is over.
+    /// Sends a request, and retries on other nodes until it succeeds or `timeout` elapses.
     ///
-    /// - Parameter wait: how much longer an answer may take than others.
+    /// - Parameter wait: Extra time that the response may take, for example for a long poll.
     func sendWithRetry(
         _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
         wait: Duration
@@ -29,9 +29,9 @@ extension ClusterTransport {
 }
 
 extension LeaseResponseBody.GrantedLease {
-    /// Calls the handler, and sees what comes of it.
+    /// Runs the task's handler and returns its outcome.
     ///
-    /// - Parameter ending: set when the worker is to end.
+    /// - Parameter stopFlag: Set when the worker is shutting down.
     func run(
         at cluster: any ClusterTransport, _ logger: Logger, batchPosition: (place: Int, count: Int)? = nil,
         stopFlag: AtomicFlag = AtomicFlag()
@@ -52,12 +52,12 @@ extension LeaseResponseBody.GrantedLease {
 }
 
 extension Handlers {
-    /// Runs what a cluster gives out, as a worker does.
+    /// Runs the tasks in a lease response, as a worker would.
     ///
     /// - Parameters:
-    ///   - answer: as of `POST /api/leases`.
-    ///   - isAll: nothing more is to come, for which a chunk could wait.
-    /// - Returns: for each of its leases, in their order, what a worker would say of its end.
+    ///   - response: A response body of `POST /api/leases`.
+    ///   - isLastBatch: True if no more tasks will follow, so a chunk must not wait to fill.
+    /// - Returns: The encoded outcome of each lease, in order, as a worker would report it.
     package func runLeasedTasks(
         _ response: Data, at cluster: any ClusterTransport, _ logger: Logger, isLastBatch: Bool = false
     ) async throws -> [Data] {

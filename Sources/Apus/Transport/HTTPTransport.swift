@@ -5,25 +5,27 @@ import Synchronization
 import FoundationNetworking
 #endif
 
-/// Asks whichever node answers, and the next one when one does not.
+/// Sends requests over HTTP to one node, and switches to the next node when that one is unavailable.
 final class HTTPTransport: ClusterTransport {
     private let addresses: Result<[URL], Refused>
-    /// Empty: there is none.
+    /// The API token. Empty if there is none.
     private let token: String
     private let currentIndex: Mutex<Int>
     private let session: URLSession
 
+    /// Creates a transport that starts with a random node.
+    ///
     /// - Parameters:
-    ///   - nodes: as `http://127.0.0.1:8000`; none: those of `APUS_URL`, separated by commas.
-    ///   - token: nil: that of `APUS_TOKEN`.
+    ///   - nodes: URLs such as `http://127.0.0.1:8000`. If empty, the comma-separated URLs in `APUS_URL` are used.
+    ///   - token: The API token. If nil, `APUS_TOKEN` is used.
     init(_ nodes: [String], token: String? = nil) {
-        // Files of secrets mostly end with a line end.
+        // The value often comes from a secret file, which usually ends with a newline.
         self.token = (token ?? ProcessInfo.processInfo.environment["APUS_TOKEN"] ?? "")
             .trimmingCharacters(in: .whitespacesAndNewlines)
         let urlList =
             nodes.isEmpty ? (ProcessInfo.processInfo.environment["APUS_URL"] ?? "") : nodes.joined(separator: ",")
         addresses = Result { () throws(Refused) in try Self.parseURLs(urlList) }
-        // Dropped: the first call tells of it.
+        // Dropped: the first request throws this error.
         currentIndex = Mutex((try? addresses.get()).map { Int.random(in: $0.indices) } ?? 0)
         let settings = URLSessionConfiguration.ephemeral
         settings.timeoutIntervalForRequest = 120
@@ -31,7 +33,7 @@ final class HTTPTransport: ClusterTransport {
         session = URLSession(configuration: settings)
     }
 
-    /// - Returns: one at least.
+    /// Parses a comma-separated list of node URLs. Throws if the list is empty or has an invalid URL.
     private static func parseURLs(_ urlList: String) throws(Refused) -> [URL] {
         var urls: [URL] = []
         for text in urlList.split(separator: ",") {
@@ -55,7 +57,7 @@ final class HTTPTransport: ClusterTransport {
     ) async throws -> Data {
         let urls = try addresses.get()
         let index = currentIndex.withLock { $0 }
-        // A proxy may have the nodes below a path of its own.
+        // Append to the whole URL, because a proxy may serve the nodes under a path prefix.
         guard let url = URL(string: urls[index].absoluteString + path) else { throw Refused(status: 0, detail: path) }
         var request = URLRequest(url: url, timeoutInterval: Double(timeout.components.seconds) + 1)
         request.httpMethod = method

@@ -1,6 +1,6 @@
 package import Foundation
 
-/// What a node has against a request, or against one task of many.
+/// An error response from a node (RFC 9457), for a whole request or for one task of a batch.
 package struct ProblemDetails: Decodable, Sendable {
     fileprivate struct FieldError: Decodable {
         var pointer: String
@@ -11,18 +11,18 @@ package struct ProblemDetails: Decodable, Sendable {
     private var detail: String
     private var errors: [FieldError]?
 
-    /// What is thrown for an answer: `Unavailable` if another node, or a later time, may help; else `Refused`.
+    /// Converts an error response to `Unavailable` if a retry may succeed, and to `Refused` otherwise.
     package static func makeError(_ status: Int, _ response: Data) -> any Error {
-        // Dropped: the status is told instead.
+        // Dropped: the HTTP status is reported instead.
         if let problem = try? JSONDecoder().decode(ProblemDetails.self, from: response) {
             return makeError(status, problem.text, isTransient: problem.isKeyPending)
         }
-        // No node says what is no JSON: it may be the page of a proxy whose node restarts.
+        // Nodes always respond with JSON, so this may be the error page of a proxy whose node is restarting.
         return makeError(
             status, "unexpected response with HTTP status \(status)", isTransient: !response.isEmpty && status != 413)
     }
 
-    /// The same for one task of many.
+    /// The error for one task of a batch: `Unavailable` or `Refused`.
     var error: any Error { Self.makeError(status ?? 500, text, isTransient: isKeyPending) }
 
     private static func makeError(_ status: Int, _ text: String, isTransient: Bool) -> any Error {
@@ -32,7 +32,7 @@ package struct ProblemDetails: Decodable, Sendable {
         return Unavailable(reason: text)
     }
 
-    /// An earlier request with the same key is just being decided: asked again, it has an answer.
+    /// True if an earlier request with the same idempotency key is still in progress, so a retry will get its result.
     private var isKeyPending: Bool { type?.hasSuffix("#key-pending") == true }
 
     private var text: String {

@@ -1,6 +1,6 @@
-/// Values of header fields, as RFC 9651 writes them.
+/// Serializes structured HTTP header values (RFC 9651).
 enum StructuredField {
-    /// A string; or a display string, which has more than ASCII.
+    /// Encodes text as a string, or as a display string if it has characters outside printable ASCII.
     static func encodeString(_ text: String) -> String {
         guard text.utf8.allSatisfy({ (0x20..<0x7F).contains($0) }) else {
             let bytes = text.utf8.map { byte in

@@ -26,7 +26,7 @@ extension Handlers {
     ///   - maxWait: How long the first task waits for the chunk to fill. The wait counts toward the task's timeout.
     ///   - type: The task type to handle.
     ///   - run: The handler. It returns one result per task, in the same order as the tasks.
-    @_disfavoredOverload  // A closure that only throws could be of any kind.
+    @_disfavoredOverload  // A closure that only throws matches every overload.
     public mutating func add<Parameters: TaskParameters>(
         chunksOf count: Int, within maxWait: Duration, _ type: Parameters.Type,
         _ run: @escaping @Sendable ([Parameters], ChunkContext) async throws -> [Parameters.Output]
@@ -59,8 +59,8 @@ extension Handlers {
     }
 }
 
-/// Gathers tasks of one kind until there are enough, or the first one has waited for long enough, and has them handled together. To each of
-/// them that is a call like any other, with the same ends.
+/// Collects tasks of one type until a chunk is full or its first task has waited for `maxWait`, and then runs the
+/// handler once for all of them. Each task sees an ordinary handler call with the usual outcomes.
 private actor ChunkCollector<Parameters: TaskParameters> {
     typealias Run =
         @Sendable ([Parameters], ChunkContext) async throws -> [Result<Parameters.Output, any Error>]
@@ -77,9 +77,9 @@ private actor ChunkCollector<Parameters: TaskParameters> {
     private var lastID = 0
     private var waiting: [Member] = []
     private var flushTimer: Task<Void, Never>?
-    /// Who waits for a result, by the member.
+    /// The continuations that wait for a result, keyed by member ID.
     private var continuations: [Int: CheckedContinuation<Parameters.Output, any Error>] = [:]
-    /// Calls that go on, by their first member.
+    /// The running handler calls, keyed by the ID of their first member.
     private var running: [Int: (members: [Int], work: Task<Void, Never>)] = [:]
 
     init(count: Int, maxWait: Duration, run: @escaping Run) {
@@ -109,7 +109,7 @@ private actor ChunkCollector<Parameters: TaskParameters> {
         }
     }
 
-    /// Nobody needs its result any more.
+    /// Removes a cancelled task. A running handler call is cancelled once all its members are.
     private func cancelMember(_ id: Int) {
         waiting.removeAll { $0.id == id }
         if waiting.isEmpty { flushTimer?.cancel() }

@@ -1,24 +1,25 @@
 import Foundation
 
-/// How an attempt has ended.
+/// The outcome of running a handler for one attempt.
 enum HandlerOutcome: Sendable {
-    /// JSON.
+    /// The handler returned this result, encoded as JSON.
     case completed(Data)
     case failed(type: String, message: String, isRetryable: Bool, after: Duration?)
-    /// Nobody wanted it any more, or it is to begin anew.
+    /// The attempt was cancelled, or gave up its lease so that the task can start again.
     case released
     case suspended(Later)
 
-    /// A request has room for so much, and for what stands around it.
+    /// The size limit of a result: the 16 MiB request limit, minus space for the enclosing JSON.
     private static let maxResultBytes = (16 << 20) - 1024
-    /// Of the name of an error.
+    /// The size limit of an error's type name.
     private static let maxErrorTypeBytes = 60
-    /// Nodes keep 4096 bytes of a message, and earlier versions its end, where the cause is not.
+    /// The size limit of an error message. Nodes keep 4096 bytes, and earlier versions keep the end of a longer
+    /// message, which lacks the cause.
     private static let maxMessageBytes = 4000
-    /// Seconds that a node lets a failed task rest at most.
+    /// The longest retry delay that a node accepts.
     private static let maxRetryDelaySeconds = 86_400.0
 
-    /// Calls the handler of a task, and sees what comes of it.
+    /// Runs a task's handler, and converts its result or error to an outcome.
     init(running task: LeasedTask, _ context: TaskContext) async {
         do {
             let output = try await task.invocation.get()(context)
@@ -40,7 +41,7 @@ enum HandlerOutcome: Sendable {
                 message =
                     "cannot decode the payload of task type \"\(task.taskType)\": \(error.payloadErrorDescription)"
             }
-            // What cannot be read may be readable for a newer worker.
+            // A payload that cannot be decoded is retryable, because a newer worker may be able to decode it.
             self = .failed(
                 type: type, message: message, isRetryable: task.registration?.isFinal(error) != true, after: nil)
         }
@@ -61,14 +62,15 @@ enum HandlerOutcome: Sendable {
         }
     }
 
-    /// As the cluster is told. The form of a failure never decides what becomes of its task: each node takes it.
+    /// Encodes the outcome for the cluster. Error fields are clamped to limits that every node accepts, so that the
+    /// form of an error never changes the task's fate.
     func encoded(lease: String) -> Data {
         let start = Data("{\"lease\":\"\(lease)\",".utf8)
         switch self {
         case .completed(let result): return start + Data("\"result\":".utf8) + result + Data("}".utf8)
         case .released: return start + Data("\"release\":true}".utf8)
         case .suspended(let later):
-            // Dropped: strings and numbers can always be written.
+            // Dropped: encoding strings and numbers cannot fail.
             let text = (try? JSONEncoder().encode(SuspensionBody(later))) ?? Data("{}".utf8)
             return start + Data("\"wait\":".utf8) + text + Data("}".utf8)
         case .failed(let type, let message, let isRetryable, let retryAfter):
@@ -76,13 +78,13 @@ enum HandlerOutcome: Sendable {
             let error = Failure(
                 type: type, message: Self.truncatedMessage(message), retryable: isRetryable,
                 retryAfter: retryAfter.map { min(max($0.seconds, 0), Self.maxRetryDelaySeconds) })
-            // Dropped: strings and numbers can always be written.
+            // Dropped: encoding strings and numbers cannot fail.
             let text = (try? JSONEncoder().encode(error)) ?? Data("{}".utf8)
             return start + Data("\"error\":".utf8) + text + Data("}".utf8)
         }
     }
 
-    /// A long message loses its middle. No character is cut in two.
+    /// Shortens a long message by removing its middle, without splitting a UTF-8 sequence.
     private static func truncatedMessage(_ message: String) -> String {
         guard message.utf8.count > maxMessageBytes else { return message }
         var start = message.utf8.prefix(maxMessageBytes / 2)
@@ -103,12 +105,12 @@ enum HandlerOutcome: Sendable {
         }
     }
 
-    /// Any value, also one that is no object.
+    /// Wraps any encodable value, including one that is not a JSON object.
     private struct EncodableValue: Encodable {
         let value: any Encodable & Sendable
 
         func encode(to encoder: any Encoder) throws {
-            // Through a container, since a date has the form that the encoder says only there.
+            // The encoder's date strategy applies only to values encoded through a container.
             var container = encoder.singleValueContainer()
             try container.encode(value)
         }

@@ -14,7 +14,7 @@ public struct Handlers: Sendable {
         let run: Next
         let isFinal: @Sendable (any Error) -> Bool
         let hasTextDates: Bool
-        /// How many of its tasks are handled together; 1: each by itself.
+        /// The number of tasks that the handler processes in one call. 1 for an ordinary handler.
         let chunkSize: Int
     }
 
@@ -26,7 +26,7 @@ public struct Handlers: Sendable {
     /// Registers the handler for a task type.
     ///
     /// - Precondition: No handler is registered yet for the type's name or any of its former names.
-    @_disfavoredOverload  // A closure that only throws could be of either kind.
+    @_disfavoredOverload  // A closure that only throws matches both overloads.
     public mutating func add<Parameters: TaskParameters>(
         _ type: Parameters.Type,
         _ run: @escaping @Sendable (Parameters, TaskContext) async throws -> Parameters.Output
@@ -79,17 +79,17 @@ public struct Handlers: Sendable {
     /// The names of the registered task types, in ascending order.
     public var taskTypes: [String] { registrations.keys.sorted() }
 
-    /// How many tasks of a type are handled together.
+    /// Returns the number of tasks of a type that are handled in one call.
     package func chunkSize(of taskType: String) -> Int { registrations[taskType]?.chunkSize ?? 1 }
 
-    /// Those for the types that fit.
+    /// Returns a copy with only the handlers that satisfy the predicate.
     func filtered(_ isIncluded: (Registration) -> Bool) -> Handlers {
         var handlers = self
         handlers.registrations = registrations.filter { isIncluded($0.value) }
         return handlers
     }
 
-    /// The handler of a kind, with all that is around it.
+    /// Returns the registered handler, wrapped in all middleware.
     func handlerWithMiddleware(for registration: Registration) -> Next {
         middlewareChain.reversed().reduce(registration.run) { next, layer in
             { task, context in try await layer(task, context, next) }
@@ -119,13 +119,14 @@ public struct TaskContext: Sendable {
     public let logger: Logger
     /// A client for submitting more tasks to the same cluster.
     public let client: Client
-    /// What an earlier attempt has saved: JSON; empty: nothing.
+    /// The JSON checkpoint saved by an earlier attempt. Empty if there is none.
     let checkpoint: Data
-    /// What earlier attempts have waited for.
+    /// The signals and tasks that earlier attempts waited for.
     let awaited: [Parent.Summary]
     let hasPagedParents: Bool
     let progressReporter: ProgressReporter
-    /// Its place among the tasks that came together, and how many those are; nil: more may come, so a chunk waits for them.
+    /// The task's index in a batch of tasks leased together, and the size of that batch. Nil if more tasks may follow,
+    /// so a chunk waits for them.
     let batchPosition: (place: Int, count: Int)?
     let stopFlag: AtomicFlag
 

@@ -1,6 +1,6 @@
 import Foundation
 
-/// Body of `POST /api/leases`.
+/// The request body of `POST /api/leases`.
 struct LeaseRequestBody: Encodable {
     var worker: String
     var taskTypes: [String]
@@ -18,7 +18,7 @@ struct LeaseRequestBody: Encodable {
     }
 }
 
-/// Its answer. The payloads of tasks are read by the handlers that are to have them.
+/// The response body of `POST /api/leases`. Each payload is decoded with the type that its handler registered.
 struct LeaseResponseBody: Decodable {
     struct GrantedLease: Decodable {
         var lease: String
@@ -27,14 +27,14 @@ struct LeaseResponseBody: Decodable {
 
     struct StoppedLease: Decodable {
         var lease: String
-        /// `cancelled`, `timeout` or `lost`.
+        /// Why the attempt must stop: `cancelled`, `timeout` or `lost`.
         var reason: String
     }
 
     var leases: [GrantedLease]
     var stop: [StoppedLease]
 
-    /// The `Handlers`, in the decoder's `userInfo`.
+    /// The key of the `Handlers` in the decoder's `userInfo`.
     fileprivate static let handlersKey = JSON.userInfoKey("handlers")
 
     init(_ data: Data, for handlersKey: Handlers) throws {
@@ -56,13 +56,13 @@ struct LeasedTask: Decodable {
     let parents: [Parent.Summary]
     let awaited: [Parent.Summary]
     let hasPagedParents: Bool
-    /// JSON; empty: none.
+    /// The checkpoint as JSON. Empty if there is none.
     let checkpoint: Data
-    /// Fails if the payload is not what the handler takes.
+    /// The handler bound to the decoded payload, or the error if there is no handler or the payload cannot be decoded.
     let invocation: Result<Invocation, any Error>
-    /// Nil: there is no handler for it.
+    /// The handler registration for the task's type. Nil if there is none.
     let registration: Handlers.Registration?
-    /// Whether who submitted it writes dates as texts.
+    /// Whether the submitter encoded dates as strings.
     let hasTextDates: Bool
 
     var isDecodable: Bool { if case .success = invocation { true } else { false } }
@@ -107,12 +107,12 @@ struct LeasedTask: Decodable {
     }
 }
 
-/// Answer of `POST /api/leases/outcomes`.
+/// The response body of `POST /api/leases/outcomes`.
 struct OutcomesResponseBody: Decodable {
     struct Acknowledgment: Decodable {
         struct Problem: Decodable { var detail: String }
         var lease: String
-        /// Nobody knows yet what becomes of it.
+        /// Set if the cluster could not confirm the outcome yet, in which case the worker reports it again.
         var error: Problem?
     }
     var outcomes: [Acknowledgment]

@@ -1,7 +1,7 @@
 import Foundation
 import Synchronization
 
-/// Says how far one attempt is while it runs, and saves what the next one can go on from.
+/// Reports the progress of a running attempt, and saves the checkpoints from which a later attempt can resume.
 final class ProgressReporter: Sendable {
     private struct ProgressUpdate: Encodable {
         var progress: Double
@@ -11,7 +11,7 @@ final class ProgressReporter: Sendable {
     private struct CheckpointBody<Checkpoint: Encodable>: Encodable { var checkpoint: Checkpoint }
 
     private struct State {
-        /// Not told yet.
+        /// The most recent update that has not been sent yet.
         var latest: ProgressUpdate?
         var isSending = false
     }
@@ -25,7 +25,7 @@ final class ProgressReporter: Sendable {
         path = "/api/leases/\(lease)/progress"
     }
 
-    /// The latest word goes out, at most once a second.
+    /// Queues a progress update. Only the latest update is sent, at most once per second.
     func reportProgress(_ fraction: Double, _ note: String?) {
         let update = ProgressUpdate(progress: fraction.isNaN ? 0 : min(max(fraction, 0), 1), note: note)
         let needsSender = state.withLock { state in
@@ -38,8 +38,8 @@ final class ProgressReporter: Sendable {
 
     private func sendPendingUpdates() async {
         while let update = takeLatestUpdate() {
-            if let body = try? JSONEncoder().encode(update) {  // Dropped: a number and a text can always be written.
-                // Dropped: a later word says more.
+            if let body = try? JSONEncoder().encode(update) {  // Dropped: encoding a number and a string cannot fail.
+                // Dropped: a later update supersedes this one.
                 _ = try? await cluster.sendOnce("POST", path, body, headers: [:], within: .seconds(5))
             }
             await Task.sleepUnlessCancelled(for: .seconds(1))

@@ -57,7 +57,7 @@ public struct Worker: Sendable {
     /// - Throws: `Refused` if the cluster rejects the worker, for example because of an invalid task type name.
     public func run() async throws {
         let sessions = workersByChunkSize.map { WorkerSession(of: $0) }
-        // What it has is finished by a task that is not cancelled.
+        // An unstructured task is not cancelled with the caller, so running handlers can finish.
         let work = Task { try await Self.runSessions(sessions) }
         try await withTaskCancellationHandler {
             try await work.value
@@ -66,7 +66,8 @@ public struct Worker: Sendable {
         }
     }
 
-    /// Tasks that are handled together come to a worker of their own, with a slot for each: they take none from the others.
+    /// One worker for ordinary handlers and one for each chunk size. A chunk worker has a slot per task of a chunk, so
+    /// chunks take no slots from other tasks.
     private var workersByChunkSize: [Worker] {
         var single = self
         single.handlers = handlers.filtered { $0.chunkSize == 1 }
@@ -79,7 +80,7 @@ public struct Worker: Sendable {
         return (single.handlers.taskTypes.isEmpty ? [] : [single]) + chunked
     }
 
-    /// Until all have ended. If one fails the others end in good order.
+    /// Runs the sessions until all have stopped. If one fails, the others shut down gracefully.
     private static func runSessions(_ sessions: [WorkerSession]) async throws {
         let failure = await withTaskGroup(of: (any Error)?.self) { group in
             for session in sessions {

@@ -1,18 +1,18 @@
 import Foundation
 
-/// The version of the library, which is that of the nodes that come with it.
+/// The version of the library, which equals the version of the server released with it.
 package enum Library { package static let version = "1.3.0" }
 
-/// What a worker says of itself whenever it asks for tasks: lists of workers show it.
+/// The details that a worker sends with every lease request, which appear in worker lists.
 struct WorkerDescriptor: Sendable {
-    /// Differs in each process: two of one name would take each other's tasks away.
+    /// The worker name, which is unique per process. Two workers with the same name would take each other's tasks.
     let name: String
     private let slots: Int
     private let app: String?
 
     private static let maxNameBytes = 63
 
-    /// As the system knows it. `ProcessInfo` would ask a name server.
+    /// The host name from `gethostname`. `ProcessInfo` would make a DNS query.
     private static let host: String = {
         var characters = [CChar](repeating: 0, count: 256)
         guard gethostname(&characters, characters.count - 1) == 0 else { return "" }
@@ -29,7 +29,7 @@ struct WorkerDescriptor: Sendable {
         app = worker.app
     }
 
-    /// A name of a host as nodes take it in the name of a worker.
+    /// Converts a host name to the characters that nodes accept in a worker name.
     private static func sanitizedHostName(_ host: String) -> String {
         let characters = host.lowercased().map { character in
             character.isASCII && (character.isLetter || character.isNumber || "._-".contains(character))
@@ -39,7 +39,7 @@ struct WorkerDescriptor: Sendable {
         return sanitized.isEmpty ? "worker" : sanitized
     }
 
-    /// A dictionary of structured fields.
+    /// Returns the value of the `Apus-Worker` header, a structured field dictionary.
     func headerValue(stuck: Int) -> String {
         let texts = [("host", Self.host), ("app", app ?? ""), ("library", "swift \(Library.version)")]
         let numbers = [("pid", Int(Self.processID)), ("slots", slots), ("stuck", stuck)]

@@ -1,14 +1,14 @@
 import Foundation
 import Logging
 
-/// The work of a worker from its start to its end: asks for tasks, keeps their leases, runs them, and says how they ended.
+/// The main loop of a worker: requests tasks, renews their leases, runs their handlers, and reports their outcomes.
 actor WorkerSession {
     private struct RunningAttempt {
         let task: String
         let work: Task<Void, Never>
-        /// When its attempt is over, though the handler may go on.
+        /// When the attempt timed out or was stopped, or will time out. The handler may keep running after this time.
         var deadline: ContinuousClock.Instant
-        /// Somebody else has the task by now; its handler still takes a slot.
+        /// True if the lease was lost or timed out. The handler still occupies a slot.
         var isLost = false
         var hasReturned = false
         var isReportedStuck = false
@@ -17,22 +17,23 @@ actor WorkerSession {
     private struct PendingOutcome {
         let lease: String
         let json: Data
-        /// Says only that the cluster did not take the real one.
+        /// True if this outcome only reports that the cluster rejected the real outcome.
         var reportsRejection = false
     }
 
     private let worker: Worker
     private let descriptor: WorkerDescriptor
     private var logger: Logger { worker.logger }
-    /// What one request may bring: less than a node reads, so that one large result does not hold up the others.
+    /// The limits of one outcome request. They are below the node's limits, so that one large result does not delay the
+    /// others.
     private static let maxOutcomesPerRequest = 100
     private static let maxBytesPerRequest = 4 << 20
-    /// After `shutdownTimeout`, to say what has become of the last tasks.
+    /// Extra time after `shutdownTimeout` for reporting the last outcomes.
     private static let finalReportTimeout = Duration.seconds(2)
-    /// A handler that goes on for longer after its attempt is stuck.
+    /// A handler that keeps running this long after its attempt's deadline counts as stuck.
     private static let stuckHandlerThreshold = Duration.seconds(10)
 
-    /// By lease. What has ended stays until a node has its outcome.
+    /// The attempts by lease. A finished attempt stays until a node has acknowledged its outcome.
     private var running: [String: RunningAttempt] = [:]
     private var outcomes: [PendingOutcome] = []
     private var isReporting = false
@@ -51,7 +52,7 @@ actor WorkerSession {
             let end = ContinuousClock.now + worker.shutdownTimeout
             shutdownDeadline = end
             stopFlag.set()
-            // A session does not keep to each time limit when a node stands still.
+            // `URLSession` does not always enforce its timeouts when a node hangs, so cancel the requests explicitly.
             Task {
                 await Task.sleepUnlessCancelled(for: end - .now)
                 leaseRequest?.cancel()
@@ -59,11 +60,13 @@ actor WorkerSession {
                 outcomeRequest?.cancel()
             }
         }
-        // What may be on its way in an answer is given to others at once: the next request does not name it.
+        // Leases in the cancelled response are reassigned immediately, because the next request does not list them.
         leaseRequest?.cancel()
     }
 
-    /// - Throws: `Refused` if the cluster does not take the worker as it is.
+    /// Leases and runs tasks until the session is stopped.
+    ///
+    /// - Throws: `Refused` if the cluster rejects the worker's lease request.
     func run() async throws {
         logger.info(
             "worker started", metadata: ["worker": "\(descriptor.name)", "types": "\(worker.handlers.taskTypes)"])
@@ -98,7 +101,7 @@ actor WorkerSession {
 
     private func requestLeases(holding: [String]) async throws -> LeaseResponseBody {
         let capacity = shutdownDeadline == nil ? worker.slots - (running.count - holding.count) : 0
-        // A node notices by itself that a slot becomes free, if the outcome is told to the same one.
+        // A long poll is safe with all slots busy: the node notices a free slot when the outcome is reported to it.
         let leaseRequest = try startLeaseRequest(
             holding, capacity: capacity, wait: shutdownDeadline != nil ? 1 : holding.count >= capacity ? 5 : 20)
         self.leaseRequest = leaseRequest
@@ -118,14 +121,15 @@ actor WorkerSession {
         }
     }
 
-    /// The cluster takes the worker off its list at once, and what was on its way to it is ready again.
+    /// Sends a final, empty lease request. The cluster then removes the worker from its list immediately, and requeues
+    /// any tasks in transit to it.
     private func deregister() async {
-        guard let last = try? startLeaseRequest([], capacity: 0, wait: 0) else { return }  // Dropped: texts can always be written.
+        guard let last = try? startLeaseRequest([], capacity: 0, wait: 0) else { return }  // Dropped: encoding cannot fail.
         let timer = Task {
             await Task.sleepUnlessCancelled(for: Self.finalReportTimeout / 2)
             last.cancel()
         }
-        _ = await last.result  // Without it the cluster notices by itself, seconds later.
+        _ = await last.result  // If this request fails, the cluster notices the exit a few seconds later.
         timer.cancel()
     }
 
@@ -139,7 +143,8 @@ actor WorkerSession {
             }, deadline: .now + .seconds(leased.task.timeout))
     }
 
-    /// Nothing can end a handler that does not look whether it is cancelled: the log names it, and lists of workers count it.
+    /// Returns the number of stuck handlers, and logs each one once. A handler that ignores cancellation cannot be
+    /// stopped, so it is only reported.
     private func countStuckHandlers() -> Int {
         let stuck = running.filter { !$0.value.hasReturned && $0.value.deadline + Self.stuckHandlerThreshold < .now }
         for (lease, attempt) in stuck where !attempt.isReportedStuck {
@@ -160,7 +165,7 @@ actor WorkerSession {
         Task { await reportOutcomes() }
     }
 
-    /// One at least.
+    /// Returns the next outcomes that fit in one request, and always at least one.
     private func nextOutcomes(upTo limit: Int) -> [PendingOutcome] {
         var bytes = 0
         let fitting = outcomes.prefix(limit).prefix { outcome in
@@ -170,7 +175,7 @@ actor WorkerSession {
         return Array(outcomes.prefix(max(1, fitting.count)))
     }
 
-    /// Tells how attempts ended, as many at once as there are, until somebody has each of them.
+    /// Reports pending outcomes in batches, and retries until the cluster has acknowledged each one.
     private func reportOutcomes() async {
         var backoff = Duration.milliseconds(50)
         var limit = Self.maxOutcomesPerRequest
@@ -193,7 +198,7 @@ actor WorkerSession {
                 if acknowledged.count == batch.count { continue }
             } catch let error as Refused {
                 logger.error("the cluster rejected task results", metadata: ["reason": "\(error)"])
-                // One of them is wrong, and the others are not: each of them goes alone.
+                // One outcome in the batch is invalid, so send them one at a time to isolate it.
                 if batch.count == 1 { handleRejectedOutcome(batch[0], error) }
                 limit = batch.count == 1 ? Self.maxOutcomesPerRequest : 1
                 continue
@@ -207,7 +212,7 @@ actor WorkerSession {
         isReporting = false
     }
 
-    /// The task has to end all the same, and its slot to become free.
+    /// Replaces a rejected outcome with a permanent failure, so that the task still finishes and its slot is freed.
     private func handleRejectedOutcome(_ outcome: PendingOutcome, _ error: Refused) {
         outcomes.removeFirst()
         guard !outcome.reportsRejection else {
@@ -222,7 +227,8 @@ actor WorkerSession {
         )
     }
 
-    /// Handlers that do not end in time: their tasks go to others now, and not only when their leases are over.
+    /// Cancels handlers that did not finish in time and releases their leases, so that their tasks are reassigned
+    /// without waiting for the leases to expire.
     private func releaseLeasesAndStop(_ holding: [String]) async {
         for lease in holding {
             running[lease]?.work.cancel()

@@ -33,9 +33,10 @@ extension Client {
                     "POST", "/api/workflows/\(handle.id)/tasks", body, wait: Self.partTimeout)
             }
         } catch let error as Refused {
-            // A step has failed meanwhile, or it was whole before: its status tells.
+            // A conflict means that a step has already failed or the workflow was already complete. Its status shows
+            // which.
             if error.status == 409, try await !["running", "paused"].contains(handle.status()) { return handle }
-            try? await handle.cancel()  // Dropped: why it is cancelled matters more, and it expires by itself.
+            try? await handle.cancel()  // Dropped: the original error matters more, and the workflow expires anyway.
             throw error
         }
         return handle
@@ -44,25 +45,25 @@ extension Client {
     /// Returns a handle for an existing workflow, which may have been submitted by another process.
     public func workflow(id: String) -> WorkflowHandle { WorkflowHandle(id: id, cluster: cluster) }
 
-    /// Many tasks take a disk longer than one.
+    /// Extra time for one part, because writing many tasks to disk takes longer than writing one.
     private static let partTimeout = Duration.seconds(20)
 }
 
 extension WorkflowBuilder {
-    /// What one request may have.
+    /// The limits of one request.
     private static let maxStepsPerPart = 1000
     private static let maxBytesPerPart = 4 << 20
 
-    /// Its steps as arrays of JSON: one at least.
+    /// Splits the steps into request-sized JSON arrays, and returns at least one array.
     ///
-    /// - Parameter head: bytes that the first request has beside them.
+    /// - Parameter headerBytes: The size of the other fields in the first request.
     func encodedParts(reservingBytes headerBytes: Int) -> [Data] {
         var parts: [[Data]] = [[]]
         var bytes = headerBytes
         for step in steps {
-            // Nodes count what they add to a step, and the ids of its parents.
+            // Nodes also count the fields that they add to a step, and the IDs of its parents.
             let cost = step.json.count + 1024 + 32 * step.parents
-            // The first of several parts needs room for the step that waits for the last.
+            // The first of several parts reserves one step for the internal step that waits for the last part.
             let maxSteps =
                 parts.count == 1 && steps.count > Self.maxStepsPerPart ? Self.maxStepsPerPart - 1 : Self.maxStepsPerPart
             let count = parts[parts.count - 1].count
@@ -108,7 +109,7 @@ public struct WorkflowHandle: Sendable {
             let status = try await status()
             if ["completed", "failed", "cancelled", "paused"].contains(status) { return status }
             guard .now < deadline else { throw WaitTimedOut(id: id) }
-            // Nodes tell of an end at once, but not of a pause.
+            // A long poll returns as soon as the workflow finishes, but not when it pauses, so keep each poll short.
             _ = try await cluster.sendWithRetry(
                 "GET", "/api/tasks/\(id)?wait=\(pollTimeout.seconds)", wait: pollTimeout)
             pollTimeout = min(.seconds(2), pollTimeout * 2)

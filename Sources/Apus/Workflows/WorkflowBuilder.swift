@@ -61,9 +61,9 @@ public struct WorkflowBuilder: Sendable {
 
     private let header: Header
     private var callbacks: [CallbackEvent: Data] = [:]
-    /// Steps by the name of their group.
+    /// The number of steps in each group, by group name.
     private var groupSizes: [String: Int] = [:]
-    /// Each comes behind those that it waits for, so they can be cut into parts anywhere.
+    /// The encoded steps. Each follows its dependencies, so the list can be split into parts anywhere.
     private(set) var steps: [(json: Data, parents: Int)] = []
     private(set) var types: Set<String> = []
 
@@ -124,7 +124,7 @@ public struct WorkflowBuilder: Sendable {
         return NestedWorkflow(body: try JSONDecoder().decode(AnyJSON.self, from: body), types: types)
     }
 
-    /// All but its steps. The same workflow gives the same bytes, as a repeat under a key needs.
+    /// Encodes all fields except the steps. The output is deterministic, as a retry with an idempotency key requires.
     func encodedHeader() throws -> Data {
         callbacks.sorted { $0.key.rawValue < $1.key.rawValue }.reduce(try JSON.encoder().encode(header)) {
             json, callback in
@@ -142,7 +142,8 @@ public struct WorkflowBuilder: Sendable {
         return (json.addingJSONMember("ref", try JSON.encoder().encode(ref)), options.dependsOn?.count ?? 0)
     }
 
-    /// A task that is submitted later has only these of the options of its type.
+    /// Encodes a compensation or callback task. The cluster submits such a task later, and supports only some of its
+    /// type's options.
     private mutating func encodeFollowUp<Parameters: TaskParameters>(_ task: Parameters) throws -> Data {
         let all = Parameters.options
         types.formUnion(DeclaredTypes.types(in: task))
@@ -173,7 +174,7 @@ public struct NestedWorkflow: TaskParameters {
     }
 
     private let body: AnyJSON
-    /// Of its steps.
+    /// The task types of the workflow's steps.
     let types: Set<String>
 
     init(body: AnyJSON, types: Set<String>) {

@@ -61,7 +61,7 @@ package enum NodeSetting: String, CaseIterable, Sendable {
     package var flag: String { "--" + key }
     package var environmentName: String { Self.environmentName(for: key) }
 
-    /// The name that every release accepts. `up` uses it in its saved state and for the nodes that it starts.
+    /// The name that every release accepts. `up` uses this name in its saved state and for the nodes that it starts.
     package var releasedKey: String { rawValue }
     package var releasedFlag: String { "--" + releasedKey }
     package var releasedEnvironmentName: String { Self.environmentName(for: releasedKey) }

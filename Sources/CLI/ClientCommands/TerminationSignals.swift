@@ -1,17 +1,17 @@
 import Dispatch
 import Glibc
 
-/// SIGTERM and SIGINT, one after the other, as they come.
+/// Returns a stream of the SIGTERM and SIGINT signals that the process receives.
 ///
-/// From the moment it is made, none of them ends the process by itself. When nobody reads any more they stay without effect.
+/// After this call, neither signal terminates the process, even once the stream is no longer consumed.
 package func terminationSignals() -> AsyncStream<Int32> {
     let queue = DispatchQueue(label: "apus.signals")
     return AsyncStream(bufferingPolicy: .bufferingOldest(2)) { continuation in
         for number in [SIGTERM, SIGINT] {
-            // The default would end the process before the source hears of it.
+            // The default action would terminate the process before the dispatch source sees the signal.
             signal(number, SIG_IGN)
             let source = DispatchSource.makeSignalSource(signal: number, queue: queue)
-            // A source that nobody holds is cancelled: its own handler holds it, for as long as the process lives.
+            // An unreferenced source is cancelled, so the handler retains the source for the lifetime of the process.
             source.setEventHandler { withExtendedLifetime(source) { _ = continuation.yield(number) } }
             source.resume()
         }

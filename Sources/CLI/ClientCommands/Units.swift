@@ -3,7 +3,7 @@ import ApusPrimitives
 extension Duration {
     /// Parses a duration in a flag or a setting: `500ms`, `30s`, `1.5m`, `2h`, `7d` or `1h30m`.
     ///
-    /// - Parameter bareUnit: the unit of a number without a suffix.
+    /// - Parameter bareUnit: The unit of a number without a suffix.
     package init?(argument: String, bareUnit: Duration = .seconds(1)) {
         let units = ["ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400]
         var seconds = 0.0
@@ -52,7 +52,7 @@ package enum ByteSize {
         return Int(exactly: (number * Double(size(ofUnit: index))).rounded())
     }
 
-    /// The size in the largest unit that divides it, in the form that `parse` accepts.
+    /// Formats a size in the largest unit that divides it evenly, in the form that `parse` accepts.
     package static func format(_ bytes: Int) -> String {
         guard bytes > 0, let index = units.indices.last(where: { bytes % size(ofUnit: $0) == 0 }) else {
             return String(bytes)

@@ -8,7 +8,7 @@ struct CommonOptions: ParsableArguments {
 
     @OptionGroup var cluster: ClientOptions
 
-    /// - Parameter sentence: for people.
+    /// Prints the response body if `--json` is set, and the human-readable message otherwise.
     func printResponse(_ response: ClusterClient.Response, orMessage message: @autoclosure () -> String) {
         printResponse(response, orLines: json ? [] : [message()].filter { !$0.isEmpty })
     }
@@ -19,7 +19,7 @@ struct CommonOptions: ParsableArguments {
     }
 }
 
-/// Which cluster a client verb asks: the one at `--node`, else at `APUS_URL`, else the local one.
+/// Selects the cluster that a client command connects to: `--node`, then `APUS_URL`, then the local cluster.
 struct ClientOptions: ParsableArguments {
     @Option(
         name: .long,
@@ -35,7 +35,7 @@ struct ClientOptions: ParsableArguments {
         let credentials = try Credentials(ProcessInfo.processInfo.environment, isInsecure: insecure)
         credentials.install()
         if let url = node ?? ProcessInfo.processInfo.environment["APUS_URL"], !url.isEmpty {
-            // As the libraries have it: several are separated by commas.
+            // Several URLs are separated by commas, as in the client libraries.
             let nodes = try url.split { $0 == "," || $0.isWhitespace }.map { try Self.normalizedURL(String($0)) }
             try credentials.requireSecureTransport(to: nodes)
             return ClusterClient(nodes: nodes)
@@ -43,21 +43,21 @@ struct ClientOptions: ParsableArguments {
         return try Self.makeLocalClient()
     }
 
-    /// The same, for a verb that goes on while nodes come and go.
+    /// Creates a client for a long-running command, which must keep working while nodes join and leave.
     func makeWatchClient() throws -> WatchClient {
         guard isLocal else { return WatchClient(try makeClient()) }
         return WatchClient(try makeClient(), refresh: { try Self.makeLocalClient() })
     }
 
     private static func makeLocalClient() throws -> ClusterClient {
-        // The port of a node that does not run may have been taken by another cluster.
+        // Stopped nodes are skipped, because another cluster may now be using their ports.
         let running = try LocalClusterDirectory().requireState().nodes.filter { $0.process?.isAlive == true }
         return ClusterClient(nodes: running.map(\.url))
     }
 
     var isLocal: Bool { node == nil && (ProcessInfo.processInfo.environment["APUS_URL"] ?? "").isEmpty }
 
-    /// `host:port` is read as `http://host:port`; a slash at the end is dropped.
+    /// Validates a node URL, adds `http://` if the scheme is missing, and removes a trailing slash.
     static func normalizedURL(_ text: String) throws -> String {
         let url = text.contains("://") ? text : "http://" + text
         guard let parts = URLComponents(string: url), parts.scheme == "http" || parts.scheme == "https",

@@ -2,7 +2,7 @@ import ApusAPIModel
 import ApusPrimitives
 
 extension ClusterClient {
-    /// Waits until a task has ended, for as long as it takes; a node that goes away meanwhile is replaced by another one.
+    /// Waits without a timeout until a task finishes. Switches to another node if the current node fails.
     func waitForOutcome(of id: TaskID) async throws -> (document: TaskDocument, body: [UInt8]) {
         let path = "/api/tasks/\(id)?wait=\(Self.pollSeconds)"
         var failures = 0
@@ -12,7 +12,7 @@ extension ClusterClient {
                     .get, path, to: try await reachableNode(), timeout: .seconds(Int64(Self.pollSeconds) + 5))
                 switch response.status {
                 case 404, 410:
-                    // What is not there will not come by asking again.
+                    // Retrying cannot help if the task does not exist.
                     var failure = response.problem
                     failure.code = Self.notFoundExitCode
                     throw failure
@@ -31,11 +31,11 @@ extension ClusterClient {
     }
 
     private static let pollSeconds = 20
-    /// So many times half a second (10 s) a cluster may be without an answer: it may be in the middle of a takeover.
+    /// The number of consecutive failed polls to tolerate. At 500 ms apart, they give a failover 10 seconds to finish.
     private static let maxPollRetries = 20
-    /// The exit code of a verb that asks for a task that is not there.
+    /// The exit code when the requested task does not exist.
     private static let notFoundExitCode: Int32 = 3
 }
 
-/// Whether a task of that status has ended.
+/// Returns whether a task with this status has finished.
 func isFinalStatus(_ status: String) -> Bool { ["completed", "failed", "cancelled", "expired"].contains(status) }

@@ -4,53 +4,54 @@ import ApusWebClient
 import Foundation
 import HTTPTypes
 
-/// Asks the nodes of a cluster over HTTP: one request to one node, or the same to all and the first answer wins.
+/// The HTTP client of the command line. It sends a request to one node, or sends a GET to all nodes and uses the first
+/// acceptable response.
 ///
-/// Nothing is sent twice: a submission that is not answered may have been accepted.
+/// Requests are never retried, because a submission that got no response may still have been accepted.
 struct ClusterClient: Sendable {
     struct Response: Sendable {
         var status: UInt
         var body: [UInt8]
-        /// The node that gave it.
+        /// The URL of the node that sent the response.
         var url: String
     }
 
-    /// `http://HOST:PORT` of every node that may be asked.
+    /// The URLs (`http://HOST:PORT`) of all nodes that this client may contact.
     let nodes: [String]
 
-    /// How long it is waited for a node that is asked whether it is there.
+    /// The timeout of a request that checks whether a node is reachable.
     static let probeTimeout = Duration.milliseconds(800)
 
-    /// What TLS may add: two more ways there and back, and reading the system's authorities.
+    /// Extra time allowed for TLS: two more round trips, and loading the system's CA certificates.
     private static let handshakeTimeout = Duration.seconds(3)
 
-    /// Never shut down: it lives as long as the process.
+    /// The shared HTTP client. It lives as long as the process and is never shut down.
     static let httpClient = Result {
-        // The variable by which Python, and most programs with OpenSSL, are told of an own authority.
+        // Python and most programs that use OpenSSL read a private CA from the same variable.
         let authorities = ProcessInfo.processInfo.environment["SSL_CERT_FILE"].flatMap { $0.isEmpty ? nil : $0 }
         return try HTTPClient(name: "apus-client", authorities: authorities)
     }
 
     static func isReady(_ node: String) async -> Bool {
-        // Dropped: who does not answer is not ready.
+        // Dropped: a node that does not respond is not ready.
         (try? await send(.get, "/readyz", to: node, timeout: probeTimeout).status) == 200
     }
 
-    /// Why a node takes no requests, as it says itself; nil: it does, or says nothing.
+    /// Returns the reason that a node reports for not being ready, or nil if the node is ready or gives no reason.
     static func notReadyReason(of node: String) async -> String? {
-        // Dropped: the failure that it would explain is told.
+        // Dropped: the caller reports its own error without the reason.
         guard let response = try? await send(.get, "/readyz", to: node, timeout: probeTimeout), response.status != 200
         else {
             return nil
         }
-        // Dropped: the failure that it would explain is told.
+        // Dropped: the caller reports its own error without the reason.
         return (try? response.decoded(as: ProblemDocument.self))?.detail
     }
 
-    /// A node gave no answer.
+    /// The error for a request that got no response.
     struct TransportError: Error {
         var failure: CommandFailure
-        /// The request may have arrived: what it asks for may have been done.
+        /// True if the node may have received the request, and so may have executed it.
         var mayHaveArrived: Bool
 
         init(_ message: String, mayHaveArrived: Bool) {
@@ -59,7 +60,7 @@ struct ClusterClient: Sendable {
         }
     }
 
-    /// Sends one request to one node. Throws a sentence when there is no answer within `limit`.
+    /// Sends one request to one node. Throws a `CommandFailure` if no response arrives within `timeout`.
     static func send(
         _ method: HTTPRequest.Method, _ path: String, to node: String, body: [UInt8]? = nil,
         type: String = "application/json", timeout: Duration
@@ -71,7 +72,7 @@ struct ClusterClient: Sendable {
         }
     }
 
-    /// The same. Throws `NoAnswer`, or that it was cancelled.
+    /// Sends one request to one node. Throws `TransportError` if no response arrives, or `CancellationError`.
     static func sendRaw(
         _ method: HTTPRequest.Method, _ path: String, to node: String, body: [UInt8]? = nil,
         type: String = "application/json", timeout: Duration
@@ -108,11 +109,12 @@ struct ClusterClient: Sendable {
         }
     }
 
-    /// A page of tasks, or the result of one, with room.
+    /// The response size limit, which is large enough for a page of tasks or one task's result.
     private static let maxResponseBytes = Limits.bodyBytes
 
-    /// Sends a GET to every node at once; the first answer that satisfies `isGood` wins, else any answer. Throws if there is
-    /// none in time.
+    /// Sends a GET to all nodes concurrently, and returns the first response that satisfies `isAcceptable`.
+    ///
+    /// If no response is acceptable, returns the first one that arrived. Throws if no node responds in time.
     func firstResponse(
         _ path: String, within timeout: Duration = ClusterClient.probeTimeout,
         _ isAcceptable: @escaping @Sendable (Response) -> Bool
@@ -151,12 +153,12 @@ struct ClusterClient: Sendable {
         throw CommandFailure("no node is reachable; tried \(nodes.joined(separator: ", "))", code: 2)
     }
 
-    /// A node that takes requests; one that is draining or fenced only if there is no better.
+    /// Returns the URL of a ready node. Falls back to a draining or fenced node if no node is ready.
     func reachableNode() async throws -> String {
         try await firstResponse("/readyz") { $0.status == 200 }.url
     }
 
-    /// Asks a living node, and understands its answer.
+    /// Sends a request to a reachable node and decodes the response.
     func request<Document: Decodable>(
         _ method: HTTPRequest.Method, _ path: String, body: [UInt8]? = nil, timeout: Duration = .seconds(10),
         as type: Document.Type
@@ -174,13 +176,13 @@ struct ClusterClient: Sendable {
 }
 
 extension ClusterClient.Response {
-    /// The document in a good answer; a problem document is thrown as a sentence.
+    /// Decodes the body of a 2xx response. Throws a `CommandFailure` for any other status.
     func document<Document: Decodable>(as type: Document.Type) throws -> Document {
         guard (200..<300).contains(status) else { throw problem }
         return try decoded(as: type)
     }
 
-    /// The document in an answer of any status.
+    /// Decodes the body regardless of the status.
     func decoded<Document: Decodable>(as type: Document.Type) throws -> Document {
         do {
             return try JSONDecoder().decode(type, from: Data(body))
@@ -190,10 +192,10 @@ extension ClusterClient.Response {
         }
     }
 
-    /// What a bad answer says.
+    /// The error described by the body of an unsuccessful response.
     var problem: CommandFailure {
-        // Whatever is in front of a node (a proxy) may answer something else.
-        // Dropped: the answer itself is told.
+        // A proxy in front of the node may respond with something other than a problem document.
+        // Dropped: the raw body is reported instead.
         guard let problem = try? JSONDecoder().decode(ProblemDocument.self, from: Data(body)) else {
             return CommandFailure(
                 "\(url) returned HTTP \(status): \(String(decoding: body.prefix(200), as: UTF8.self))")

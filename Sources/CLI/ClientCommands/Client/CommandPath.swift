@@ -8,7 +8,7 @@ package struct CommandPath {
     private var words: [String] = []
     private var rest: ArraySlice<String>
 
-    /// Words that other tools use, each with the subcommands that have the same purpose here.
+    /// Subcommand names from other tools, mapped to the equivalent Apus subcommands.
     private static let synonyms: [String: [String]] = [
         "ls": ["list"], "ps": ["list"], "show": ["get"], "describe": ["get"], "info": ["get", "status"],
         "inspect": ["get"], "status": ["get"], "rm": ["delete", "cancel"], "del": ["delete", "cancel"],
@@ -17,7 +17,7 @@ package struct CommandPath {
         "enqueue": ["submit"], "update": ["set"], "edit": ["set"], "unpause": ["resume"], "clear": ["purge"],
     ]
 
-    /// Throws if a word that must be a subcommand is unknown.
+    /// Resolves the leading subcommand names in `arguments`. Throws if one of them is unknown.
     package init(_ arguments: [String], root: any ParsableCommand.Type) throws(CommandFailure) {
         command = root
         rest = arguments.drop { $0 == "help" }
@@ -29,10 +29,11 @@ package struct CommandPath {
         }
     }
 
-    /// A better error for a command line that failed to parse, if it has one of the common mistakes.
+    /// A more helpful error for a command line that failed to parse. Nil if the line has none of the common mistakes.
     package var commonMistake: CommandFailure? { misplacedOptionsError ?? queueInPlaceOfNodeError }
 
-    /// `pause` and `resume` signal local nodes, but are easily mistaken for the queue commands.
+    /// The error for passing a queue name to `pause` or `resume`, which signal local nodes but are easily mistaken for
+    /// the queue commands.
     private var queueInPlaceOfNodeError: CommandFailure? {
         guard words == ["pause"] || words == ["resume"], let name = rest.first, !name.hasPrefix("-"),
             LocalNodeIndex(argument: name) == nil

@@ -4,25 +4,27 @@ import Foundation
 import HTTPTypes
 import Synchronization
 
-/// The token that the verbs send: that of `APUS_TOKEN`, or else the operator's, made of `APUS_CLUSTER_KEY` or of a private local cluster's key.
+/// The API token that commands send: `APUS_TOKEN` if it is set, or else the root token derived from `APUS_CLUSTER_KEY`
+/// or from the key of a private local cluster.
 struct Credentials: Sendable {
     var token: String?
-    /// It is sent to other machines without TLS, too.
+    /// True if the token may be sent to other machines without TLS.
     var isInsecure = false
 
     private static let installed = Mutex<Credentials?>(nil)
 
-    /// Those of this process. Verbs that begin without `ClientOptions` ask nodes of this machine.
+    /// The credentials of this process. Commands without `ClientOptions` contact only local nodes, and read the
+    /// credentials from the environment.
     static var current: Credentials {
         get throws { try installed.withLock { $0 } ?? Credentials(ProcessInfo.processInfo.environment) }
     }
 
-    /// From now on they are those of every request.
+    /// Makes all later requests of this process use these credentials.
     func install() { Self.installed.withLock { $0 = self } }
 
     init(_ environment: [String: String], isInsecure: Bool = false) throws(CommandFailure) {
         self.isInsecure = isInsecure
-        // Files of secrets mostly end with a line end.
+        // The value often comes from a secret file, which usually ends with a newline.
         let providedToken = (environment["APUS_TOKEN"] ?? "").trimmingCharacters(in: .whitespacesAndNewlines)
         if !providedToken.isEmpty {
             guard providedToken.wholeMatch(of: /apus_[A-Za-z0-9._-]+/) != nil else {
@@ -40,7 +42,7 @@ struct Credentials: Sendable {
         }
     }
 
-    /// Refuses to go on if the token would cross a network in plain.
+    /// Throws if the token would be sent unencrypted to another machine.
     func requireSecureTransport(to nodes: [String]) throws(CommandFailure) {
         guard token != nil, let node = nodes.first(where: { !canSendToken(to: $0) }) else { return }
         throw CommandFailure(
@@ -48,7 +50,8 @@ struct Credentials: Sendable {
             code: 2)
     }
 
-    /// Members that a verb has learnt of by itself get no token if `check` would refuse them.
+    /// Adds the `Authorization` header. A node that the command discovered by itself gets no token if
+    /// `requireSecureTransport` would reject its URL.
     func addAuthorization(_ headers: inout HTTPFields, for node: String) {
         if let token = token ?? LocalClusterDirectory().rootToken(for: node), canSendToken(to: node) {
             headers[.authorization] = "Bearer \(token)"

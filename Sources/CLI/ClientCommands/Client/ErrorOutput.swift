@@ -8,7 +8,7 @@ extension CommandFailure {
         printToStandardError(escapeControlCharacters(json: String(decoding: json, as: UTF8.self)))
     }
 
-    /// Looks at the raw arguments, because a usage error leaves no parsed command to ask.
+    /// Returns whether `--json` was given. It checks the raw arguments, because a usage error leaves no parsed command.
     package static func wantsJSON(_ arguments: [String]) -> Bool { arguments.prefix { $0 != "--" }.contains("--json") }
 
     var json: [UInt8] {
@@ -20,7 +20,8 @@ extension CommandFailure {
 }
 
 extension ProblemDocument {
-    /// The problem as an error message. Fields of the request are named after the options in `arguments` that set them.
+    /// Formats the problem as an error message. Request fields are named after the options in `arguments` that set
+    /// them.
     func message(arguments: [String]) -> String {
         let options = Set(arguments.map { String($0.prefix { $0 != "=" }) })
         func label(_ pointer: String) -> String {
@@ -36,7 +37,8 @@ extension ProblemDocument {
             + items.map { "\n  " + ($0.pointer.isEmpty ? "" : "\(label($0.pointer)): ") + $0.detail }.joined()
     }
 
-    /// The options that may have set a field or query parameter. Most have its name: `/unique/at_most` is `--unique-at-most`.
+    /// Returns the options that may have set a field or query parameter. Most are named after the field:
+    /// `/unique/at_most` is `--unique-at-most`.
     private static func optionNames(for pointer: String) -> [String] {
         let field = String(pointer.dropFirst(pointer.hasPrefix("/task/") ? "/task/".count : 1))
         let renamed = [

@@ -4,7 +4,7 @@ import Foundation
 
 /// Reads a JSON argument: inline JSON, `@FILE`, or `-` for standard input. The value is not reformatted.
 ///
-/// - Parameter what: names the argument in errors, such as `the payload`.
+/// - Parameter subject: The name of the argument in error messages, such as `the payload`.
 func readJSONArgument(_ text: String, as subject: String) throws -> RawJSON {
     if text == "-" { return RawJSON(try TextFile.readJSON(at: "-")) }
     if text.hasPrefix("@") { return RawJSON(try TextFile.readJSON(at: String(text.dropFirst()))) }
@@ -27,9 +27,9 @@ func readJSONArgument(_ text: String, as subject: String) throws -> RawJSON {
 /// Repairs inline JSON with a trailing comma, which the pub/sub commands have always accepted. Returns other text unchanged.
 func removingTrailingCommas(_ text: String) -> String {
     let bytes = Array(text.utf8)
-    // Dropped: `givenJSON` reports the syntax error of text that cannot be repaired.
+    // Dropped: `readJSONArgument` reports the syntax error of text that cannot be repaired.
     guard (try? TextFile.validatedJSON(in: bytes)) == nil else { return text }
-    // Dropped: as above.
+    // Dropped: `readJSONArgument` reports the syntax error.
     guard let value = try? JSONDecoder().decode(JSONValue.self, from: Data(bytes)) else { return text }
     return String(decoding: JSONWriter.bytes(of: value), as: UTF8.self)
 }

@@ -1,6 +1,6 @@
 import Glibc
 
-/// Whether `host` is an IPv4 or IPv6 address in digits.
+/// Returns whether `host` is a literal IPv4 or IPv6 address.
 package func isNumericHost(_ host: String) -> Bool {
     var buffer = in6_addr()
     return inet_pton(AF_INET, host, &buffer) == 1 || inet_pton(AF_INET6, host, &buffer) == 1

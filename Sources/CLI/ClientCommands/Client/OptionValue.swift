@@ -5,7 +5,7 @@ import Foundation
 
 /// Parsers for option values. The argument parser prefixes their errors with the option and the rejected value.
 enum OptionValue {
-    /// A duration, in the seconds that the API expects.
+    /// Parses a duration and converts it to seconds, as the API expects.
     static func parseSeconds(_ text: String) throws -> Double {
         guard let duration = Duration(argument: text) else {
             throw ValidationError("expected a duration such as 500ms, 30s, 5m, 2h or 7d")
@@ -13,8 +13,8 @@ enum OptionValue {
         return duration.secondsValue
     }
 
-    /// A date and time, or a duration that counts back from now. A bare number is rejected, because reading a Unix
-    /// timestamp or a year as an age would make a bulk action select the wrong tasks.
+    /// Parses a date and time, or a duration that counts back from now. A bare number is rejected, because reading a
+    /// Unix timestamp or a year as an age would make a bulk action select the wrong tasks.
     static func parsePastTime(_ text: String) throws -> Timestamp {
         guard Double(text) == nil else {
             throw ValidationError("expected a duration with a unit, such as 90s, or a time such as \(timeExamples)")
@@ -22,7 +22,8 @@ enum OptionValue {
         return try parsePastTimeOrSeconds(text)
     }
 
-    /// Like `pastTime`, for the options that were released with a bare number of seconds.
+    /// Parses like `parsePastTime`, but also accepts a bare number of seconds, which some options have accepted since
+    /// their release.
     static func parsePastTimeOrSeconds(_ text: String) throws -> Timestamp {
         if let time = parseTimestamp(text) { return time }
         guard let age = Duration(argument: text) else {
@@ -36,12 +37,13 @@ enum OptionValue {
         return time
     }
 
-    /// A number or a name. The node validates both, so that its range and names are defined in one place.
+    /// Parses a priority number or name. The node validates both, so that the range and the names are defined in one
+    /// place.
     static func parsePriority(_ text: String) -> JSONValue {
         Int64(text).map { .integer($0) } ?? .string(text.lowercased())
     }
 
-    /// `KEY=VALUE`. The value may be empty, or contain further equals signs.
+    /// Parses `KEY=VALUE`. The value may be empty, or contain further equals signs.
     static func parseKeyValue(_ text: String) throws -> (key: String, value: String) {
         let key = text.prefix { $0 != "=" }
         guard !key.isEmpty, key.count < text.count else {
@@ -52,7 +54,7 @@ enum OptionValue {
 
     private static let timeExamples = "2030-01-31T09:00:00Z or '2030-01-31 09:00' (local time)"
 
-    /// RFC 3339, or a date with an optional time of day in the local time zone, as the commands print it.
+    /// Parses RFC 3339, or a date with an optional time of day in the local time zone, as the commands print it.
     private static func parseTimestamp(_ text: String) -> Timestamp? {
         if let time = Timestamp(rfc3339: text.replacing(" ", with: "T")) { return time }
         guard let match = text.wholeMatch(of: /(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)?/),
@@ -73,7 +75,9 @@ extension ArgumentHelp {
 
     static func time(_ abstract: String) -> ArgumentHelp { ArgumentHelp(abstract, valueName: "time") }
 
-    /// - Parameter defaultValue: describes the value that applies without the argument.
+    /// Returns the help text of a JSON argument.
+    ///
+    /// - Parameter defaultValue: Describes the value that applies if the argument is omitted.
     static func json(_ subject: String, default defaultValue: String = "null") -> ArgumentHelp {
         ArgumentHelp(
             "\(subject): JSON, @FILE to read a file, or - for standard input. (default: \(defaultValue))",
@@ -85,5 +89,5 @@ extension ArgumentHelp {
     static var workflowID: ArgumentHelp { "The workflow ID, or its last 8 characters." }
 }
 
-/// A duration that the API gives in seconds, in the form that options accept: `90s`, `5m`.
+/// Formats a number of seconds from the API in the form that options accept: `90s`, `5m`.
 func durationText(seconds: Double) -> String { seconds == 0 ? "0s" : Duration.seconds(seconds).argumentText }

@@ -8,7 +8,7 @@ protocol ListPage: Decodable, JSONWritable {
 
     var items: [Item] { get set }
     var nextCursor: TaskID? { get }
-    /// Nodes that did not respond.
+    /// The names of the nodes that did not respond.
     var missing: [String] { get set }
 }
 
@@ -29,14 +29,14 @@ extension WorkflowListDocument: ListPage {
 }
 
 extension ListPage {
-    /// The lines below a table that say why it is incomplete.
+    /// Returns the lines below a table that explain why the table is incomplete.
     func footerLines(_ plural: String) -> [String] {
         (nextCursor == nil ? [] : ["More \(plural) may match. Raise --limit or narrow the filter."])
             + incompleteOutputNote(missing)
     }
 }
 
-/// A line that names the nodes whose data is missing from the output, if there are any.
+/// Returns a line that names the nodes whose data is missing from the output, or no lines if none is missing.
 func incompleteOutputNote(_ missing: [String]) -> [String] {
     missing.isEmpty
         ? []
@@ -46,9 +46,11 @@ func incompleteOutputNote(_ missing: [String]) -> [String] {
 }
 
 extension ClusterClient {
-    /// Lists up to `limit` items. A node limits how many it examines per request, so a filtered list can take several pages.
+    /// Fetches up to `limit` items. A node examines a limited number of items per request, so a filtered list can take
+    /// several pages.
     ///
-    /// - Returns: the pages merged into one, and its JSON. The JSON of a single page is the response, unchanged.
+    /// - Returns: The pages merged into one, and the JSON of that page. For a single page, the JSON is the unchanged
+    ///   response body.
     func fetchList<Page: ListPage>(
         _ path: String, _ filter: [URLQueryItem], limit: Int, as type: Page.Type
     ) async throws -> (page: Page, json: [UInt8]) {
@@ -73,7 +75,7 @@ extension ClusterClient {
     }
 }
 
-/// The parameters that have a value.
+/// Converts parameters to query items, omitting parameters whose value is nil.
 func queryItems(_ parameters: [(name: String, value: String?)]) -> [URLQueryItem] {
     parameters.compactMap { name, value in value.map { URLQueryItem(name: name, value: $0) } }
 }

@@ -12,7 +12,7 @@ struct ShortID {
         var summary: String
     }
 
-    /// The outcome of searching the cluster.
+    /// The result of searching the cluster for a short ID.
     struct Matches {
         var candidates: [Candidate] = []
         /// Nodes that could not be searched.
@@ -26,9 +26,10 @@ struct ShortID {
         suffix = text.lowercased()
     }
 
-    /// The only match. Throws if there are several, or if a node that was not searched could hold another.
+    /// Returns the ID of the only match. Throws if there are none or several, or if a node that was not searched could
+    /// hold another.
     ///
-    /// - Parameter noun: what was searched for, such as `task`.
+    /// - Parameter noun: The kind of object that was searched for, such as `task`.
     func uniqueMatch(from matches: Matches, noun: String) throws(CommandFailure) -> TaskID {
         let list = matches.candidates.map { "\n  \($0.id)  \($0.summary)" }.joined()
         guard matches.candidates.count < 2 else {
@@ -49,7 +50,8 @@ struct ShortID {
 }
 
 extension ClusterClient {
-    /// The ID that an argument refers to. The task routes also accept the ID of a workflow, so workflows are searched too.
+    /// Resolves a full or short ID to a task ID. The task routes also accept the ID of a workflow, so workflows are
+    /// searched too.
     func resolveTaskID(_ text: String) async throws -> TaskID {
         if let id = TaskID(text) { return id }
         let short = try parseShortID(text, noun: "task")
@@ -66,7 +68,9 @@ extension ClusterClient {
         return try short.uniqueMatch(from: try await findWorkflows(endingIn: short), noun: "workflow")
     }
 
-    /// - Parameter path: a route that lists tasks.
+    /// Searches for tasks whose ID ends in the short ID.
+    ///
+    /// - Parameter path: A route that lists tasks.
     func findTasks(endingIn short: ShortID, at path: String) async throws -> ShortID.Matches {
         try await search(path, for: short, as: TaskListDocument.self) {
             ShortID.Candidate(id: $0.id, summary: "task \(truncateText($0.taskType, to: 40)), \(statusText($0.status))")
@@ -80,7 +84,8 @@ extension ClusterClient {
         }
     }
 
-    /// Reads every page: the text search also matches metadata and errors, and a second match may be on the last page.
+    /// Searches all pages of a list. The text search also matches metadata and errors, so a second match may be on the
+    /// last page.
     private func search<Page: ListPage>(
         _ path: String, for short: ShortID, as type: Page.Type, _ describe: (Page.Item) -> ShortID.Candidate
     ) async throws -> ShortID.Matches {

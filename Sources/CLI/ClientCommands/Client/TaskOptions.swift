@@ -69,7 +69,7 @@ struct TaskOptions: ParsableArguments {
     @Option(help: ArgumentHelp("The user or service to record as the submitter.", valueName: "name"))
     var submittedBy: String?
 
-    /// The node validates the values.
+    /// Builds the JSON fields of a task. Validation is left to the node.
     func taskFields(_ type: String, payload: String? = nil) throws -> JSONFields {
         var retry = JSONFields("backoff", backoff)
         retry.add("base", backoffBase)

@@ -2,9 +2,10 @@ import ApusPrimitives
 import ArgumentParser
 package import Foundation
 
-/// Helpers for files that people edit and save themselves.
+/// Helpers for reading text files that users edit by hand.
 package enum TextFile {
-    /// The contents as UTF-8, without a byte order mark. Windows PowerShell and Notepad may save files as UTF-16.
+    /// Converts the contents to UTF-8 without a byte order mark. Windows PowerShell and Notepad may save files as
+    /// UTF-16.
     package static func convertToUTF8(_ contents: Data) -> Data {
         if contents.starts(with: [0xEF, 0xBB, 0xBF]) { return contents.dropFirst(3) }
         let isLittleEndian = contents.starts(with: [0xFF, 0xFE])
@@ -17,7 +18,7 @@ package enum TextFile {
 
     /// Reads a whole file or pipe of at most `limit` bytes.
     ///
-    /// - Parameter path: - is the standard input.
+    /// - Parameter path: The file to read, or `-` for standard input.
     static func contents(of path: String, limit: Int) throws -> Data {
         let descriptor = path == "-" ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC)
         func readError() -> ValidationError {
@@ -42,7 +43,7 @@ package enum TextFile {
 
     /// Reads a JSON document, and reports a syntax error with its position.
     ///
-    /// - Parameter path: - is the standard input.
+    /// - Parameter path: The file to read, or `-` for standard input.
     static func readJSON(at path: String) throws -> [UInt8] {
         // UTF-16 can take twice the bytes of the largest request body.
         let bytes = Array(convertToUTF8(try contents(of: path, limit: 2 * Limits.bodyBytes)))
@@ -71,9 +72,9 @@ package enum TextFile {
         return Array(bytes[range])
     }
 
-    /// `PATH:LINE:COLUMN: invalid JSON: REASON`
+    /// Formats a syntax error as `PATH:LINE:COLUMN: invalid JSON: REASON`.
     ///
-    /// - Parameter firstLine: the number of the line with which `bytes` begin.
+    /// - Parameter firstLine: The line number at which `bytes` starts.
     static func syntaxErrorMessage(
         _ reason: String, at offset: Int, in bytes: [UInt8], of path: String, firstLine: Int = 1
     ) -> String {

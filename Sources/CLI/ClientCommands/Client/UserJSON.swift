@@ -6,14 +6,15 @@ import ApusPrimitives
 /// `JSONDecoder` rounds numbers, reorders keys and rejects some valid values, such as `1e999`. So users' values are replaced
 /// by numbered placeholders before decoding, and their original bytes are put back afterwards.
 private protocol ContainsUserJSON {
-    /// The paths of those values. `*` stands for every element of an array.
+    /// The paths of the user-supplied values in the document. `*` matches every element of an array.
     static var userJSONPaths: [[String]] { get }
 
     mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON)
 }
 
 extension ClusterClient.Response {
-    /// Like `document(as:)`, but payloads and results are exactly the bytes that the cluster stores.
+    /// Decodes the body like `document(as:)`, but preserves payloads and results byte for byte as the cluster stores
+    /// them.
     func exactDocument<Document: Decodable>(as type: Document.Type) throws -> Document {
         guard (200..<300).contains(status), let container = type as? any ContainsUserJSON.Type else {
             return try document(as: type)
@@ -35,7 +36,7 @@ extension ClusterClient.Response {
 }
 
 extension JSONPullParser {
-    /// Reads the next value, and returns the positions of the values other than null at `paths`, in ascending order.
+    /// Reads the next value, and returns the byte ranges of the non-null values at `paths`, in ascending order.
     fileprivate mutating func valueRanges(at paths: [[String]]) throws(JSONError) -> [Range<Int>] {
         func childPaths(_ step: String) -> [[String]] {
             paths.filter { $0.first == step }.map { Array($0.dropFirst()) }

@@ -1,9 +1,10 @@
 package import ApusService
 package import ArgumentParser
 
-/// The subcommands that do not contain the server. They are a target of their own, so that they compile in parallel with it.
+/// The subcommands that do not depend on the server. They form a separate target so that they compile in parallel with
+/// the server.
 package enum ClientSubcommands {
-    /// The sections of `apus --help`. The help appends "subcommands" to each name.
+    /// Returns the sections of `apus --help`. The help appends "subcommands" to each section name.
     package static func commandGroups<Validator: NodeSettingsValidator, Decoder: BackupDecoder>(
         validator: Validator.Type, decoder: Decoder.Type
     ) -> [CommandGroup] {
@@ -66,8 +67,11 @@ struct TasksCommand: ParsableCommand {
         ], defaultSubcommand: ListCommand.self, aliases: ["task"])
 }
 
-/// Checks settings as a node would at startup. Only the server knows their rules.
+/// Validates node settings as a node would at startup. The server implements this protocol, because it defines the
+/// rules.
 package protocol NodeSettingsValidator: SendableMetatype {
-    /// - Parameter aliases: flags that were given under their former names.
+    /// Throws if a node would not start with these settings.
+    ///
+    /// - Parameter aliases: Flags that were given under their former names.
     static func validate(_ flags: [NodeSetting: String], aliases: [NodeSetting: String]) throws
 }

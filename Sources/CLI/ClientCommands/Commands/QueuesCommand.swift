@@ -13,16 +13,17 @@ struct QueuesCommand: AsyncParsableCommand {
         ],
         defaultSubcommand: ListQueuesCommand.self, aliases: ["queue"])
 
-    /// Changes settings, and says what holds now. A queue may be set before its first task comes; one that is misspelt looks the same.
+    /// Changes a queue's settings, and prints the resulting settings. A queue may be configured before its first task,
+    /// which is indistinguishable from a misspelled name.
     ///
-    /// - Parameter refusesTypos: a queue that nobody knows, and whose name is near that of another one, is not changed.
+    /// - Parameter rejectsTypos: If true, throws for an unknown queue whose name is similar to an existing one.
     static func updateSettings(
         _ queue: String, _ fields: [String: JSONValue], _ options: CommonOptions, action: String,
         rejectsTypos: Bool = false
     ) async throws {
         let path = try escapedPathSegment(queue, "queue")
         let client = try options.cluster.makeClient()
-        // Dropped: a cluster in trouble has to take the change all the same.
+        // Dropped: the change must go through even if a degraded cluster cannot list its queues.
         let known = try? await client.request(.get, "/api/queues", as: QueuesDocument.self).0.queues.map(\.name)
         if rejectsTypos, let known, !known.contains(queue), let nearest = nearestName(to: queue, among: known) {
             throw CommandFailure(
@@ -42,7 +43,7 @@ struct QueuesCommand: AsyncParsableCommand {
         }
     }
 
-    /// What is set, in the words of `queues set`.
+    /// Formats the non-default settings in the syntax of `queues set`.
     static func describe(_ settings: QueueSettingsDocument) -> String {
         var parts: [String] = []
         if settings.isPaused { parts.append("paused") }
@@ -182,7 +183,8 @@ extension QueuesCommand {
 
         @OptionGroup var options: CommonOptions
 
-        /// Scripts pause queues ahead of their tasks, and nobody is there to say `--new`: they only get a note.
+        /// Pauses the queue. Scripts pause queues before their first task and cannot react to a hint about `--new`, so
+        /// they get only a warning.
         func run() async throws {
             try await QueuesCommand.updateSettings(
                 queue, ["paused": .bool(true)], options, action: "paused",
@@ -236,7 +238,7 @@ extension QueuesCommand {
             try await QueuesCommand.updateSettings(queue, try Self.parseSettings(settings), options, action: "updated")
         }
 
-        /// The server judges the values, and names the keys that it knows.
+        /// Parses `KEY=VALUE` arguments. The server validates the values, and lists the valid keys in its error.
         static func parseSettings(_ settings: [String]) throws -> [String: JSONValue] {
             guard !settings.isEmpty else {
                 throw ValidationError(

@@ -16,7 +16,8 @@ struct SchedulesCommand: AsyncParsableCommand {
 
     /// Creates or replaces a schedule, and prints its next run.
     ///
-    /// - Parameter action: names the change in the confirmation, if it is more specific than `created` or `updated`.
+    /// - Parameter action: The word for the change in the confirmation, if it is more specific than `created` or
+    ///   `updated`.
     static func putSchedule(_ name: String, _ body: [UInt8], _ options: CommonOptions, action: String? = nil)
         async throws
     {
@@ -29,7 +30,7 @@ struct SchedulesCommand: AsyncParsableCommand {
             response, orMessage: "Schedule \(name) \(change): \(schedule.task.taskType), \(text.timing).\(next)")
     }
 
-    /// Another setting for whether it is paused; all else stays.
+    /// Pauses or resumes a schedule, keeping all its other settings.
     static func setPaused(_ name: String, _ isPaused: Bool, _ options: CommonOptions) async throws {
         var (schedule, _) = try await options.cluster.makeClient().request(
             .get, try path(of: name), as: ScheduleDocument.self)
@@ -142,7 +143,7 @@ extension SchedulesCommand {
 
         func run() async throws { try await SchedulesCommand.putSchedule(name, try requestBody(), options) }
 
-        /// The node validates the values.
+        /// Builds the request body. Validation of the values is left to the node.
         func requestBody() throws -> [UInt8] {
             guard (cron == nil) != (every == nil) else { throw CommandFailure("specify either --cron or --every") }
             var fields = JSONFields("cron", cron)
@@ -199,7 +200,7 @@ extension SchedulesCommand {
     }
 }
 
-/// What `schedules` prints.
+/// Formats a schedule for the `schedules` commands.
 struct ScheduleText {
     var schedule: ScheduleDocument
 

@@ -15,11 +15,11 @@ struct TokensCommand: AsyncParsableCommand {
         ],
         defaultSubcommand: ListTokensCommand.self, aliases: ["token"])
 
-    /// A change waits for nodes that do not answer.
+    /// The timeout is long because a token change waits for unresponsive nodes.
     private static let requestTimeout = Duration.seconds(20)
 
     private static func path(ofToken name: String) throws -> String {
-        // It would stand in the logs of proxies.
+        // A token in the URL path would end up in proxy logs.
         guard !name.hasPrefix("apus_") else {
             throw ValidationError(
                 "expected the token's name, not the token itself; the name of apus_mailer_... is mailer")
@@ -84,7 +84,7 @@ extension TokensCommand {
             var fields = ["scopes": TokensCommand.parseList(scopes)]
             for (key, text) in [("queues", queues), ("types", types)] {
                 guard let text else { continue }
-                // An empty variable of a script must not make a token for everything.
+                // An empty shell variable must not create an unrestricted token.
                 guard TokensCommand.parseList(text) != .array([]) else {
                     throw ValidationError("--\(key) is empty; omit it to allow all \(key)")
                 }
@@ -197,7 +197,7 @@ extension TokensCommand {
             options.printResponse(response, orMessage: TokensCommand.authenticationStatus(isRequired: true))
         }
 
-        /// Whom it may keep out; nil: nobody.
+        /// Describes the clients that requiring tokens could lock out. Returns nil if there are none.
         static func lockoutWarning(for access: AccessDocument) -> String? {
             guard !access.required else { return nil }
             var parts: [String] = []
@@ -242,11 +242,11 @@ extension TokensCommand {
 
         func run() async throws {
             let name = "link-\(String(UInt32.random(in: 1 << 28 ... .max), radix: 16))"
-            // The page shows nothing without its numbers.
+            // The dashboard shows nothing without the statistics that the `watch` scope grants.
             let (document, response) = try await TokensCommand.createToken(
                 name, ["scopes": TokensCommand.parseList(scopes + ",watch")], expires: expires ?? 43_200,
                 at: options.cluster)
-            // Browsers send no server what stands behind the #.
+            // Browsers do not send the URL fragment to the server.
             let url = "\(response.url)/#token=\(document.token)"
             guard options.json else { return printOutput(url) }
             var link = JSONFields("url", url)

@@ -170,9 +170,9 @@ extension RawJSON {
     var oneLine: String { text.split { $0 == "\n" || $0 == "\r\n" }.map { $0.trimmed }.joined(separator: " ") }
 }
 
-/// A name as a part of a path.
+/// Percent-encodes a name for use as one segment of a URL path.
 func escapedPathSegment(_ name: String, _ noun: String) throws -> String {
-    // These would ask for something else.
+    // These names would change the route.
     guard !["", ".", ".."].contains(name) else { throw ValidationError("`\(name)` is not a valid \(noun) name") }
     return name.urlEscaped
 }

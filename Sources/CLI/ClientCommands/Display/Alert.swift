@@ -7,7 +7,7 @@ struct Alert: Decodable, Equatable, Sendable {
     var text: String
     var since: Timestamp?
 
-    /// The response of either route.
+    /// The response body of `/api/alerts` or of its deprecated predecessor.
     private struct ResponseBody: Decodable {
         var alerts: [Alert]?
         var legacyAlerts: [Alert]?
@@ -18,7 +18,7 @@ struct Alert: Decodable, Equatable, Sendable {
         }
     }
 
-    /// Falls back to the deprecated route, which is the only one on nodes of earlier releases.
+    /// Fetches the alerts. Falls back to the deprecated route, which is the only one on nodes of earlier releases.
     static func fetch(_ get: (String) async throws -> ClusterClient.Response) async throws -> [Alert] {
         var response = try await get("/api/alerts")
         if response.status == 404 { response = try await get("/api/troubles") }

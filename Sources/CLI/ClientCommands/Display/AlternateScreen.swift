@@ -1,12 +1,13 @@
 import Glibc
 
-/// The second screen of a terminal, which gives each key at once and shows no cursor. The first comes back as it was when this is
-/// closed, and also when a signal ends or stops the process.
+/// The terminal's alternate screen, with unbuffered key input and a hidden cursor.
+///
+/// The normal screen is restored by `close()`, and also when a signal terminates or suspends the process.
 enum AlternateScreen {
     private static let enterSequence: StaticString = "\u{1B}[?1049h\u{1B}[?25l\u{1B}[?7l\u{1B}[H\u{1B}[2J"
     private static let exitSequence: StaticString = "\u{1B}[?7h\u{1B}[?25h\u{1B}[?1049l"
 
-    // Set before any handler of a signal can read them, which may take no lock.
+    // Signal handlers cannot take locks, so these variables are set before any handler can read them.
     nonisolated(unsafe) private static var savedSettings = termios()
     nonisolated(unsafe) private static var isOpen = false
 
@@ -21,12 +22,12 @@ enum AlternateScreen {
         for number in fatalSignals {
             signal(number) { number in
                 AlternateScreen.close()
-                // It comes again when this handler returns, and ends the process as it would have.
+                // The re-raised signal is delivered when this handler returns, and triggers the default action.
                 signal(number, SIG_DFL)
                 raise(number)
             }
         }
-        // Ctrl-Z.
+        // On Ctrl-Z, restore the normal screen while the process is suspended.
         signal(SIGTSTP) { _ in
             AlternateScreen.close()
             raise(SIGSTOP)
@@ -44,7 +45,7 @@ enum AlternateScreen {
         isOpen = true
     }
 
-    /// Also from the handler of a signal: it only calls what may be called there.
+    /// Restores the normal screen. Makes only async-signal-safe calls, so signal handlers may call it.
     static func close() {
         guard isOpen else { return }
         isOpen = false
@@ -56,7 +57,7 @@ enum AlternateScreen {
         _ = write(STDOUT_FILENO, text.utf8Start, text.utf8CodeUnitCount)
     }
 
-    /// A frame: over the one before, line by line, in one piece.
+    /// Overwrites the previous frame line by line, in a single write.
     static func drawFrame(_ lines: [String]) {
         writeToOutput("\u{1B}[H" + lines.map { renderForTerminal($0) + "\u{1B}[K" }.joined(separator: "\r\n"))
     }

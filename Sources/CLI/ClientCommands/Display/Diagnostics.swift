@@ -1,6 +1,6 @@
 import Foundation
 
-/// How the user calls this program: in the repository as `./cluster`, which says so.
+/// The command that the user types to run this program. The repository's `./cluster` wrapper sets `APUS_CALLED_AS`.
 let programName = ProcessInfo.processInfo.environment["APUS_CALLED_AS"] ?? "apus"
 
 /// Prints an error to standard error, with the same prefix as the argument parser's errors.
@@ -10,7 +10,8 @@ package func printWarning(_ message: String) { printToStandardError("Warning: " 
 
 package func printNote(_ message: String) { printToStandardError("Note: " + substituteProgramName(in: message)) }
 
-/// A text of a node, or of this program, with its hints as the user would type them: `apus recover` may be `./cluster recover`.
+/// Rewrites the commands suggested in a message to match how the user runs this program: `apus recover` may become
+/// `./cluster recover`.
 func substituteProgramName(in text: String, with name: String = programName) -> String {
     name == "apus"
         ? text : text.replacing("`apus ", with: "`\(name) ").replacing("first: apus ", with: "first: \(name) ")

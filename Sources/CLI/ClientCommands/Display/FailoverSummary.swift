@@ -3,22 +3,23 @@ import ApusAPIReports
 import ApusPrimitives
 import Foundation
 
-/// How the work of a lost node went on: its takeovers together.
+/// A summary of the failovers caused by the failure of one node.
 struct FailoverSummary: Equatable {
-    /// The lost one.
+    /// The name of the failed node.
     var node: String
     var successors: [String]
     var at: Timestamp
     var recovered: UInt64
-    /// From when the node was last heard until the first of its tasks began elsewhere. Nil: none has, or nobody knows.
+    /// Seconds from when the node was last seen until the first of its tasks started elsewhere. Nil if none has started
+    /// or the times are unknown.
     var downtimeSeconds: Double?
 
-    /// For so long it is news.
+    /// A failover older than this is no longer shown.
     private static let maxAgeSeconds = 86_400.0
-    /// Takeovers of one loss lie closer together, in milliseconds.
+    /// Failovers from the same node within this window count as one failure.
     private static let groupingWindowMilliseconds: Int64 = 10_000
 
-    /// Of the last node that was lost. Nil: none was lately.
+    /// Summarizes the most recent node failure. Returns nil if there was none in the last day.
     static func latest(of failovers: [FailoverDocument], at now: Date) -> FailoverSummary? {
         guard let last = failovers.max(by: { $0.at.milliseconds < $1.at.milliseconds }),
             now.timeIntervalSince1970 - Double(last.at.milliseconds) / 1000 < maxAgeSeconds
@@ -26,7 +27,7 @@ struct FailoverSummary: Equatable {
         let related = failovers.filter {
             $0.from == last.from && last.at.milliseconds - $0.at.milliseconds < groupingWindowMilliseconds
         }
-        // The clock of each new owner tells both of its times: those of two are not compared.
+        // Both times of a failover come from the new owner's clock, so clocks of different nodes are never compared.
         let downtimes = related.compactMap { failover -> Double? in
             guard let lastSeen = failover.lastHeard, let start = failover.firstStart else { return nil }
             return Double(max(0, start.milliseconds - lastSeen.milliseconds)) / 1000

@@ -1,22 +1,23 @@
-/// Lines at the end of the normal screen that are written over when they change.
+/// A block of lines at the bottom of the normal screen that is redrawn in place.
 ///
-/// Nothing is cleared before it is written, so nothing flickers, unless the window has another width. What scrolls away stays in the terminal's memory.
+/// To avoid flicker, old lines are overwritten, and the screen is cleared only when the window width changes. Lines
+/// that scroll off remain in the terminal's scrollback.
 struct LiveRegion {
-    /// Lines that are on the screen.
+    /// The number of lines currently on screen.
     private var height = 0
-    /// Of the window when they were written.
+    /// The window width at the last update.
     private var columns = 0
 
-    /// What to write: in place of the old lines, and in one piece.
+    /// Returns the text and escape sequences that replace the old lines in a single write.
     ///
-    /// - Parameters:
-    ///   - above: lines that stay for good, above the block.
+    /// - Parameter above: Lines to print permanently above the region.
     mutating func renderUpdate(_ lines: [String], above: [String] = [], columns: Int, rows: Int) -> String {
         var text = height == 0 ? "" : "\r\u{1B}[\(min(height, max(1, rows - 1)))A"
-        // Terminals fold and join lines when their width changes, each in its own way: nobody knows where the old ones are.
+        // Terminals differ in how they reflow lines after a resize, so the position of the old lines is unknown.
         if height > 0, columns != self.columns { text = "\u{1B}[H\u{1B}[2J" }
         self.columns = columns
-        // The last column stays empty: a terminal may erase it with the rest, and the last row has the cursor.
+        // The last row is reserved for the cursor. The last column stays empty, because erasing the rest of the line
+        // may erase that column too.
         let shown = lines.prefix(max(1, rows - 1))
         for line in above + shown {
             text +=

@@ -1,18 +1,18 @@
 import ApusPrimitives
 import Foundation
 
-/// Times for people: in the zone of who reads, which is named. `--json` has them as the API does.
+/// Formats times in the user's time zone, and names that zone. `--json` output keeps the API's format instead.
 enum LocalTime {
-    /// `2026-12-22 03:44:18.029 CET`
+    /// Formats a time as `2026-12-22 03:44:18.029 CET`.
     static func format(_ time: Timestamp) -> String {
         let (text, zone) = textAndZone(of: time)
         return "\(text) \(zone)"
     }
 
-    /// For a column, whose title is `title(_:)` of one of its times.
+    /// Formats a time for a table cell. `columnTitle` puts the time zone in the column's title.
     static func formatWithoutZone(_ time: Timestamp) -> String { textAndZone(of: time).text }
 
-    /// `03:44:18.029`, of what has just happened.
+    /// Formats a recent time without its date: `03:44:18.029`.
     static func formatTimeOfDay(_ time: Timestamp) -> String {
         String(textAndZone(of: time).text.drop { $0 != " " }.dropFirst())
     }

@@ -4,10 +4,10 @@ import ApusAPIModel
 struct LongestWait: Equatable {
     var queue: String
     var seconds: Double
-    /// All queues with ready tasks are: else one that somebody has paused is none of them.
+    /// True if every queue with ready tasks is paused. Otherwise paused queues are ignored.
     var isPaused: Bool
 
-    /// Nil: no task is ready.
+    /// Finds the longest wait among the queues. Returns nil if no task is ready.
     init?(_ queues: [QueueDocument]) {
         let waiting = queues.filter { $0.oldestAgeSeconds != nil }
         let active = waiting.filter { !$0.settings.isPaused }
@@ -21,7 +21,7 @@ struct LongestWait: Equatable {
         isPaused = active.isEmpty
     }
 
-    /// `1.8s in queue mail`
+    /// The wait as text, such as `1.8s in queue mail`.
     var text: String {
         "\(formatSeconds(seconds)) in queue \(truncateText(queue, to: 24))\(isPaused ? " (paused)" : "")"
     }

@@ -9,7 +9,8 @@ struct MemberTable {
     var isWide: Bool
     var now: Date = .now
 
-    /// A wide table is split into several that fit `width`. A normal one drops its least important columns.
+    /// Renders the table. A wide table is split into several that fit `width`, and a normal table drops its least
+    /// important columns.
     func lines(width: Int?, terminal: Terminal) -> [String] {
         let table = Table(
             columns: Self.columns + (isWide ? Self.wideColumns : []),

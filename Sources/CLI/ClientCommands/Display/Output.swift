@@ -2,29 +2,29 @@ import ApusService
 import Foundation
 
 // Everything that the command line prints passes through this file, and `OutputTests` fails for code that bypasses it.
-// Task data comes from anybody who may submit, so its control characters are escaped before they reach a terminal.
+// Any submitter controls task data, so its control characters are escaped before they reach a terminal.
 
-/// Starts the program's own color sequences in place of `ESC [`, until `rendered` writes them out.
+/// The placeholder for `ESC [` in the program's own color sequences. `renderForTerminal` replaces it on output.
 ///
-/// The random number tells them apart from sequences in task data.
+/// The random number distinguishes these sequences from escape sequences in task data.
 let colorPrefix = "\u{1B}[\(UInt64.random(in: 1 << 62 ... .max));"
 
-/// The text with its control characters escaped, except for the program's own colors. Escaping twice changes nothing.
+/// Escapes all control characters except the program's own color sequences. Escaping twice changes nothing.
 ///
-/// - Parameter lineEnd: replaces LF.
+/// - Parameter lineEnd: The replacement for LF.
 func escapeControlCharacters(_ text: String, lineEnd: String = "\\n") -> String {
     let escaped = ControlCharacters.replacing(in: text) { $0 == "\n" ? lineEnd : "\\u{\(String($0.value, radix: 16))}" }
     return text.utf8.contains(0x1B)
         ? escaped.replacingBytes("\\u{1b}" + colorPrefix.dropFirst(), with: colorPrefix) : escaped
 }
 
-/// One line as it is sent to the terminal.
+/// Escapes a line and turns the program's color placeholders into real escape sequences.
 func renderForTerminal(_ line: String, lineEnd: String = "\\n") -> String {
     let text = escapeControlCharacters(line, lineEnd: lineEnd)
     return line.utf8.contains(0x1B) ? text.replacingBytes(colorPrefix, with: "\u{1B}[") : text
 }
 
-/// Equivalent JSON without raw control characters. In valid JSON, LF, CR and tab can only be whitespace.
+/// Returns equivalent JSON without raw control characters. In valid JSON, LF, CR and tab can only be whitespace.
 func escapeControlCharacters(json: String) -> String {
     ControlCharacters.replacing(in: json) {
         $0 == "\n" || $0 == "\t" ? String($0) : $0 == "\r" ? " " : String(format: "\\u%04x", $0.value)
@@ -36,7 +36,7 @@ package func printOutput(_ line: String) { printOutput([line]) }
 
 package func printOutput(_ lines: [String]) { writeToOutput(lines.map { renderForTerminal($0) + "\n" }.joined()) }
 
-/// Prints text whose line breaks are the program's own. Use `say` for anything that contains task data.
+/// Prints text whose line breaks are the program's own. Use `printOutput` for anything that contains task data.
 package func printParagraph(_ paragraph: String) { printOutput(paragraph.components(separatedBy: "\n")) }
 
 func printJSON(_ json: [UInt8]) {
@@ -54,23 +54,23 @@ package func printJSON(encoding document: some Encodable) throws {
 /// Overwrites the terminal's current line, and leaves the cursor at its end.
 func printInPlace(_ line: String) { writeToOutput("\r\u{1B}[K" + renderForTerminal(line)) }
 
-/// Prints to standard error.
+/// Prints a message to standard error.
 ///
-/// - Parameter indent: of further lines, so that they cannot pass for messages of their own.
+/// - Parameter indent: The prefix of continuation lines, so that they cannot be mistaken for separate messages.
 package func printToStandardError(_ message: String, indent: String = "  ") {
     StandardError.write(
         renderForTerminal(message.replacingBytes("\n" + indent, with: "\n"), lineEnd: "\n" + indent) + "\n")
     StandardError.shared.flush()
 }
 
-/// Writes without escaping: for screens that are assembled from `rendered` lines.
+/// Writes to standard output without escaping. Use it only for text assembled from `renderForTerminal` lines.
 func writeToOutput(_ screen: String) { writeAll(Array(screen.utf8), to: STDOUT_FILENO) }
 
 /// Standard output for the contents of a download or a backup, which must stay byte for byte.
 var rawOutput: FileHandle { .standardOutput }
 
 extension String {
-    /// `replacing` compares whole characters, and so misses a match next to a combining mark.
+    /// Replaces a byte sequence. `replacing` compares whole characters, and so misses a match next to a combining mark.
     fileprivate func replacingBytes(_ old: String, with new: String) -> String {
         String(decoding: Array(utf8).replacing(Array(old.utf8), with: Array(new.utf8)), as: UTF8.self)
     }

@@ -1,25 +1,25 @@
-/// Text as a terminal shows it: colours take no room, and some characters take two columns.
+/// Measures and fits text by terminal columns. Color sequences have no width, and some characters are two columns wide.
 enum ScreenText {
     static func width(_ text: String) -> Int { measure(text, upTo: .max).width }
 
-    /// What fits. Colours that are cut off end.
+    /// Truncates text to `columns` with an ellipsis, and resets any color whose end was cut off.
     static func truncated(_ text: String, to columns: Int) -> String {
         let (end, width) = measure(text, upTo: max(0, columns))
         guard end < text.unicodeScalars.endIndex else { return text }
-        // The ellipsis takes the place of what would have to go in any case.
+        // If the text fills all columns, remove one more to make space for the ellipsis.
         let (shorter, _) = width >= columns ? measure(text, upTo: max(0, columns - 1)) : (end, width)
         let kept = String(text.unicodeScalars[..<shorter])
         return kept + (columns > 0 ? "…" : "") + (kept.utf8.contains(0x1B) ? colorPrefix + "0m" : "")
     }
 
-    /// Padded or clipped to exactly so many columns.
+    /// Pads or truncates text to exactly `columns` columns.
     static func paddedOrTruncated(_ text: String, to columns: Int, isRightAligned: Bool = false) -> String {
         let text = truncated(text, to: columns)
         let fill = String(repeating: " ", count: max(0, columns - width(text)))
         return isRightAligned ? fill + text : text + fill
     }
 
-    /// All of it, in as many lines as it takes.
+    /// Breaks text into lines of at most `columns` columns, regardless of word boundaries.
     static func hardWrapped(_ text: String, to columns: Int) -> [String] {
         var lines: [String] = []
         var rest = text
@@ -38,7 +38,7 @@ enum ScreenText {
         while index < scalars.endIndex {
             let scalar = scalars[index]
             if isEscape {
-                // `ESC [ 3 1 m`: the first letter ends it.
+                // An escape sequence such as `ESC [ 3 1 m` ends at its first letter.
                 isEscape = !scalar.properties.isAlphabetic
             } else if scalar == "\u{1B}" {
                 isEscape = true
@@ -58,7 +58,7 @@ enum ScreenText {
         case .nonspacingMark, .enclosingMark, .format, .control: return 0
         default: break
         }
-        // Scripts of East Asia, and emoji.
+        // East Asian scripts and emoji are two columns wide.
         return switch scalar.value {
         case 0x1100...0x115F, 0x2E80...0x303E, 0x3041...0xA4CF, 0xAC00...0xD7A3, 0xF900...0xFAFF, 0xFE30...0xFE6F,
             0xFF00...0xFF60, 0xFFE0...0xFFE6, 0x1F300...0x1F64F, 0x1F680...0x1F6FF, 0x1F900...0x1FAFF,

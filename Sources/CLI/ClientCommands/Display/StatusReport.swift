@@ -5,17 +5,19 @@ import Foundation
 
 /// The output of `status`: a summary, the table of nodes, warnings, alerts, and local nodes that are not running.
 struct StatusReport {
-    /// Nil if no node responded.
+    /// The cluster's state. Nil if no node responded.
     var cluster: ClusterDocument?
-    /// Nil if the queues could not be fetched.
+    /// The queues. Nil if they could not be fetched.
     var queues: QueuesDocument?
     var alerts: [Alert] = []
-    /// Nil unless `up` started the cluster on this machine.
+    /// The local cluster's state. Nil unless `up` started the cluster on this machine.
     var local: LocalClusterState?
     var now: Date = .now
 
-    /// 0 healthy, 1 degraded, 2 unreachable. The server decides on health, so that the dashboard agrees. A local node that
-    /// has just been killed or paused counts too, so that `kill 2; status` fails before the cluster has noticed.
+    /// The exit code: 0 if healthy, 1 if degraded, 2 if unreachable.
+    ///
+    /// The server decides on health, so that the dashboard agrees. A local node that has just been killed or paused
+    /// also counts as degraded, so that `kill 2; status` fails before the cluster has noticed.
     var exitCode: Int32 {
         guard let cluster else { return 2 }
         let stopped = Set(local?.nodes.filter { $0.processStatus != .running }.map(\.name) ?? [])
@@ -25,11 +27,11 @@ struct StatusReport {
 
     private static let maxWidth = 120
     private static let minWidth = 40
-    /// Fixed, so that values do not move when `--watch` adds or removes a field.
+    /// The width of the label column. It is fixed so that values do not move when `--watch` adds or removes a field.
     private static let labelWidth = 14
 
     func lines(isWide: Bool, terminal: Terminal) -> [String] {
-        // Nothing is wrapped in a pipe, so that scripts find each message on one line.
+        // Lines are not wrapped in a pipe, so that scripts find each message on one line.
         let width = terminal.columns.map { isWide ? $0 : min(Self.maxWidth, max($0, Self.minWidth)) }
         var sections: [[String]]
         if let cluster {
@@ -50,7 +52,7 @@ struct StatusReport {
 
     // MARK: Summary
 
-    /// An empty label continues the previous field.
+    /// One line of the summary. An empty label continues the previous field.
     private typealias Field = (label: String, value: String)
 
     private static func lines(of field: Field, width: Int?) -> [String] {
@@ -92,7 +94,8 @@ struct StatusReport {
         }
     }
 
-    /// A dead node's last reported load is left out, because other nodes now count those tasks.
+    /// Returns the members that are still running. A dead node's last reported load must not be counted, because other
+    /// nodes now own those tasks.
     private func presentMembers(_ cluster: ClusterDocument) -> [MemberDocument] {
         cluster.members.filter { !["left", "dead", "absent"].contains($0.state) }
     }
@@ -109,7 +112,7 @@ struct StatusReport {
             + "\(formatCount(completed)) completed and \(formatCount(failed)) failed since startup"
     }
 
-    /// How long the oldest ready task has been waiting. Nil if no task is ready.
+    /// Describes how long the oldest ready task has been waiting. Returns nil if no task is ready.
     private func longestWaitSummary(_ cluster: ClusterDocument) -> String? {
         if let queues { return LongestWait(queues.queues)?.text }
         let seconds = presentMembers(cluster).filter { $0.load.ready > 0 }.map(\.load.oldestAgeSeconds).max() ?? 0
@@ -127,7 +130,7 @@ struct StatusReport {
         return configured
     }
 
-    /// The `--sync` setting, with the number of nodes for each value if they differ.
+    /// Describes the `--sync` setting, with the number of nodes for each value if the nodes differ.
     private func syncPolicySummary(_ cluster: ClusterDocument) -> String {
         let counts = Dictionary(grouping: cluster.members.compactMap(\.disk?.sync)) { $0 }.mapValues(\.count).sorted {
             ($1.value, $0.key) < ($0.value, $1.key)
@@ -176,7 +179,7 @@ struct StatusReport {
         return lines
     }
 
-    /// One line for each node whose tasks are lost.
+    /// Returns one line for each node whose tasks are lost.
     private func lostTaskLines(_ cluster: ClusterDocument) -> [String] {
         Dictionary(grouping: cluster.losses, by: \.primary).sorted { $0.key < $1.key }.map { owner, losses in
             let counts = losses.compactMap(\.tasks)
@@ -193,7 +196,7 @@ struct StatusReport {
 
     // MARK: Warnings and alerts
 
-    /// Alerts named `cluster` repeat the cluster's warnings.
+    /// The alerts to show. Alerts named `cluster` are omitted, because they repeat the cluster's warnings.
     private var applicationAlerts: [Alert] { alerts.filter { $0.name != "cluster" } }
 
     private func warnings(_ cluster: ClusterDocument) -> [String] {
@@ -239,7 +242,7 @@ struct StatusReport {
 
 /// Breaks the text between words into lines of at most `width` columns.
 ///
-/// - Parameter indent: the prefix of every line after the first.
+/// - Parameter indent: The prefix of every line after the first.
 func wordWrap(_ text: String, width: Int?, indent: String = "  ") -> [String] {
     guard let width else { return [text] }
     var lines = [""]

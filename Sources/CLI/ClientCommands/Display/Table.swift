@@ -1,14 +1,16 @@
 import Foundation
 
-/// Columns of text, aligned, as wide as they must be. What does not fit into the given width loses whole columns, those
-/// with the greatest `rank` first; then the text of the last column is cut, and then that of the widest ones.
+/// A table of aligned text columns, each as wide as its content.
+///
+/// A table that exceeds the available width first drops whole columns, highest `dropPriority` first. It then truncates
+/// the last column, and finally the widest columns.
 package struct Table {
     package struct Column {
         var title: String
         var isRightAligned = false
-        /// 0: never left out.
+        /// Columns with higher values are dropped first. A column with 0 is never dropped.
         var dropPriority = 0
-        /// A part of its text is of no use.
+        /// True if a truncated value would be useless.
         var isNeverTruncated = false
 
         package init(title: String, isRightAligned: Bool = false, dropPriority: Int = 0, isNeverTruncated: Bool = false)
@@ -19,7 +21,7 @@ package struct Table {
             self.isNeverTruncated = isNeverTruncated
         }
 
-        /// Numbers and ids are whole by themselves.
+        /// Whether the column may be truncated. Numbers and IDs never are.
         fileprivate var isTruncatable: Bool { !isNeverTruncated && !isRightAligned && title != "id" }
     }
 
@@ -34,7 +36,7 @@ package struct Table {
 
         package init(stringLiteral text: String) { self.init(text) }
 
-        /// A count; `-` if it is not known.
+        /// Creates a cell for a count, which shows `-` if the count is nil.
         package init(_ count: (some BinaryInteger)?) { self.init(count.map(formatCount) ?? "-") }
     }
 
@@ -46,14 +48,14 @@ package struct Table {
         self.rows = rows
     }
 
-    /// Between two columns.
+    /// The separator between columns.
     private static let gap = "  "
-    /// The last column is not cut below this.
+    /// The width down to which the last column is truncated before any other column.
     private static let minLastColumnWidth = 12
-    /// Nor is any below this, if that is not enough.
+    /// The width below which no column is truncated.
     private static let minColumnWidth = 6
 
-    /// All columns, in as many tables as it takes to stay within the width; each begins with the first column.
+    /// Renders all columns, split into as many tables as needed to fit `width`. Each table repeats the first column.
     func splitLines(width: Int?, terminal: Terminal) -> [String] {
         guard let width else { return lines(width: nil, terminal: terminal) }
         var lines: [String] = []
@@ -78,7 +80,7 @@ package struct Table {
         shown.map { requiredWidth($0) }.reduce(0, +) + (shown.count - 1) * Self.gap.count
     }
 
-    /// Lines, the titles first. `width` nil: as wide as it gets.
+    /// Renders the header line and the rows. A nil `width` means unlimited.
     package func lines(width: Int?, terminal: Terminal) -> [String] {
         var shown = Array(columns.indices)
         var widths = columns.indices.map { requiredWidth($0) }
@@ -121,19 +123,19 @@ package struct Table {
     }
 }
 
-/// At most six characters: `99999`, then `100k`, `12345k`, `100M`.
+/// Formats a count in at most six characters: `99999`, then `100k`, `12345k`, `100M`.
 func formatCount(_ count: some BinaryInteger) -> String {
     if count < 100_000 { return String(count) }
     if count < 100_000_000 { return String(count / 1000) + "k" }
     return String(count / 1_000_000) + "M"
 }
 
-/// At most seven characters: `512 B`, `9.9 kB`, `640 MB`, `1.2 GB`. Powers of 1000.
+/// Formats a size in at most seven characters, with units in powers of 1000: `512 B`, `9.9 kB`, `640 MB`, `1.2 GB`.
 func formatBytes(_ count: UInt64) -> String {
     if count < 1000 { return "\(count) B" }
     var value = Double(count) / 1000
     var units = ["kB", "MB", "GB", "TB"][...]
-    // 999.5 would be written as 1000.
+    // A value of 999.5 would be rounded to 1000.
     while value >= 999.5, units.count > 1 {
         value /= 1000
         units = units.dropFirst()
@@ -142,7 +144,7 @@ func formatBytes(_ count: UInt64) -> String {
     return String(format: "%.\(digits)f ", value) + (units.first ?? "")
 }
 
-/// The text, or its beginning and an ellipsis.
+/// Shortens text to at most `length` characters, ending in an ellipsis if anything was removed.
 func truncateText(_ text: String, to length: Int) -> String {
     text.count <= length ? text : text.prefix(length - 1) + "…"
 }

@@ -2,11 +2,12 @@ import ApusAPIModel
 import ApusAPIReports
 import ApusPrimitives
 
-/// Task counts for `status` and `queues`.
+/// Formats task counts for `status` and `queues`.
 enum TaskCountText {
-    /// `300 paused (images), 56 retrying`, largest count first. Nil if no task is waiting.
+    /// Lists waiting tasks by reason, largest count first: `300 paused (images), 56 retrying`. Returns nil if no task
+    /// is waiting.
     ///
-    /// - Parameter queues: if all tasks with one reason are in the same queue, that queue is named.
+    /// - Parameter queues: If all tasks with one reason are in the same queue, that queue is named.
     static func waitReasonSummary(_ counts: [String: UInt64], in queues: [QueueDocument] = []) -> String? {
         let reasons = WaitReason.allCases.map { ($0, counts[$0.name] ?? 0) }.filter { $0.1 > 0 }
         let parts = reasons.sorted { ($1.1, $0.0) < ($0.1, $1.0) }.map { reason, count in
@@ -19,7 +20,7 @@ enum TaskCountText {
         return parts.isEmpty ? nil : parts.joined(separator: ", ")
     }
 
-    /// The reason as it reads after a number.
+    /// Returns the wording of a reason as it follows a count.
     private static func phrase(for reason: WaitReason) -> String {
         switch reason {
         case .unserved: "without a worker"
@@ -28,7 +29,7 @@ enum TaskCountText {
         }
     }
 
-    /// `368 waiting, 12 running, 4620 completed (5000 total)`
+    /// Formats the totals by status: `368 waiting, 12 running, 4620 completed (5000 total)`.
     static func totalsSummary(_ totals: TaskTotalsDocument) -> String {
         let unsuccessful = [("failed", totals.failed), ("cancelled", totals.cancelled), ("expired", totals.expired)]
         let parts =

@@ -2,7 +2,7 @@ import ApusAPIModel
 import ApusPrimitives
 import Foundation
 
-/// What `get` prints: one field a line, without those that do not apply.
+/// The output of `get`: one line per field, omitting fields that do not apply.
 struct TaskReport {
     var task: TaskDocument
 
@@ -44,7 +44,7 @@ struct TaskReport {
         if let result = task.result {
             fields.append(("result", result.text))
         } else if task.resultBytes == 4 {
-            // It looks as if there was none. What a lost result had is far more.
+            // A result of 4 bytes is JSON `null`, which decodes as absent. Results that can be lost are much larger.
             fields.append(("result", "null"))
         } else if let bytes = task.resultBytes {
             let holders = (task.resultHolders ?? []).joined(separator: ", ")
@@ -61,7 +61,7 @@ struct TaskReport {
                 ))
         }
         return fields.flatMap { name, value in
-            // Stack traces and formatted JSON keep their lines, indented so that none can pass for a field.
+            // Stack traces and formatted JSON keep their lines, indented so that none can be mistaken for a field.
             let lines =
                 ["payload", "result", "error"].contains(name)
                 ? value.replacing("\t", with: "    ").split { $0 == "\n" || $0 == "\r\n" }.map(String.init) : [value]
@@ -71,7 +71,7 @@ struct TaskReport {
         }
     }
 
-    /// The fields that identify the task or connect it to other things.
+    /// The fields that identify the task or link it to workflows, schedules and other tasks.
     private var relationFields: [(String, String)] {
         var fields: [(String, String)] = []
         if let workflow = task.workflow { fields.append(("workflow", workflow.description)) }
@@ -103,7 +103,7 @@ struct TaskReport {
     }
 
     private func formatInterval(_ from: Timestamp, _ to: Timestamp) -> String {
-        // Two nodes' clocks may differ: what looks negative is shown as nothing.
+        // Clock skew between nodes can make the interval negative, which is shown as zero.
         let milliseconds = max(0, to.milliseconds - from.milliseconds)
         return milliseconds < 10_000 ? "\(milliseconds)ms" : formatAge(Double(milliseconds) / 1000)
     }
@@ -120,10 +120,10 @@ struct TaskReport {
     }
 }
 
-/// A task status as people read it. The API calls a running task `processing`.
+/// Returns a task status for display. The API calls a running task `processing`.
 func statusText(_ status: String) -> String { status == "processing" ? "running" : status }
 
-/// One line for each field that has a value, with the values aligned.
+/// Returns one line for each field that has a value, with the values aligned.
 func fieldLines(_ fields: [(name: String, value: String?)]) -> [String] {
     let width = (fields.filter { $0.value != nil }.map(\.name.count).max() ?? 0) + 2
     return fields.compactMap { name, value in

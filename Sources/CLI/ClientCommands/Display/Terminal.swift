@@ -1,13 +1,13 @@
 import Foundation
 
-/// Where output goes, and what it may look like there.
+/// The capabilities of an output stream: color, interactivity and window size.
 package struct Terminal: Sendable {
-    /// Colours, only for people: not in a pipe, and not with `NO_COLOR` (no-color.org).
+    /// Whether to use colors. They are off in a pipe, and if `NO_COLOR` is set (no-color.org).
     var usesColor: Bool
     package var isInteractive: Bool
-    /// Characters of a line; nil: as many as one likes.
+    /// The window width in characters. Nil if the width is unlimited.
     var columns: Int?
-    /// Lines that are seen at once; nil: it is no screen.
+    /// The window height in lines. Nil if the output is not a terminal.
     var rows: Int?
 
     package static let output = Terminal(descriptor: STDOUT_FILENO)
@@ -45,7 +45,7 @@ package struct Terminal: Sendable {
     }
 }
 
-/// Whether the reader of the output has gone, as `head` does.
+/// Returns whether the reader of standard output has exited, as `head` does.
 func isOutputClosed() -> Bool {
     var output = pollfd(fd: STDOUT_FILENO, events: 0, revents: 0)
     return poll(&output, 1, 0) > 0 && Int32(output.revents) & (POLLERR | POLLNVAL) != 0
@@ -66,21 +66,21 @@ actor ProgressLine {
         isVisible = true
     }
 
-    /// Erases the progress line, and prints `text` in its place if there is any.
+    /// Erases the progress line, and prints `text` in its place if given.
     func clear(printing text: String? = nil) {
         if isVisible { printInPlace("") }
         (isVisible, lastText) = (false, "")
         if let text { printParagraph(text) }
     }
 
-    /// Leaves what was shown last and begins a new line.
+    /// Leaves the last progress text on screen and starts a new line.
     func finish() {
         if isVisible { printOutput("") }
         isVisible = false
     }
 }
 
-/// `0.12s`
+/// Formats a duration in seconds with `digits` decimals, such as `0.12s`.
 package func formatDuration(_ duration: Duration, digits: Int = 1) -> String {
     String(format: "%.\(digits)fs", duration / .seconds(1))
 }

@@ -2,9 +2,9 @@ import ApusAPIModel
 import ApusAPIReports
 
 extension Table {
-    /// The workers of users, one a line.
+    /// Creates a table with one row per worker.
     ///
-    /// - Parameter now: seconds since 1970.
+    /// - Parameter now: The current time in seconds since 1970.
     init(_ workers: [WorkerDocument], at now: Double) {
         self.init(columns: [
             .init(title: "worker"), .init(title: "host", dropPriority: 3), .init(title: "version", dropPriority: 4),
@@ -24,7 +24,7 @@ extension Table {
     }
 }
 
-/// As many as there is room for, and how many more there are.
+/// Joins as many items as fit in `maxLength` characters, followed by the number of omitted items.
 private func abbreviatedList(_ texts: [String], count: Int, upTo maxLength: Int) -> String {
     guard let first = texts.first else { return count > 0 ? "\(count)" : "-" }
     var shown = truncateText(first, to: maxLength)

@@ -1,11 +1,11 @@
 import ApusPrimitives
 
-/// Draws what happens to the nodes next: the same seed gives the same faults, as far as the cluster lets them happen.
+/// Chooses the faults of a drill at random. The same seed gives the same faults, as long as the same nodes are running.
 struct DrillPlan: Sendable {
     enum Fault: Hashable, Sendable {
-        /// SIGKILL; started again after that time.
+        /// Send SIGKILL to the node, and restart it after the delay.
         case kill(Int, restartAfter: Duration)
-        /// SIGSTOP, and SIGCONT after that time.
+        /// Send SIGSTOP to the node, and SIGCONT after the delay.
         case pause(Int, for: Duration)
 
         var node: Int {
@@ -16,7 +16,7 @@ struct DrillPlan: Sendable {
     }
 
     private var random: SeededGenerator
-    /// Between two faults.
+    /// The time between two faults.
     let interval: Duration
 
     init(seed: UInt64, interval: Duration) {
@@ -24,10 +24,12 @@ struct DrillPlan: Sendable {
         self.interval = interval
     }
 
-    /// Three of four faults are kills. A pause is shorter, as long as, or longer than the cluster's patience with a silent
-    /// node. What is broken is mended before the next fault is due, but for what that takes itself.
+    /// Returns the next fault, or nil if no node is running.
     ///
-    /// - Parameter running: the numbers of the nodes that may be chosen, ascending.
+    /// Three in four faults are kills. A pause may be shorter or longer than the cluster's failure detection timeout.
+    /// Each fault ends before the next one is due, not counting the time that the restart itself takes.
+    ///
+    /// - Parameter running: The numbers of the nodes that may be chosen, in ascending order.
     mutating func nextFault(running: [Int]) -> Fault? {
         guard let index = running.randomElement(using: &random) else { return nil }
         let longest = min(interval.milliseconds / 2, 4000)
@@ -35,6 +37,6 @@ struct DrillPlan: Sendable {
         return Int.random(in: 0..<4, using: &random) < 3 ? .kill(index, restartAfter: time) : .pause(index, for: time)
     }
 
-    /// Who is asked next.
+    /// Chooses the node that receives the next request.
     mutating func randomNodeIndex(count: Int) -> Int { Int.random(in: 0..<count, using: &random) }
 }

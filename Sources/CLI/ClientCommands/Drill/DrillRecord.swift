@@ -1,23 +1,24 @@
 import ApusAPIModel
 import ApusPrimitives
 
-/// What a drill has seen, from the outside. Times are of this machine's clock, as are those that its nodes tell.
+/// Everything that a drill has observed as a client. All times, including those reported by nodes, come from this
+/// machine's clock.
 struct DrillRecord: Sendable {
     struct Fault: Hashable, Sendable {
         var node: String
         var at: Timestamp
-        /// When it was started again, or went on; nil: not yet.
+        /// When the node was restarted or resumed. Nil if it is still down.
         var recoveredAt: Timestamp?
         var isKill: Bool
-        /// Tasks that the node was given right before, so that it has something to lose.
+        /// Tasks submitted to the node just before the kill, so that it has work to fail over.
         var burst: [TaskID] = []
-        /// Tasks of the highest priority that the node was given last: no backlog holds them up at its heir.
+        /// Highest-priority tasks submitted last, which no backlog delays on the node's successor.
         var probes: [TaskID] = []
-        /// When somebody else became the owner; nil: nobody had to, or nobody was seen to.
+        /// When another node became the owner. Nil if no failover was needed or observed.
         var failoverAt: Timestamp?
     }
 
-    /// One outcome, as a node tells it: two of one task must not differ.
+    /// A task's outcome as reported by one node. All outcomes of the same task must be equal.
     struct Outcome: Hashable, Sendable {
         var status: String
         var attempt: UInt32
@@ -34,9 +35,9 @@ struct DrillRecord: Sendable {
 
     struct Task: Sendable {
         var acceptedAt: Timestamp
-        /// The last that was heard of it.
+        /// The most recently fetched state of the task, or its first final state.
         var document: TaskDocument?
-        /// All different ones that were ever told.
+        /// All distinct outcomes that nodes have reported for the task.
         var outcomes: Set<Outcome> = []
 
         mutating func record(_ document: TaskDocument) {
@@ -48,16 +49,17 @@ struct DrillRecord: Sendable {
     }
 
     var tasks: [TaskID: Task] = [:]
-    /// Answered with 503 or 507: nothing was accepted.
+    /// Submissions rejected with 503 or 507, which were definitely not accepted.
     var rejected = 0
-    /// Not known whether it was accepted: the connection broke, no answer came in time, or a 504.
+    /// Submissions that may or may not have been accepted: the connection broke, the request timed out, or the status
+    /// was 504.
     var indeterminate = 0
-    /// Nobody listened.
+    /// Submissions that could not connect to the node.
     var connectionFailures = 0
     var faults: [Fault] = []
-    /// Nodes that ended though nobody killed them, as often as they did.
+    /// The names of nodes that exited without being killed, once per exit.
     var unexpectedExits: [String] = []
-    /// Nodes on which handlers ran each task, in the order in which the runs began.
+    /// The nodes on which each task's handler ran, in the order in which the runs started.
     var runs: [TaskID: [String]] = [:]
 
     var unfinished: [TaskID] { tasks.filter { $0.value.outcomes.isEmpty }.map(\.key) }
@@ -66,7 +68,7 @@ struct DrillRecord: Sendable {
         for id in ids { tasks[id] = Task(acceptedAt: time) }
     }
 
-    /// Lines `<task> <token> <node>`, as handlers write them. A line that is not one is told.
+    /// Parses the `<task> <token> <node>` lines that handlers write. Throws on a malformed line.
     mutating func parseExecutionLog(_ text: String) throws {
         for line in text.split(separator: "\n") {
             let words = line.split(separator: " ")

@@ -1,17 +1,17 @@
 import ApusAPIModel
 import ApusPrimitives
 
-/// What a drill has found out: made of the record alone.
+/// The results of a drill, computed only from its `DrillRecord`.
 struct DrillReport: Sendable {
-    /// Why a task was run more than once.
+    /// The reason why a task ran more than once.
     enum RerunCause: Hashable, Sendable {
-        /// Its attempt was interrupted, and the cluster knows.
+        /// The cluster recorded that an attempt was interrupted.
         case interrupted
-        /// One of its nodes was killed or stopped in its tracks while the task was open.
+        /// A node that ran the task was killed or paused while the task was unfinished.
         case fault
-        /// An attempt failed, and was tried again.
+        /// An attempt failed and was retried.
         case retried
-        /// Nothing that the drill did explains it.
+        /// None of the drill's faults explains the extra run.
         case unexplained
 
         var text: String {
@@ -26,25 +26,25 @@ struct DrillReport: Sendable {
 
     let accepted: Int
     let completed: Int
-    /// Accepted, and without an outcome though all nodes are back.
+    /// Accepted tasks that have no outcome even though all nodes are running again.
     let lost: [TaskID]
-    /// Ended in another way than `completed`, by its status.
+    /// The number of tasks that finished without completing, by status.
     let otherStatuses: [String: Int]
-    /// Two different outcomes were told.
+    /// Tasks for which nodes reported two different outcomes.
     let conflictingResults: [TaskID]
     let rerunCounts: [RerunCause: Int]
-    /// Later outcomes that owners have refused to record.
+    /// The number of duplicate results that owners discarded.
     let discarded: Int
     let rejected: Int
     let indeterminate: Int
     let connectionFailures: Int
     let kills: Int
     let pauses: Int
-    /// Nodes that ended by themselves.
+    /// The names of nodes that exited without being killed.
     let unexpectedExits: [String]
-    /// From a kill to the first start, elsewhere, of a task that the killed node owned: ascending.
+    /// For each kill, the time until the first task owned by the killed node started elsewhere, in ascending order.
     let failoverTimes: [Duration]
-    /// The same for its tasks of ordinary priority, which wait behind what the others have: ascending.
+    /// Like `failoverTimes`, but only for tasks of normal priority, which wait behind the backlog of the other nodes.
     let backlogTimes: [Duration]
 
     init(_ record: DrillRecord) {
@@ -90,8 +90,8 @@ struct DrillReport: Sendable {
         return document.attempt > 1 ? .retried : .unexplained
     }
 
-    /// Of what the node owned when it was killed, the first that started elsewhere once it had another owner: what was
-    /// granted to others before the kill does not count.
+    /// Returns the time from a kill until the first of the given tasks started on another node. Starts before the
+    /// failover do not count, because those tasks were leased before the kill.
     private static func timeToFirstStart(
         of ids: [TaskID], after kill: DrillRecord.Fault, _ tasks: [TaskID: DrillRecord.Task]
     )
@@ -107,10 +107,10 @@ struct DrillReport: Sendable {
         return starts.min().map { .milliseconds($0.milliseconds - kill.at.milliseconds) }
     }
 
-    /// 1 if anything is lost or has two outcomes, or a node has ended by itself.
+    /// The exit code: 1 if a task was lost or has conflicting results, or if a node exited unexpectedly.
     var exitCode: Int32 { lost.isEmpty && conflictingResults.isEmpty && unexpectedExits.isEmpty ? 0 : 1 }
 
-    /// The verdict first, then the numbers that it rests on.
+    /// Renders the verdict, followed by the statistics that support it.
     func lines(terminal: Terminal) -> [String] {
         let summary = wordWrap(verdict, width: terminal.columns).map {
             terminal.colorize($0, exitCode == 0 ? .green : .red)
@@ -126,7 +126,8 @@ struct DrillReport: Sendable {
             "\(exitCode == 0 ? "PASSED" : "FAILED"): \(counts), \(conflictingResults.count) with conflicting results\(exits)"
     }
 
-    /// The takeover and the backlog apart: the first is the cluster's doing, the second that of its load.
+    /// Lines with the failover time with and without queue wait. They are separate because the wait depends on the
+    /// load, not on failover speed.
     private var failoverTimeLines: [String] {
         func percentileSummary(_ times: [Duration]) -> String? {
             times.last.map {
@@ -188,16 +189,16 @@ struct DrillDocument: Encodable {
     var pauses: Int
     var accepted: Int
     var completed: Int
-    /// Tasks that finished without completing, by status.
+    /// The number of tasks that finished without completing, by status.
     var otherStatuses: [String: Int]
     var lost: [String]
     var conflictingResults: [String]
     var discardedResults: Int
-    /// Tasks that ran more than once, by cause.
+    /// The number of tasks that ran more than once, by cause.
     var ranMoreThanOnce: [String: Int]
     var failedSubmissions: [String: Int]
     var unexpectedExits: [String]
-    /// One value for each measured kill, ascending.
+    /// One value for each measured kill, in ascending order.
     var failoverSeconds: [Double]
     var backlogSeconds: [Double]
 

@@ -3,17 +3,17 @@ import ApusAPIReports
 import ApusPrimitives
 import Foundation
 
-/// Carries a drill out: submits to all nodes of a local cluster, breaks and mends them as the plan says, and writes down
-/// what it is told. Only processes of the cluster's state file are touched.
+/// Runs a drill: submits tasks to all nodes of a local cluster, injects the faults of a `DrillPlan`, and records the
+/// responses. It signals only the processes in the cluster's state file.
 actor DrillRunner {
     struct Settings: Sendable {
         var seed: UInt64
         var interval: Duration
-        /// How long one task sleeps.
+        /// How long each task sleeps.
         var taskDuration = Duration.milliseconds(50)
-        /// Of the cluster's slots, how much the ordinary load keeps busy.
+        /// The fraction of the cluster's slots that the steady load keeps busy.
         var targetUtilization = 0.3
-        /// Seconds of work for the whole cluster that a node is given before it is killed.
+        /// The size of the burst that a node receives before it is killed, in seconds of work for the whole cluster.
         var burstSeconds = 1.5
     }
 
@@ -29,9 +29,11 @@ actor DrillRunner {
     private var isStopRequested = false
     private var unchecked: [TaskID] = []
 
+    /// Creates a runner for the given local nodes.
+    ///
     /// - Parameters:
-    ///   - slots: of all nodes together.
-    ///   - tell: is given a line for every fault.
+    ///   - slots: The total number of slots of all nodes.
+    ///   - logEvent: Called with a line of text for every fault.
     init(
         _ settings: Settings, home: LocalClusterDirectory, nodes: [LocalClusterState.Node], slots: Int,
         logEvent: @escaping @Sendable (String) async -> Void
@@ -46,16 +48,16 @@ actor DrillRunner {
         self.logEvent = logEvent
     }
 
-    /// What was accepted and what has ended so far.
+    /// The number of tasks accepted and finished so far.
     var progress: (accepted: Int, ended: Int) {
         (record.tasks.count, record.tasks.values.count { !$0.outcomes.isEmpty })
     }
 
-    /// No more load, no more faults.
+    /// Stops generating load and injecting faults.
     func stop() { isStopRequested = true }
     var isStopping: Bool { isStopRequested }
 
-    /// Load and faults until `stop`, or for as long as it is told.
+    /// Generates load and injects faults until `duration` elapses or `stop` is called.
     func run(for duration: Duration) async throws {
         try await withThrowingTaskGroup(of: Void.self) { group in
             for _ in 0..<Self.concurrency {
@@ -70,8 +72,10 @@ actor DrillRunner {
         }
     }
 
-    /// Looks at every task at every node, once all nodes are back.
-    /// - Parameter patience: gives up when nothing has ended for so long.
+    /// Waits for the remaining tasks, then fetches every task from every node and builds the report. All nodes must be
+    /// running.
+    ///
+    /// - Parameter stallTimeout: Stop waiting when no task has finished for this long.
     func finish(stallTimeout: Duration) async throws -> DrillReport {
         var last = (count: record.unfinished.count, at: ContinuousClock.now)
         while last.count > 0, ContinuousClock.now - last.at < stallTimeout {
@@ -92,7 +96,7 @@ actor DrillRunner {
     private static let concurrency = 4
     private static let batchSize = 10
 
-    /// In slices, so that `stop` is not waited for.
+    /// Sleeps in short intervals, so that `stop` takes effect promptly.
     private func sleepUnlessStopped(for duration: Duration) async throws {
         let end = ContinuousClock.now + duration
         while !isStopRequested, ContinuousClock.now < end {
@@ -100,11 +104,11 @@ actor DrillRunner {
         }
     }
 
-    // MARK: Mending
+    // MARK: Restoring nodes
 
-    /// Lets go on what is paused, and starts what does not run. A node that has ended by itself is remembered: nobody has
-    /// asked it to.
-    /// - Parameter only: nodes in another condition are left as they are.
+    /// Resumes paused nodes and restarts nodes that are not running. Records any node that exited unexpectedly.
+    ///
+    /// - Parameter only: If set, only nodes with this status are restored.
     func restoreNodes(only: LocalClusterState.Node.ProcessStatus? = nil) async throws {
         for node in try faults.home.requireState().nodes where only == nil || node.processStatus == only {
             switch node.processStatus {
@@ -139,7 +143,8 @@ actor DrillRunner {
         return SubmissionDocument(taskType: "sleep", payload: RawJSON(Array(payload.utf8)))
     }
 
-    /// One that is due before the kill would be done by then. How long a kill takes is not known, so they are due in turn.
+    /// High-priority tasks that measure the failover time. A task that becomes due before the kill would finish too
+    /// early, and the time until the kill is unknown, so their delays are staggered.
     private var probeTasks: [SubmissionDocument] {
         [0.025, 0.05, 0.1, 0.2, 0.4, 0.8].map { delay in
             var task = ordinaryTask
@@ -190,9 +195,9 @@ actor DrillRunner {
         return ids
     }
 
-    // MARK: Looking
+    // MARK: Polling
 
-    /// Asks now and then, so that an outcome that changes later is seen.
+    /// Polls tasks throughout the drill, so that an outcome that changes later is detected.
     private func pollOutcomes() async throws {
         while !isStopRequested {
             let ids = unchecked.prefix(Self.batchSize)
@@ -205,7 +210,8 @@ actor DrillRunner {
         }
     }
 
-    /// Whether it has ended. A node that cannot say counts as one that does not know.
+    /// Fetches and records a task's state, and returns whether the task has finished. Returns false if the request
+    /// fails.
     private func pollTask(_ id: TaskID, at node: LocalClusterState.Node) async throws -> Bool {
         let response: ClusterClient.Response
         do {
@@ -270,7 +276,7 @@ actor DrillRunner {
             if record.faults[faultIndex].failoverAt == nil {
                 record.faults[faultIndex].failoverAt = try await fetchFailoverTime(from: node.name, since: at, others)
             }
-            // Also when the drill is over: a node that is started too early was never missed.
+            // Wait even if the drill is over, because a node that restarts too early causes no failover.
             try await Task.sleep(for: .milliseconds(50))
         }
         _ = try await faults.start(node.index)

@@ -1,16 +1,16 @@
 import Foundation
 
-/// A process could not be started.
+/// The error for a process that could not be started.
 package struct LaunchError: Error, CustomStringConvertible {
     var executable: String
     var reason: String
     package var description: String { "cannot start \(executable): \(reason)" }
 }
 
-/// Starts a process that outlives this one: in a session of its own, with no input, its output appended to a file, every
-/// other descriptor closed, and no signal ignored or blocked.
+/// Starts a process that outlives this one. The child runs in a new session, reads from `/dev/null` and appends its
+/// output to `log`. All other descriptors are closed, and no signal is ignored or blocked.
 ///
-/// `posix_spawn` does all of it between fork and exec, in C: nothing of this process's memory or locks is touched.
+/// `posix_spawn` does this setup in C between fork and exec, so no memory or lock of this process is touched.
 func launchDetached(
     _ executable: String, _ arguments: [String], environment: [String: String], log: String
 ) throws(LaunchError) -> ProcessIdentity {
@@ -24,7 +24,8 @@ func launchDetached(
     try check(posix_spawn_file_actions_addopen(&actions, 0, "/dev/null", O_RDONLY, 0))
     try check(posix_spawn_file_actions_addopen(&actions, 1, log, O_WRONLY | O_CREAT | O_APPEND, 0o644))
     try check(posix_spawn_file_actions_adddup2(&actions, 1, 2))
-    // Nearly all have the flag that closes them; those inherited from a shell do not. One that is opened while we look has it.
+    // Descriptors inherited from a shell lack close-on-exec. Any descriptor opened concurrently with this loop has the
+    // flag.
     for descriptor in try openDescriptors() where descriptor > 2 {
         try check(posix_spawn_file_actions_addclose(&actions, descriptor))
     }
@@ -47,14 +48,14 @@ func launchDetached(
         withCStrings(pairs) { pairs in posix_spawn(&pid, executable, &actions, &attributes, arguments, pairs) }
     }
     try check(code)
-    // It is a child of ours, so even one that has ended at once is still in the table, as a zombie.
+    // A child that has already exited remains in the process table as a zombie, so this lookup still succeeds.
     guard let identity = ProcessIdentity(pid: pid) else {
         throw LaunchError(executable: executable, reason: "cannot read /proc/\(pid)")
     }
     return identity
 }
 
-/// The array of C strings, ended by a null pointer, that exec and spawn take; freed afterwards.
+/// Calls `body` with a null-terminated array of C strings, as exec and spawn expect, and frees the array afterward.
 func withCStrings<Result>(
     _ strings: [String], _ body: (UnsafePointer<UnsafeMutablePointer<CChar>?>) -> Result
 ) -> Result {
@@ -68,8 +69,8 @@ func withCStrings<Result>(
     return body(pointers)
 }
 
-/// `POSIX_SPAWN_SETSID` of glibc 2.26 and later, which Swift does not import: a session of its own, so that neither the end
-/// of the terminal nor Ctrl-C reaches it.
+/// `POSIX_SPAWN_SETSID` of glibc 2.26 and later, which Swift does not import. In a new session, the child is unaffected
+/// by Ctrl-C and by closing the terminal.
 private let newSessionFlag: Int16 = 0x80
 
 private func openDescriptors() throws(LaunchError) -> [Int32] {

@@ -1,11 +1,11 @@
 import ApusTaskHandlers
 import Foundation
 
-/// A sentence for the user, who can do something about it; the process ends with `code`.
+/// An error with an actionable message for the user. The process exits with `code`.
 package struct CommandFailure: Error, CustomStringConvertible {
     package var message: String
     package var code: Int32 = 1
-    /// A node is there, and TLS with it has failed: that is more than that nobody answers.
+    /// True if a node was reachable but the TLS handshake failed, which is more informative than a missing response.
     var isTLSFailure = false
     /// The API's problem document as JSON, if the failure is an error response.
     var problem: [UInt8]?
@@ -17,12 +17,13 @@ package struct CommandFailure: Error, CustomStringConvertible {
     }
 }
 
-/// The folder of a local cluster: `cluster.json`, `redis/`, and for every node `node-I/log` and `node-I/data`.
+/// The directory of a local cluster. It holds `cluster.json`, `redis/`, and `node-I/log` and `node-I/data` for every
+/// node.
 package struct LocalClusterDirectory: Sendable {
-    /// Absolute.
+    /// The absolute path of the directory.
     let path: String
 
-    /// `APUS_HOME`, or `.cluster` in the current folder.
+    /// Uses `APUS_HOME`, or `.cluster` in the current directory.
     package init(environment: [String: String] = ProcessInfo.processInfo.environment) {
         let configuredPath = environment["APUS_HOME"].flatMap { $0.isEmpty ? nil : $0 } ?? ".cluster"
         path = URL(filePath: configuredPath).standardizedFileURL.path(percentEncoded: false)
@@ -30,12 +31,12 @@ package struct LocalClusterDirectory: Sendable {
 
     var stateFile: String { path + "/cluster.json" }
     var lockFile: String { path + "/lock" }
-    /// What the nodes sign callbacks with.
+    /// The file with the secret that the nodes sign webhooks with.
     var secretsFile: String { path + "/callback-secrets" }
     var redisDirectory: String { path + "/redis" }
-    /// Shared by the nodes: what one handler writes, another one can read.
+    /// The work directory. All nodes share it, so that one handler can read the files that another writes.
     var workDirectory: String { path + "/work" }
-    /// `down --wipe` leaves it.
+    /// The directory for backup files, which `down --wipe` keeps.
     var backupDirectory: String { path + "/backups" }
     func nodeDirectory(of node: LocalClusterState.Node) -> String { path + "/" + node.name }
     func logFile(of node: LocalClusterState.Node) -> String { nodeDirectory(of: node) + "/log" }
@@ -45,7 +46,7 @@ package struct LocalClusterDirectory: Sendable {
         try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
     }
 
-    /// Nil if nothing was ever started here.
+    /// Reads the state file. Returns nil if no cluster was ever started in this directory.
     func loadState() throws -> LocalClusterState? {
         guard FileManager.default.fileExists(atPath: stateFile) else { return nil }
         do {
@@ -65,15 +66,15 @@ package struct LocalClusterDirectory: Sendable {
         }
     }
 
-    /// Replaces the file as a whole, so that a reader never sees half of it.
+    /// Replaces the state file atomically, so that a reader never sees a partial file.
     func save(_ state: LocalClusterState) throws {
         try createDirectory(path)
         try Self.encoder.encode(state).write(to: URL(filePath: stateFile), options: .atomic)
     }
 
-    /// Makes a secret to sign callbacks with, unless there is one.
+    /// Generates a webhook signing secret unless one exists.
     ///
-    /// - Returns: whether it was made.
+    /// - Returns: True if a new secret was created.
     func createWebhookSecretIfMissing() throws -> Bool {
         try createDirectory(path)
         let descriptor = open(secretsFile, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
@@ -86,7 +87,7 @@ package struct LocalClusterDirectory: Sendable {
         return true
     }
 
-    /// The state, for a verb that needs a cluster.
+    /// Reads the state file, and throws if there is no local cluster.
     func requireState() throws -> LocalClusterState {
         guard let state = try loadState(), !state.nodes.isEmpty else {
             throw CommandFailure("no local cluster in \(path); start one with `\(programName) up 3`", code: 2)
@@ -104,7 +105,8 @@ package struct LocalClusterDirectory: Sendable {
         dataDirectory(of: try requireNode(index, in: requireState()))
     }
 
-    /// Holds a lock on the folder while `body` runs: two verbs that change the cluster never do at the same time.
+    /// Holds an exclusive lock on the directory while `body` runs, so that two commands never change the cluster
+    /// concurrently.
     func withLock<Result>(_ body: () async throws -> Result) async throws -> Result {
         try createDirectory(path)
         let descriptor = open(lockFile, O_RDWR | O_CREAT | O_CLOEXEC, 0o644)

@@ -1,37 +1,37 @@
 import Foundation
 
-/// What this machine knows of the cluster that `up` started: the content of `cluster.json`.
+/// The saved state of the local cluster that `up` started, stored in `cluster.json`.
 struct LocalClusterState: Codable, Equatable, Sendable {
-    /// A file of another version is refused.
+    /// The file format version. A file with any other version is rejected.
     static let currentVersion = 1
 
     var version = currentVersion
-    /// The name that its nodes are given. Released versions wrote `local` for all.
+    /// The cluster name that is passed to the nodes. Earlier releases always wrote `local`.
     var cluster = "local"
-    /// It has a key, and asks for tokens; nil: it has none.
+    /// True if the cluster has a key and requires API tokens. Nil otherwise.
     var isPrivate: Bool?
     var redis: Redis?
-    /// Ascending by index.
+    /// The nodes, in ascending order of index.
     var nodes: [Node] = []
 
     struct Redis: Codable, Equatable, Sendable {
         var port: UInt16
-        /// Nil: it was stopped.
+        /// The Redis process. Nil if it was stopped.
         var process: ProcessIdentity?
     }
 
     struct Node: Codable, Equatable, Sendable {
-        /// 1 for `node-1`
+        /// The node's number: 1 for `node-1`.
         var index: Int
         var httpPort: UInt16
-        /// TCP for links and UDP for gossip: one number.
+        /// The port for both peer links (TCP) and gossip (UDP).
         var peerPort: UInt16
-        /// Further settings of its process, by their keys (`sync`): a restart keeps them. Nil: none was ever said.
+        /// Additional node settings by key, such as `sync`, which are kept across restarts. Nil if none was ever given.
         var settings: [String: String]?
-        /// The last one that was started; it may have ended since.
+        /// The most recently started process, which may have exited since.
         var process: ProcessIdentity?
         var startedAt: Date?
-        /// What a verb did to the process last.
+        /// The last action that a command performed on the process.
         var lastAction: Action?
 
         var name: String { "node-\(index)" }
@@ -59,22 +59,22 @@ struct LocalClusterState: Codable, Equatable, Sendable {
         }
     }
 
-    /// Ports that its processes have, or had and will have again.
+    /// All ports assigned to the cluster, including those of stopped processes.
     var ports: Set<UInt16> {
         Set(nodes.flatMap { [$0.httpPort, $0.peerPort] } + (redis.map { [$0.port] } ?? []))
     }
 }
 
 extension LocalClusterState.Node {
-    /// How its process is doing, as this machine sees it.
+    /// The status of a node's process, as observed on this machine.
     enum ProcessStatus: Equatable, Sendable {
         case running
         case paused(since: Date?)
-        /// By `kill`.
+        /// Killed by the `kill` command.
         case killed(at: Date)
-        /// By `down`, or in the middle of a `restart`.
+        /// Stopped by `down`, or by a `restart` that is in progress.
         case stopped(at: Date?)
-        /// By itself, or by somebody else.
+        /// Exited by itself, or was terminated by another program.
         case exited
     }
 
@@ -92,7 +92,7 @@ extension LocalClusterState.Node {
 }
 
 extension LocalClusterState.Node.ProcessStatus {
-    /// For a table or a sentence: `killed 3s ago`.
+    /// Describes the status for display, such as `killed 3s ago`.
     func text(at now: Date) -> String {
         func agoSuffix(_ date: Date?) -> String {
             date.map { " " + formatAge(now.timeIntervalSince($0)) + " ago" } ?? ""
@@ -107,13 +107,13 @@ extension LocalClusterState.Node.ProcessStatus {
     }
 }
 
-/// `0.12s`, `1.8s`, then as `age`; never negative.
+/// Formats seconds as `0.12s` or `1.8s`, and like `formatAge` from 10 seconds up. Negative values are shown as zero.
 func formatSeconds(_ seconds: Double) -> String {
     if seconds >= 9.95 { return formatAge(seconds) }
     return String(format: seconds < 0.995 ? "%.2fs" : "%.1fs", max(0, seconds))
 }
 
-/// `67s`, `5m`, `2h`, `4d`; never negative.
+/// Formats seconds in a single unit: `67s`, `5m`, `2h` or `4d`. Negative values are shown as zero.
 func formatAge(_ seconds: Double) -> String {
     let seconds = max(0, seconds)
     if seconds < 120 { return "\(Int(seconds))s" }

@@ -1,11 +1,11 @@
 import Foundation
 
-/// What is done to the processes of a local cluster: each by its number, only if it is in the state's file, and written
-/// down there.
+/// Kills, pauses, resumes and restarts local nodes by number. It acts only on processes in the state file, and records
+/// each action there.
 struct LocalFaultInjector {
     let home: LocalClusterDirectory
 
-    /// SIGKILL. Returns the node, and when it was sent.
+    /// Sends SIGKILL and waits for the process to exit. Returns the node and the time at which the signal was sent.
     func kill(_ index: Int) async throws -> (node: LocalClusterState.Node, at: Date) {
         try await updateNode(index) { node in
             guard let process = node.process, process.signal(SIGKILL) else { throw Self.notRunningError(node) }
@@ -18,7 +18,7 @@ struct LocalFaultInjector {
         }
     }
 
-    /// SIGSTOP.
+    /// Suspends the node's process with SIGSTOP.
     func pause(_ index: Int) async throws -> LocalClusterState.Node {
         try await updateNode(index) { node in
             if case .paused = node.processStatus { throw CommandFailure("\(node.name) is already paused") }
@@ -28,7 +28,7 @@ struct LocalFaultInjector {
         }
     }
 
-    /// SIGCONT. Returns the node, and since when it was paused.
+    /// Resumes the node's process with SIGCONT. Returns the node and the time at which it was paused.
     func resume(_ index: Int) async throws -> (node: LocalClusterState.Node, since: Date?) {
         try await updateNode(index) { node in
             guard case .paused(let since) = node.processStatus, node.process?.signal(SIGCONT) == true else {
@@ -39,7 +39,7 @@ struct LocalFaultInjector {
         }
     }
 
-    /// Starts one that does not run, on the folder and the ports that it had.
+    /// Starts a node that is not running, with its previous directory and ports.
     func start(_ index: Int) async throws -> LocalClusterState.Node {
         try await home.withLock {
             var state = try home.requireState()

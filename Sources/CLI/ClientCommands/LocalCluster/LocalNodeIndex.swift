@@ -1,6 +1,6 @@
 import ArgumentParser
 
-/// Which node of the cluster on this machine: as the output prints it, `node-2`, or only its number.
+/// A command argument that identifies a local node by name (`node-2`) or by number (`2`).
 struct LocalNodeIndex: ExpressibleByArgument, CustomStringConvertible {
     let number: Int
 

@@ -1,9 +1,9 @@
 import Foundation
 
-/// Starts and stops the processes of a local cluster's nodes. Only processes that its state names are ever signalled.
+/// Assigns ports to the nodes of a local cluster, starts their processes, and waits until they are ready.
 struct LocalNodeLauncher {
     let home: LocalClusterDirectory
-    /// The program to run: this one.
+    /// The path of the node executable, which is the current program.
     var executable = "/proc/self/exe"
 
     init(home: LocalClusterDirectory) throws {
@@ -11,7 +11,7 @@ struct LocalNodeLauncher {
         executable = try FileManager.default.destinationOfSymbolicLink(atPath: executable)
     }
 
-    /// Gives ports to a node that is new.
+    /// Creates the state of a new node, with free ports.
     func makeNode(_ index: Int, in state: LocalClusterState, ports: PortChoice) throws -> LocalClusterState.Node {
         let taken = state.ports
         let http = try ports.httpPort(index: index, taken: taken)
@@ -22,9 +22,10 @@ struct LocalNodeLauncher {
         return LocalClusterState.Node(index: index, httpPort: http, peerPort: peer)
     }
 
-    /// Gives other ports to a node that is stopped, where its own were taken meanwhile and the user wants that.
+    /// Checks the ports of a stopped node. If they are now in use, assigns new ports for `--ports auto` and throws
+    /// otherwise.
     ///
-    /// - Parameter isMoved: the user has said which ports the nodes are to have.
+    /// - Parameter isExplicit: True if the user passed `--ports`, which also moves the node to the requested HTTP port.
     func reassignPortsIfNeeded(
         of node: inout LocalClusterState.Node, in state: LocalClusterState, ports: PortChoice, isExplicit: Bool = false
     ) throws {
@@ -43,7 +44,7 @@ struct LocalNodeLauncher {
         node.peerPort = fresh.peerPort
     }
 
-    /// Starts the process of a node: with the name, the ports, the folder and the settings that it had before.
+    /// Starts a node's process with its saved name, ports, directory and settings.
     func start(_ node: inout LocalClusterState.Node, in state: LocalClusterState) throws {
         try home.createDirectory(home.dataDirectory(of: node))
         try home.createDirectory(home.workDirectory)
@@ -59,7 +60,7 @@ struct LocalNodeLauncher {
         node.lastAction = nil
     }
 
-    /// The arguments that start the node. They use the released names of settings, which every version accepts.
+    /// Returns the arguments that start the node. They use the released names of settings, which every version accepts.
     func arguments(of node: LocalClusterState.Node, in state: LocalClusterState) -> [String] {
         let peer = "127.0.0.1:\(node.peerPort)"
         var arguments = [
@@ -78,7 +79,7 @@ struct LocalNodeLauncher {
             "127.0.0.1:\($0.peerPort)"
         }
         if !seeds.isEmpty { arguments += ["--seeds", seeds.joined(separator: ",")] }
-        // What was said for all of them in the environment goes to them by itself.
+        // The nodes inherit settings from the environment, and a flag would override them.
         if !isSetInEnvironment(.webhookSecrets), FileManager.default.fileExists(atPath: home.secretsFile) {
             arguments += [NodeSetting.webhookSecrets.releasedFlag, home.secretsFile]
         }
@@ -93,8 +94,8 @@ struct LocalNodeLauncher {
         }
     }
 
-    /// Waits until each of `nodes` answers `/readyz` with 200; `progress` is told how many do. Throws when one has ended, or
-    /// when the time is up.
+    /// Waits until `/readyz` returns 200 on all `nodes`, and calls `progress` with the number of ready nodes. Throws if
+    /// a node exits or the timeout elapses.
     func waitUntilReady(
         _ nodes: [LocalClusterState.Node], within timeout: Duration, progress: @Sendable (Int) async -> Void
     ) async throws {

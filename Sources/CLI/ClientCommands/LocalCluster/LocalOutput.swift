@@ -5,10 +5,11 @@ struct LocalOutput: ParsableArguments {
     @Flag(help: "Print the result as JSON.")
     var json = false
 
-    /// Prints a line for people. With `--json` it is left out, so that standard output holds a single document.
+    /// Prints a human-readable line. With `--json` the line is omitted, so that standard output holds a single
+    /// document.
     func printMessage(_ line: String) { if !json { ApusClientCommands.printOutput(line) } }
 
-    /// Prints the sentence, or with `--json` the state of the node.
+    /// Prints the message, or with `--json` the state of the node.
     func printNodeState(_ node: LocalClusterState.Node, _ message: String) throws {
         if json {
             try ApusClientCommands.printJSON(encoding: LocalNodeDocument(node))
@@ -22,7 +23,7 @@ struct LocalOutput: ParsableArguments {
 struct LocalNodeDocument: Encodable {
     var name: String
     var url: String
-    /// `running`, `paused`, `killed`, `stopped` or `exited`.
+    /// The process status: `running`, `paused`, `killed`, `stopped` or `exited`.
     var state: String
     var pid: Int32?
 
@@ -43,7 +44,7 @@ struct LocalNodeDocument: Encodable {
 
 /// The `--json` output of `up` and `down`.
 struct LocalClusterDocument: Encodable {
-    /// Nil if no cluster was ever started in the directory.
+    /// The cluster name. Nil if no cluster was ever started in the directory.
     var name: String?
     var directory: String
     var nodes: [LocalNodeDocument]

@@ -1,16 +1,17 @@
 import Foundation
 
-/// The Redis of a local cluster: a process of its own, on a port and in a folder of its own, bound to the loopback
+/// The Redis server of a local cluster: a dedicated process with its own port and directory, bound to the loopback
 /// address. Any other Redis on the machine is left alone.
 ///
-/// Every write is in its log when it is answered: results outlive `down`, and a Redis that is killed.
+/// Redis logs every write to its append-only file before replying, so results survive `down` and a Redis crash.
 struct LocalRedis {
     let home: LocalClusterDirectory
 
-    /// Starts Redis unless it is running, and returns a message for the user. The port is kept, since running nodes use it.
+    /// Starts Redis unless it is running, and returns a message for the user. The port is kept, since running nodes use
+    /// it.
     ///
-    /// A cluster that has never had a Redis goes without one while `redis-server` is not installed. It gets one only when all
-    /// its nodes are stopped, so that they all store results in the same place.
+    /// A cluster that has never had Redis runs without it while `redis-server` is not installed. Redis is added only
+    /// when all nodes are stopped, so that they all store results in the same place.
     func ensureRunning(in state: inout LocalClusterState) async throws -> String {
         if state.redis == nil {
             let consequence = "Nodes find each other through seeds and store results themselves."
@@ -46,7 +47,7 @@ struct LocalRedis {
                         + "free the port, or run `\(programName) down` and `\(programName) up`")
             }
         }
-        // Not the usual port, so that nobody takes this one for the machine's own.
+        // Avoid the default port, so that this server is not mistaken for the machine's own Redis.
         guard let port = Ports.firstFree(from: 6400, except: state.ports) else {
             throw CommandFailure("no free port for Redis at or above 6400")
         }
@@ -61,14 +62,14 @@ struct LocalRedis {
         }
         try home.createDirectory(home.redisDirectory)
         let log = home.redisDirectory + "/log"
-        // A Redis that is told to keep a log, and finds none, does not look at the snapshot that an earlier version left.
+        // With the append-only file enabled but missing, Redis would ignore the snapshot that an earlier version left.
         let startsWithAOF = !hasFile("dump.rdb") || hasFile("appendonlydir") || hasFile("appendonly.aof")
         let process = try launchDetached(
             executable,
             [
                 "--port", String(port), "--bind", "127.0.0.1", "--dir", home.redisDirectory, "--daemonize", "no",
                 "--pidfile", home.redisDirectory + "/pid", "--appendonly", startsWithAOF ? "yes" : "no",
-                // The log has everything: snapshots beside it would take as much time as the results themselves.
+                // The append-only file has all data, and snapshots would cost as much time as writing the results.
                 "--save", "",
             ] + (password == nil ? [] : ["--include", home.redisPasswordFile]),
             environment: ProcessInfo.processInfo.environment, log: log)
@@ -89,14 +90,15 @@ struct LocalRedis {
         FileManager.default.fileExists(atPath: home.redisDirectory + "/" + name)
     }
 
-    /// Whether the Redis that answers on `port` is that process, and not another that was faster.
+    /// Returns whether the Redis on `port` is the given process, and not another one that bound the port first.
     private func isListening(_ process: ProcessIdentity, on port: UInt16, password: String?) -> Bool {
         sendRedisCommand(port, (password.map { "AUTH \($0)\r\n" } ?? "") + "INFO server")?.contains(
             "process_id:\(process.pid)\r\n") == true
     }
 }
 
-/// What the Redis on a port of this machine answers to one command, as far as it comes in one piece; nil if none listens.
+/// Sends one command to a local Redis, and returns as much of the reply as arrives in one read. Returns nil if there is
+/// no reply.
 func sendRedisCommand(_ port: UInt16, _ command: String) -> String? {
     let descriptor = socket(AF_INET, Int32(SOCK_STREAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
     guard descriptor >= 0 else { return nil }
@@ -117,16 +119,16 @@ func sendRedisCommand(_ port: UInt16, _ command: String) -> String? {
     return count > 0 ? String(decoding: response[..<count], as: UTF8.self) : nil
 }
 
-/// The program of that name in `PATH`.
+/// Searches `PATH` for an executable, and returns its full path.
 func findExecutable(_ name: String) -> String? {
     let directories = ProcessInfo.processInfo.environment["PATH"] ?? "/usr/local/bin:/usr/bin:/bin"
     return directories.split(separator: ":").map { "\($0)/\(name)" }
         .first { FileManager.default.isExecutableFile(atPath: $0) }
 }
 
-/// The end of a log, indented, for an error.
+/// Returns the last lines of a log file, indented for use in an error message.
 func logExcerpt(of path: String, _ count: Int) -> String {
-    // Dropped: that is what the user is told.
+    // Dropped: the returned text reports that the file is unreadable.
     guard let text = try? String(contentsOfFile: path, encoding: .utf8), !text.isEmpty else {
         return "  (\(path) is empty or unreadable)"
     }

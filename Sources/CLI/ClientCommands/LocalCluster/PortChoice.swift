@@ -1,13 +1,14 @@
-/// Which HTTP ports `up` gives to new nodes.
+/// How `up` assigns HTTP ports to new nodes.
 enum PortChoice: Equatable, Sendable {
-    /// 8000 for node 1, 8001 for node 2, and so on; one that is taken is an error.
+    /// Consecutive ports, starting with the port of node 1. A port that is in use is an error.
     case fixed(from: UInt16)
-    /// The first free ones from 8000 up.
+    /// The first free ports from 8000 up.
     case automatic
 
     static let defaultPorts = PortChoice.fixed(from: 8000)
 
-    /// As the nodes that there are have them: in their row, or anywhere if they have none.
+    /// Returns the scheme that existing nodes follow: `fixed` if their ports are consecutive, and `automatic`
+    /// otherwise.
     static func inferred(from nodes: [LocalClusterState.Node]) -> PortChoice {
         guard let first = nodes.first else { return .defaultPorts }
         let start = Int(first.httpPort) - first.index + 1
@@ -15,7 +16,7 @@ enum PortChoice: Equatable, Sendable {
         return UInt16(exactly: start).flatMap { isConsecutive ? .fixed(from: $0) : nil } ?? .automatic
     }
 
-    /// `auto`, or the port of node 1.
+    /// Parses `auto`, or the port of node 1.
     init?(argument: String) {
         if argument == "auto" {
             self = .automatic
@@ -26,7 +27,7 @@ enum PortChoice: Equatable, Sendable {
         }
     }
 
-    /// The HTTP port for a node, given those that others have.
+    /// Returns the HTTP port for a node, avoiding the ports in `taken`.
     func httpPort(index: Int, taken: Set<UInt16>) throws -> UInt16 {
         switch self {
         case .automatic:
@@ -50,7 +51,7 @@ enum PortChoice: Equatable, Sendable {
     }
 }
 
-/// Throws an error that names the port, and who has it as far as can be seen.
+/// Throws if the port is in use. The error names the process that uses the port, if it can be found.
 func requireFreePort(_ port: UInt16, for node: String) throws {
     if Ports.isFree(port) { return }
     let holder = Ports.listeningProcess(of: port) ?? "another process"

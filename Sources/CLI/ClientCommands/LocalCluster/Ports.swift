@@ -1,14 +1,14 @@
 import Foundation
 
-/// Ports of the loopback address: which are free, and who has those that are not.
+/// Finds free ports on the loopback address, and the processes that use the other ports.
 enum Ports {
-    /// Whether a listener could be opened on 127.0.0.1 now, on TCP, and on UDP too if that is asked. Connections that linger
-    /// after their end do not count.
+    /// Returns whether a TCP listener, and optionally a UDP socket, can bind the port on 127.0.0.1. Connections in
+    /// TIME_WAIT do not count.
     static func isFree(_ port: UInt16, udp: Bool = false) -> Bool {
         canBind(port, SOCK_STREAM) && (!udp || canBind(port, SOCK_DGRAM))
     }
 
-    /// The first free port from `start` up that is not in `taken`; nil if there is none.
+    /// Returns the first free port from `start` up that is not in `taken`, or nil if there is none.
     static func firstFree(from start: UInt16, udp: Bool = false, except taken: Set<UInt16> = []) -> UInt16? {
         (start...UInt16.max).first { !taken.contains($0) && isFree($0, udp: udp) }
     }
@@ -25,7 +25,7 @@ enum Ports {
         return withUnsafePointer(to: &address) { pointer in
             pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { address in
                 guard bind(descriptor, address, socklen_t(MemoryLayout<sockaddr_in>.size)) == 0 else { return false }
-                // With SO_REUSEADDR two sockets may be bound, but not both listen.
+                // With SO_REUSEADDR, two sockets can bind the same port, but only one can listen.
                 return kind != SOCK_STREAM || listen(descriptor, 1) == 0
             }
         }
@@ -39,18 +39,19 @@ enum Ports {
         return address
     }
 
-    /// Who listens on a TCP port, as far as this user may see: `redis-server (PID 812)`.
+    /// Describes the process that listens on a TCP port, such as `redis-server (PID 812)`. Returns nil if this user
+    /// cannot see the process.
     static func listeningProcess(of port: UInt16) -> String? {
         let inodes = ["/proc/net/tcp", "/proc/net/tcp6"].flatMap { listenerInodes(in: $0, port: port) }
         guard !inodes.isEmpty else { return nil }
         let links = Set(inodes.map { "socket:[\($0)]" })
         for pid in directoryEntries("/proc").compactMap({ Int32($0) }).sorted() {
             for descriptor in directoryEntries("/proc/\(pid)/fd") {
-                // The process may end, or close the descriptor, while we look.
-                // Dropped: it was closed meanwhile.
+                // The process may exit or close the descriptor during the scan.
+                // Dropped: a closed descriptor is skipped.
                 let link = try? FileManager.default.destinationOfSymbolicLink(atPath: "/proc/\(pid)/fd/\(descriptor)")
                 guard let link, links.contains(link) else { continue }
-                // Dropped: the process has ended meanwhile.
+                // Dropped: the process has exited, so its name is unknown.
                 let program = try? String(contentsOfFile: "/proc/\(pid)/comm", encoding: .utf8)
                 return "\(program?.trimmed ?? "a process") (PID \(pid))"
             }
@@ -58,12 +59,11 @@ enum Ports {
         return nil
     }
 
-    /// Inodes of the sockets that listen on `port`. Columns of the table: number, local address, remote address, state
-    /// (0A: listening), ..., the tenth is the inode.
+    /// Returns the inodes of the sockets that listen on `port`. The table's columns start with the entry number, local
+    /// address, remote address and state (0A means listening); the tenth is the inode.
     private static func listenerInodes(in table: String, port: UInt16) -> [Substring] {
-        // Without IPv6 there is no second table. The kernel hands out a long one in pieces, of which `String(contentsOfFile:)` reads
-        // only the first.
-        // Dropped: without IPv6 there is no second table.
+        // The kernel returns a long table in several reads, and `String(contentsOfFile:)` would get only the first.
+        // Dropped: the IPv6 table does not exist if IPv6 is disabled.
         guard let bytes = try? FileHandle(forReadingAtPath: table)?.readToEnd() else { return [] }
         return String(decoding: bytes, as: UTF8.self).split(separator: "\n").dropFirst().compactMap { line in
             let columns = line.split(separator: " ")
@@ -75,8 +75,7 @@ enum Ports {
     }
 
     private static func directoryEntries(_ directory: String) -> [String] {
-        // Folders of other users' processes cannot be read: their sockets stay unknown.
-        // Dropped: others' processes stay unknown.
+        // Dropped: the directories of other users' processes are unreadable, so their sockets stay unknown.
         (try? FileManager.default.contentsOfDirectory(atPath: directory)) ?? []
     }
 }

@@ -1,13 +1,13 @@
 import Foundation
 
-/// One process, and no other that gets the same number later: its id, when it started (ticks since boot, as
-/// `/proc/PID/stat` says), and in which boot of the machine. A signal goes out only while all three still fit.
+/// Identifies a process despite PID reuse: by its PID, its start time (ticks since boot, from `/proc/PID/stat`) and the
+/// machine's boot ID. A signal is sent only if all three still match.
 struct ProcessIdentity: Codable, Hashable, Sendable {
     enum State: Sendable {
         case running
-        /// By SIGSTOP.
+        /// Suspended by SIGSTOP.
         case stopped
-        /// Ended; a zombie that nobody has waited for counts as ended.
+        /// The process has exited. A zombie counts as exited.
         case exited
     }
 
@@ -15,7 +15,7 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
     let startTicks: UInt64
     let boot: String
 
-    /// Nil if there is no such process.
+    /// Identifies the process that currently has this PID. Returns nil if there is none.
     init?(pid: Int32) {
         guard let status = Self.readStatus(of: pid), let boot = Self.currentBootID else { return nil }
         self.pid = pid
@@ -36,13 +36,13 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
 
     var isAlive: Bool { state != .exited }
 
-    /// False if the process has ended, or is not ours to signal.
+    /// Sends a signal. Returns false if the process has exited or may not be signalled.
     @discardableResult
     func signal(_ number: Int32) -> Bool {
         isAlive && kill(pid, number) == 0
     }
 
-    /// Waits until it has ended. False if it has not at the deadline.
+    /// Waits for the process to exit. Returns false on timeout.
     func waitForExit(within timeout: Duration) async throws -> Bool {
         try await pollUntil(within: timeout, every: .milliseconds(20)) {
             reap()
@@ -50,7 +50,7 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
         }
     }
 
-    /// Takes the exit status if it is a child of this process, so that no zombie is left; else does nothing.
+    /// Collects the exit status if the process is a child of this one, so that no zombie remains.
     private func reap() {
         var status: Int32 = 0
         _ = waitpid(pid, &status, WNOHANG)
@@ -59,7 +59,7 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
     private static var currentBootID: String? { contents(of: "/proc/sys/kernel/random/boot_id")?.trimmed }
 
     private static func readStatus(of pid: Int32) -> (letter: Character, startTicks: UInt64)? {
-        // The name of the program stands in parentheses and may hold anything: what counts begins after the last one.
+        // The program name is in parentheses and may contain any character, so parse from the last parenthesis.
         guard let text = contents(of: "/proc/\(pid)/stat"), let parenthesis = text.lastIndex(of: ")") else {
             return nil
         }
@@ -69,11 +69,11 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
     }
 
     private static func contents(of path: String) -> String? {
-        try? String(contentsOfFile: path, encoding: .utf8)  // Dropped: a process that has ended has no such file.
+        try? String(contentsOfFile: path, encoding: .utf8)  // Dropped: the process has exited.
     }
 }
 
-/// Asks again and again until `condition` holds. False if it does not at the deadline.
+/// Polls `condition` until it is true. Returns false on timeout.
 func pollUntil(
     within timeout: Duration, every interval: Duration, _ condition: () async throws -> Bool
 ) async throws -> Bool {

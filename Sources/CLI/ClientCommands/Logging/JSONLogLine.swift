@@ -3,15 +3,15 @@ import ApusPrimitives
 import ApusService
 import Logging
 
-/// One event of a node's log as one line of JSON.
+/// A log event of a node, formatted as one line of JSON.
 struct JSONLogLine {
-    /// With its end.
+    /// The line, including its trailing newline.
     let text: String
 
-    /// Of every value, as it stands between its quotes: collectors cut or refuse lines of any length.
+    /// The maximum encoded size of each value. Log collectors truncate or reject very long lines.
     static let maxValueBytes = 4096
 
-    /// What every line has, and then what many have, in this order.
+    /// The keys that every line starts with. `commonKeys` follow them, in order, if they are present.
     private static let requiredKeys = ["time", "level", "message", "node"]
     static let commonKeys = ["task", "queue", "peer", "view", "trace_id", "span_id"]
 
@@ -20,7 +20,7 @@ struct JSONLogLine {
     ) {
         var values: [String: String] = [:]
         for (key, value) in metadata { values[key] = "\(value)" }
-        // The event is of this node. Another one that it speaks of is a peer.
+        // The `node` key names the logging node, so any other node in the metadata is logged as `peer`.
         if values["peer"] == nil { values["peer"] = values.removeValue(forKey: "node") }
         for key in Self.requiredKeys {
             if let value = values.removeValue(forKey: key) { values[key + "_"] = value }
@@ -35,12 +35,12 @@ struct JSONLogLine {
         text = escapeControlCharacters(json: String(decoding: json.bytes, as: UTF8.self)) + "\n"
     }
 
-    /// As much of the text as fits, with an ellipsis for what does not.
+    /// Truncates text with an ellipsis so that its JSON encoding fits in `maxValueBytes`.
     static func truncated(_ text: String) -> String {
-        // Six bytes is the longest that one is written as.
+        // No byte expands to more than six bytes when escaped.
         if text.utf8.count <= maxValueBytes / 6 { return text }
         var bytes = 0
-        /// Where the text is cut if it turns out to be too long: there is room for the ellipsis then.
+        /// The last position that leaves space for the ellipsis.
         var truncationIndex = text.unicodeScalars.startIndex
         for index in text.unicodeScalars.indices {
             bytes += encodedLength(of: text.unicodeScalars[index])
@@ -50,7 +50,7 @@ struct JSONLogLine {
         return text
     }
 
-    /// How many bytes it takes in a JSON string.
+    /// Returns the number of bytes that a scalar occupies in a JSON string.
     private static func encodedLength(of scalar: Unicode.Scalar) -> Int {
         switch scalar {
         case "\"", "\\", "\u{08}", "\t", "\n", "\u{0C}", "\r": 2

@@ -1,19 +1,22 @@
 import Glibc
 
-/// How the events of a node's log are written.
+/// The output format of a node's log.
 package enum LogFormat: String, Sendable {
     case text
     case json
 
-    /// What `--log-format` may say.
+    /// The values of `--log-format`.
     package enum Choice: String, Sendable, CaseIterable {
         case auto
         case text
         case json
     }
 
-    /// `auto` is text wherever people read: on a terminal, in a file (such as those of `up`, which `logs` shows, or of a shell's `2>`), and
-    /// in the journal of systemd. What remains are pipes and sockets: there a collector listens, of containers above all, and gets JSON.
+    /// Resolves `--log-format`.
+    ///
+    /// `auto` selects text wherever people read the log: a terminal, a file (such as the logs of `up`, or a shell's
+    /// `2>`) or the systemd journal. It selects JSON for other pipes and sockets, which usually lead to a log
+    /// collector, as in a container.
     package init(_ choice: Choice, descriptor: Int32 = STDERR_FILENO, journalStream: String?) {
         switch choice {
         case .text: self = .text
@@ -25,7 +28,7 @@ package enum LogFormat: String, Sendable {
                 return
             }
             let isPipe = status.st_mode & S_IFMT == S_IFIFO || status.st_mode & S_IFMT == S_IFSOCK
-            // systemd says so in `JOURNAL_STREAM`, which programs that are started from there inherit.
+            // Child processes inherit `JOURNAL_STREAM` from a systemd service, so check that it names this descriptor.
             let isJournal = journalStream == "\(status.st_dev):\(status.st_ino)"
             self = isPipe && !isJournal ? .json : .text
         }

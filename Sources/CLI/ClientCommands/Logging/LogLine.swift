@@ -3,13 +3,13 @@ import ApusPrimitives
 import Foundation
 import Logging
 
-/// An event of a node's log as people read it.
+/// A log event of a node, formatted as human-readable text.
 struct LogLine {
     private let time: Timestamp
     private let level: String
     private let message: String
     private let node: String
-    /// First what many events have.
+    /// The metadata fields, with the common keys first.
     private let extraFields: [(key: String, value: String)]
 
     init(at time: Timestamp, _ level: Logger.Level, _ message: String, node: NodeName, _ metadata: Logger.Metadata) {
@@ -24,10 +24,10 @@ struct LogLine {
         }
     }
 
-    /// Nil: it is no event in JSON.
+    /// Parses a line of a JSON log. Returns nil if the line is not a JSON log event.
     init?(_ bytes: some Collection<UInt8>) {
         guard bytes.first == UInt8(ascii: "{"),
-            // Dropped: most lines of a log are no JSON.
+            // Dropped: most log lines are not JSON.
             var fields = try? JSONDecoder().decode([String: JSONValue].self, from: Data(bytes)),
             case .string(let timeText)? = fields.removeValue(forKey: "time"), let time = Timestamp(rfc3339: timeText),
             case .string(let level)? = fields.removeValue(forKey: "level"),
@@ -44,7 +44,7 @@ struct LogLine {
             })
     }
 
-    /// One line, unless the message or a value has several. Control characters are escaped.
+    /// Formats the event as one line, unless the message or a value has several. Control characters are escaped.
     func text(terminal: Terminal) -> String {
         let name = level.padding(toLength: 8, withPad: " ", startingAt: 0)
         let fields = extraFields.map { " " + terminal.colorize("\($0.key)=", .gray) + Self.quotedIfNeeded($0.value) }

@@ -1,14 +1,14 @@
 import Foundation
 
-/// The end of a log, and what is written to it from then on.
+/// Reads the last lines of a log file and the lines appended later, like `tail -F`.
 struct LogTail {
     private let path: String
     private var file: Int32
     private var position: Int
-    /// The beginning of a line whose end is not there yet.
+    /// The bytes read so far of a line that has no newline yet.
     private var partialLine: [UInt8] = []
 
-    /// - Parameter lines: how many of what is there.
+    /// Opens the file and positions the reader before its last `lines` lines.
     init(_ path: String, lines: Int) throws {
         self.path = path
         file = -1
@@ -26,7 +26,7 @@ struct LogTail {
         position = 0
     }
 
-    /// Where so many lines begin, found from the end: a log may be large.
+    /// Returns the offset at which the last `lines` lines start. Scans backward, because the file may be large.
     private static func startOffset(ofLast lines: Int, in file: Int32) -> Int {
         let size = lseek(file, 0, SEEK_END)
         var end = size
@@ -35,7 +35,7 @@ struct LogTail {
             let begin = max(0, end - blockBytes)
             let bytes = read(file, at: begin, upTo: end - begin)
             for index in bytes.indices.reversed() where bytes[index] == UInt8(ascii: "\n") {
-                // The end of the last line begins none.
+                // The final newline does not start another line.
                 if begin + index == size - 1 { continue }
                 remainingLines -= 1
                 if remainingLines <= 0 { return lines == 0 ? size : begin + index + 1 }
@@ -51,7 +51,8 @@ struct LogTail {
         }
     }
 
-    /// What has come since the last time, in whole lines with their ends; empty: nothing.
+    /// Returns complete lines written since the last call, including their newlines. Returns an empty array if there
+    /// are none.
     mutating func readNewLines() -> [ArraySlice<UInt8>] {
         var lines: [ArraySlice<UInt8>] = []
         while lines.isEmpty {
@@ -69,16 +70,16 @@ struct LogTail {
         return lines
     }
 
-    /// A last line without an end.
+    /// Removes and returns the last line if it has no trailing newline.
     mutating func takePartialLine() -> [UInt8] {
         defer { partialLine = [] }
         return partialLine
     }
 
-    /// Goes on with the file that has the name now, if it is another one, or begins again.
+    /// Reopens the file and reads from its start if it was replaced or truncated.
     mutating func reopenIfRotated() throws {
         var (openFile, fileAtPath) = (stat(), stat())
-        // While it is being replaced there is none.
+        // The path may briefly not exist during log rotation.
         guard stat(path, &fileAtPath) == 0, fstat(file, &openFile) == 0 else { return }
         if fileAtPath.st_ino != openFile.st_ino || fileAtPath.st_dev != openFile.st_dev || fileAtPath.st_size < position
         {

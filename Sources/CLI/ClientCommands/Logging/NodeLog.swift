@@ -3,18 +3,20 @@ package import ApusService
 import Glibc
 package import Logging
 
-/// Where the loggers of a node write: a line of text or of JSON for each event, to the standard error.
+/// The log handler of a node, which writes one line of text or JSON per event to standard error.
 ///
-/// The level is the shared one, unless one was set for a logger of its own.
+/// It uses the node's shared log level, unless a level was set on the individual logger.
 package struct NodeLogHandler: LogHandler {
     private let sharedLevel: SharedLogLevel
     private let node: NodeName
     private let write: @Sendable (String) -> Void
-    /// Where people read it; nil: JSON.
+    /// The terminal to format text for. Nil if the format is JSON.
     private let terminal: Terminal?
     private var levelOverride: Logger.Level?
 
-    /// - Parameter write: takes lines, each with its end.
+    /// Creates a log handler for a node.
+    ///
+    /// - Parameter write: Receives each line, including its newline.
     package init(
         _ node: NodeName, format: LogFormat, level: SharedLogLevel,
         write: @escaping @Sendable (String) -> Void = StandardError.write

@@ -3,17 +3,18 @@ import Foundation
 import Glibc
 import Synchronization
 
-/// The standard error of a node, which never waits for who reads it.
+/// A non-blocking writer for a node's standard error.
 ///
-/// A log driver that stands still leaves a pipe full, and a write that waits for it would stop the whole node. What cannot be
-/// written at once goes into a queue, which a thread of its own empties; beyond `capacity` lines are dropped, and counted.
+/// A stalled log driver leaves the pipe full, and a blocking write would stop the whole node. Bytes that cannot be
+/// written immediately go into a queue, which a background thread drains. Lines that would exceed `capacity` are
+/// dropped and counted.
 package final class StandardError: Sendable {
     package static let shared = StandardError(descriptor: STDERR_FILENO)
     package static func write(_ line: String) { shared.write(line) }
 
     private struct State {
-        var queue: [UInt8] = []  // Bound: `capacity`.
-        /// Since the queue was last full.
+        var queue: [UInt8] = []  // Bound: `capacity` bytes.
+        /// Lines dropped since the last warning about dropped lines.
         var dropped = 0
         var isDraining = false
     }
@@ -21,7 +22,7 @@ package final class StandardError: Sendable {
     private let descriptor: Int32
     private let capacity: Int
     private let state = Mutex(State())
-    /// Of this process, for good.
+    /// Lines dropped since the process started.
     private let totalDropped = Atomic<UInt64>(0)
 
     init(descriptor: Int32, capacity: Int = 1 << 20) {
@@ -50,8 +51,10 @@ package final class StandardError: Sendable {
         if needsDrainThread { startDrainThread() }
     }
 
-    /// What did not fit. Another process may fill the pipe between the look and the write: that would wait for a moment, so
-    /// only as much is written as a pipe that has room takes at once.
+    /// Writes as much as possible without blocking, and returns the remaining bytes.
+    ///
+    /// Each write is at most `PIPE_BUF` bytes, which a writable pipe accepts at once. The write can block briefly only
+    /// if another process fills the pipe after the poll.
     private func writeWithoutBlocking(_ bytes: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
         var rest = bytes
         while !rest.isEmpty, isWritable(within: 0) {
@@ -61,14 +64,14 @@ package final class StandardError: Sendable {
         return rest
     }
 
-    /// - Parameter limit: in milliseconds; -1: none.
+    /// Waits until the descriptor is writable. A timeout of -1 waits forever.
     private func isWritable(within timeoutMilliseconds: Int32) -> Bool {
         var poll = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
-        // An error, or nobody at the other end: the write tells, and does not wait.
+        // An error or a closed reader also counts as writable, because the write then fails without blocking.
         return Glibc.poll(&poll, 1, timeoutMilliseconds) > 0
     }
 
-    /// Nil: nobody reads any more.
+    /// Performs one write, and returns the number of bytes written. Returns nil if the reader has gone.
     private func writeSome(_ bytes: ArraySlice<UInt8>) -> Int? {
         let count = bytes.withUnsafeBytes { Glibc.write(descriptor, $0.baseAddress, $0.count) }
         return count > 0 ? count : count < 0 && (errno == EINTR || errno == EAGAIN) ? 0 : nil
@@ -85,7 +88,7 @@ package final class StandardError: Sendable {
         thread.start()
     }
 
-    /// Nil: all is written.
+    /// Returns the next bytes to write, or nil if the queue is empty.
     private func nextChunk() -> [UInt8]? {
         state.withLock { state in
             if state.queue.isEmpty, state.dropped > 0 {
@@ -99,14 +102,14 @@ package final class StandardError: Sendable {
         }
     }
 
-    /// Gives who reads it some time for what is left: the last lines tell why a process ends.
+    /// Waits up to one second for queued lines to be written, because the last lines explain why the process exits.
     package func flush() {
         let end = ContinuousClock.now + .seconds(1)
         while state.withLock({ $0.isDraining }), ContinuousClock.now < end { usleep(1000) }
     }
 }
 
-/// Writes all of it, without a buffer. Nothing happens if nobody reads any more.
+/// Writes all bytes without buffering. Stops silently if the reader has gone.
 func writeAll(_ bytes: [UInt8], to descriptor: Int32) {
     var rest = bytes[...]
     while !rest.isEmpty {

@@ -1,16 +1,18 @@
-/// What somebody presses.
+/// A key that the user pressed.
 enum KeyPress: Equatable, Sendable {
     case character(Character)
     case up, down, left, right, pageUp, pageDown, home, end
     case enter, escape, backspace, tab
 }
 
-/// Reads keys out of the bytes that a terminal sends for them.
+/// Decodes key presses from the bytes that a terminal sends.
 struct KeyPressParser {
-    /// The beginning of a character or a sequence whose end has not come yet.
+    /// The bytes of an incomplete character or escape sequence.
     private var pendingBytes: [UInt8] = []
 
-    /// - Parameter bytes: as they were read at once: a terminal sends a whole key.
+    /// Returns the keys that these bytes complete.
+    ///
+    /// - Parameter bytes: The bytes of one read. A terminal sends all bytes of a key together.
     mutating func parse(_ bytes: some Sequence<UInt8>) -> [KeyPress] {
         pendingBytes += bytes
         var keys: [KeyPress] = []
@@ -21,7 +23,8 @@ struct KeyPressParser {
         return keys
     }
 
-    /// Nil: more has to come. A key of nil: a sequence that means nothing here.
+    /// Parses the first key, and returns it with its length in bytes. Returns nil if more bytes are needed, and a nil
+    /// key for an unrecognized sequence.
     private static func parseNextKey(_ bytes: [UInt8]) -> (key: KeyPress?, count: Int)? {
         guard let first = bytes.first else { return nil }
         switch first {
@@ -38,10 +41,10 @@ struct KeyPressParser {
     }
 
     private static func parseEscapeSequence(_ bytes: [UInt8]) -> (key: KeyPress?, count: Int)? {
-        // Alone it is the key itself.
+        // A lone ESC byte is the Escape key.
         guard bytes.count > 1 else { return (.escape, 1) }
         guard bytes[1] == UInt8(ascii: "[") || bytes[1] == UInt8(ascii: "O") else { return (.escape, 1) }
-        // `ESC [ 5 ~`, `ESC [ 1 ; 5 A`: the first byte from `@` on ends it.
+        // A sequence such as `ESC [ 5 ~` or `ESC [ 1 ; 5 A` ends at its first byte of `@` (0x40) or above.
         guard let end = bytes.dropFirst(2).firstIndex(where: { $0 >= 0x40 }) else { return nil }
         let number = bytes[2..<end].prefix { $0 != UInt8(ascii: ";") }
         let key: KeyPress? =

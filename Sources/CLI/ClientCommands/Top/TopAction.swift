@@ -1,14 +1,14 @@
 import HTTPTypes
 
-/// What a user changes, if `top` may write.
+/// A change to the cluster that the user can make in `top --write`.
 enum TopAction: Equatable, Sendable {
     case pauseQueue(String)
     case resumeQueue(String)
-    /// Ids of tasks.
+    /// Retry the tasks with these IDs.
     case retry([String])
     case cancel([String])
 
-    /// What is asked before.
+    /// The prompt that the user must confirm before the action is performed.
     var confirmationPrompt: String {
         func describeTasks(_ ids: [String]) -> String { ids.count == 1 ? "this task" : "\(ids.count) tasks" }
         return switch self {
@@ -21,7 +21,7 @@ enum TopAction: Equatable, Sendable {
 }
 
 extension TopAction {
-    /// Does it. Returns what has come of it.
+    /// Sends the action to the cluster, and returns a message that describes the result.
     func perform(using client: WatchClient) async -> String {
         do {
             switch self {

@@ -35,7 +35,7 @@ struct TopDocument: Encodable {
         }
     }
 
-    /// Values that the table shows as text or merges into another column.
+    /// Returns the values that the table shows as text or merges into another column.
     private static func details(of name: String, by grouping: TopGrouping, in sample: TopSample?) -> [String: Value] {
         switch grouping {
         case .type:

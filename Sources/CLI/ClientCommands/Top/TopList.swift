@@ -1,21 +1,24 @@
-/// The rows of a table as a user moves through them: the selection stays on its row, wherever that goes.
+/// The row order, selection, marks and scroll position of a table in `top`. The selection follows its row when the
+/// order changes.
 struct TopList: Equatable {
-    /// Names of the rows, as they are shown.
+    /// The row names in display order.
     private(set) var order: [String] = []
     private(set) var selected: String?
     private(set) var marked: Set<String> = []
-    /// The first row that is seen.
+    /// The index of the top row on screen.
     private(set) var firstVisibleIndex = 0
-    /// The order is renewed although a row is selected.
+    /// True if rows are re-sorted even while a row is selected.
     var isFollowing = false
     private var orderedAt = -Double.infinity
 
-    /// Rows do not move under the eyes of who reads them.
+    /// The minimum time between re-sorts, so that rows do not move while the user reads them.
     private static let reorderIntervalSeconds = 2.0
 
+    /// Updates the set of rows, and re-sorts them if that is currently allowed.
+    ///
     /// - Parameters:
-    ///   - names: of all rows, in the order that they should have now.
-    ///   - isNew: by the user's wish: at once.
+    ///   - names: The names of all rows, in their current sort order.
+    ///   - forceReorder: Re-sort immediately, because the user changed the sort order or filter.
     mutating func updateRows(_ names: [String], at now: Double, forceReorder: Bool = false) {
         let canReorder = selected == nil || isFollowing
         if forceReorder || canReorder && now - orderedAt >= Self.reorderIntervalSeconds {
@@ -30,10 +33,12 @@ struct TopList: Equatable {
         if let selected, !names.contains(selected) { self.selected = nil }
     }
 
-    /// - Parameter height: how many rows are seen.
+    /// Moves the selection by `steps` rows.
+    ///
+    /// - Parameter height: The number of visible rows.
     mutating func moveSelection(by steps: Int, height: Int) {
         guard !order.isEmpty else { return }
-        // Without a selection it begins at what is seen: at the top going down, at the bottom going up.
+        // Without a selection, moving down starts at the top visible row and moving up starts at the bottom one.
         let start =
             selected.flatMap(order.firstIndex) ?? (steps > 0 ? firstVisibleIndex - 1 : firstVisibleIndex + height)
         let target = start + steps
@@ -51,7 +56,7 @@ struct TopList: Equatable {
 
     mutating func clearMarks() { marked = [] }
 
-    /// Scrolls so far that the selected row is seen.
+    /// Scrolls until the selected row is visible.
     mutating func scrollToSelection(height: Int) {
         let height = max(1, height)
         firstVisibleIndex = min(firstVisibleIndex, max(0, order.count - height))
@@ -62,6 +67,6 @@ struct TopList: Equatable {
 
     func visibleRows(height: Int) -> ArraySlice<String> { order.dropFirst(firstVisibleIndex).prefix(max(0, height)) }
 
-    /// What an action is for: the marked rows, or else the selected one.
+    /// The rows that an action applies to: the marked rows, or else the selected row.
     var actionTargets: [String] { marked.isEmpty ? selected.map { [$0] } ?? [] : order.filter(marked.contains) }
 }

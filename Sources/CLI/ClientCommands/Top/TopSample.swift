@@ -1,16 +1,16 @@
 import ApusAPIModel
 import ApusAPIReports
 
-/// What a cluster says at one moment.
+/// A snapshot of the cluster's nodes, queues, workers and task types.
 struct TopSample: Sendable {
-    /// Seconds of any clock that only goes forward.
+    /// The time of the sample, in seconds on a monotonic clock.
     var at: Double
     var cluster: ClusterDocument
     var queues: [QueueDocument]
     var workers: WorkersDocument
     var types: [TaskTypeStatsDocument.Entry]
 
-    /// Asks for all of it at once.
+    /// Fetches all parts of a sample concurrently.
     static func fetch(_ client: WatchClient, at time: Double) async throws -> TopSample {
         async let queues = client.get("/api/queues", as: QueuesDocument.self)
         async let workers = client.get("/api/workers", as: WorkersDocument.self)
@@ -22,17 +22,17 @@ struct TopSample: Sendable {
             types: try await types.types)
     }
 
-    /// Attempts that run, of a type.
+    /// Returns the number of running attempts of a task type.
     func runningAttempts(of type: TaskTypeStatsDocument.Entry) -> Int {
         type.running ?? workers.nodes.reduce(0) { $0 + $1.slots.count { $0.taskType == type.name } }
     }
 }
 
-/// The last moments: rates come from the difference between two of them.
+/// The most recent samples. Rates are computed from the difference between two samples.
 struct TopHistory: Sendable {
     private(set) var samples: [TopSample] = []
 
-    /// Long enough for steady figures, and short enough to see a change.
+    /// The time that the samples cover: long enough for steady rates, and short enough to show a change.
     private static let windowSeconds = 5.0
 
     var last: TopSample? { samples.last }
@@ -42,7 +42,8 @@ struct TopHistory: Sendable {
         while samples.count > 2, samples[1].at <= sample.at - Self.windowSeconds { samples.removeFirst() }
     }
 
-    /// How fast a count of a member grows, a second. Nil: not known yet. Counts begin anew with a process.
+    /// Returns the growth per second of one of a node's counters, or nil if it is not known yet. Counters reset when
+    /// the node restarts.
     func rate(of node: String, _ count: (MemberDocument) -> UInt64?) -> Double? {
         guard let last, let member = last.cluster.members.first(where: { $0.name == node }), let now = count(member)
         else {
@@ -57,7 +58,7 @@ struct TopHistory: Sendable {
         return nil
     }
 
-    /// Tasks that get their outcome, a second, in the whole cluster.
+    /// The number of tasks that complete or fail per second in the whole cluster.
     var completionRate: Double? {
         let rates = (last?.cluster.members ?? []).compactMap { member in
             rate(of: member.name) { finishedCount($0.completed, $0.failed) }
@@ -69,10 +70,10 @@ struct TopHistory: Sendable {
         completed.map { $0 &+ (failed ?? 0) }
     }
 
-    /// How many slots each type has kept busy, in the mean.
+    /// The average number of slots that each task type has kept busy.
     ///
-    /// Short attempts are over before anybody looks: those are counted by what has ended in the last minute. Long ones have not
-    /// ended: those are counted by what was seen to run.
+    /// Short attempts finish between samples, so they are estimated from the attempts that finished in the last minute.
+    /// Long attempts have not finished yet, so they are counted from the running attempts in the samples.
     var busySlotsByType: [String: Double] {
         guard let last else { return [:] }
         var seen: [String: Int] = [:]

@@ -2,22 +2,22 @@ import ApusAPIModel
 import ApusPrimitives
 import Foundation
 
-/// What `top` has to show.
+/// The data that `top` displays.
 struct TopData {
     var history = TopHistory()
-    /// Of the page that lists tasks; nil: they are not here yet.
+    /// The rows of the task list page. Nil while they are loading.
     var tasks: [TopTask]?
-    /// Of the page of one task.
+    /// The lines of the task details page. Nil while they are loading.
     var details: [String]?
-    /// Why there is nothing newer.
+    /// The error from the last refresh, if it failed.
     var problem: String?
-    /// Of the same clock as the moments.
+    /// The current time in seconds, on the same clock as the samples.
     var now = 0.0
-    /// Seconds since 1970.
+    /// The wall-clock time in seconds since 1970.
     var date = 0.0
 }
 
-/// Draws `top`: exactly as many lines as the screen has.
+/// Renders `top` as exactly as many lines as the screen has.
 struct TopScreen {
     let data: TopData
     let terminal: Terminal
@@ -25,9 +25,9 @@ struct TopScreen {
     private var width: Int { max(1, (terminal.columns ?? 80) - 1) }
     private var height: Int { max(8, terminal.rows ?? 24) }
 
-    /// Older data looks old.
+    /// Data older than this is shown in gray.
     private static let staleAfterSeconds = 5.0
-    /// For the mark and the pointer before each row.
+    /// The width of the mark and the selection pointer before each row.
     private static let gutterWidth = 2
 
     mutating func lines(_ state: inout TopState) -> [String] {
@@ -50,11 +50,11 @@ struct TopScreen {
         return (lines + [bottom]).map { ScreenText.truncated($0, to: width) }
     }
 
-    // MARK: Around the table
+    // MARK: Header and footer
 
     private var dataAgeSeconds: Double? { data.history.last.map { data.now - $0.at } }
 
-    /// The cluster in a line, its nodes in another, and where one is.
+    /// Returns the cluster summary, the node line, the tab line and a blank line.
     private func headerLines(_ state: TopState) -> [String] {
         [summaryLine(state), nodeLine(), tabLine(state), ""]
     }
@@ -68,7 +68,7 @@ struct TopScreen {
             terminal.colorize(cluster.name, .bold),
             terminal.colorize(cluster.status, cluster.isHealthy ? .green : .yellow),
         ]
-        // Before the figures, which they qualify.
+        // These labels come before the numbers that they qualify.
         if state.isPaused { parts.append(terminal.colorize("frozen", .yellow)) }
         if let dataAgeSeconds, dataAgeSeconds > 2, !state.isPaused {
             parts.append(terminal.colorize("updated \(formatShortDuration(dataAgeSeconds)) ago", .red))
@@ -85,7 +85,7 @@ struct TopScreen {
         return parts.joined(separator: "  ")
     }
 
-    /// Those that need attention first, then as many as there is room for.
+    /// Lists as many nodes as fit on one line, starting with those that are not alive.
     private func nodeLine() -> String {
         let members = (data.history.last?.cluster.members ?? []).filter { $0.state != "left" }
         let sorted = members.filter { $0.state != "alive" } + members.filter { $0.state == "alive" }
@@ -120,7 +120,7 @@ struct TopScreen {
         ]
         var text = tabs.map { name, page in
             let isSelected = state.layers[0].page == page
-            // Without colours, brackets tell.
+            // Without colors, brackets mark the selected tab.
             return isSelected
                 ? terminal.colorize(terminal.usesColor ? " \(name) " : "[\(name)]", .reversed) : " \(name) "
         }.joined(separator: " ")
@@ -165,9 +165,11 @@ struct TopScreen {
         return terminal.colorize(hints.joined(separator: "  "), .gray)
     }
 
-    // MARK: The rest
+    // MARK: Page content
 
-    /// - Parameter room: lines, with that of the titles.
+    /// Renders the visible rows of a table.
+    ///
+    /// - Parameter availableLines: The height of the table, including its header line.
     private func tableLines(_ table: TopTable, _ state: inout TopState, availableLines: Int) -> [String] {
         var table = table
         let isEmpty = table.rows.isEmpty

@@ -4,7 +4,8 @@ import Dispatch
 import Foundation
 import Synchronization
 
-/// `top` on a terminal: what is pressed, what the cluster says, and what is drawn, one after the other.
+/// The event loop of an interactive `top`. It processes key presses and cluster data one at a time, and redraws after
+/// each.
 struct TopSession {
     let client: WatchClient
     var state: TopState
@@ -17,12 +18,12 @@ struct TopSession {
         case details([String], TopState.Page)
         case problem(String)
         case message(String)
-        /// Redraws: times grow also while nothing comes.
+        /// Triggers a redraw, because displayed ages grow even when no data arrives.
         case tick
         case hungUp
     }
 
-    /// What is to be fetched.
+    /// The page that the fetch loop should load, and whether the display is frozen.
     private final class FetchTarget: Sendable {
         private let current: Mutex<(page: TopState.Page, isPaused: Bool)>
         init(_ page: TopState.Page) { current = Mutex((page, false)) }
@@ -53,20 +54,20 @@ struct TopSession {
         defer { for task in tasks { task.cancel() } }
 
         var data = TopData()
-        /// Whose tasks are there.
+        /// The scope of the tasks in `data.tasks`.
         var listedScope: TopTaskScope?
         draw(&data)
         for await next in inputs {
             switch next {
             case .keys(let keys):
                 for (keyIndex, key) in keys.enumerated() {
-                    // A key is for what is seen, also if it comes together with the one before.
+                    // Keys act on the rendered screen, so redraw between keys that arrive together.
                     if keyIndex > 0 { draw(&data) }
                     let page = state.layer.page
                     let effect = state.handleKey(key)
                     if state.layer.page != page {
                         data.details = nil
-                        // Who comes back to a list finds it as it was.
+                        // Keep the loaded tasks when the user returns to the same list.
                         if case .tasks(let scope) = state.layer.page, scope != listedScope { data.tasks = nil }
                     }
                     fetchTarget.value = (state.layer.page, state.isPaused)
@@ -111,7 +112,7 @@ struct TopSession {
         AlternateScreen.drawFrame(screen.lines(&state))
     }
 
-    /// To the keyboard and to the size of the window.
+    /// Starts dispatch sources for keyboard input and window resizes.
     private static func makeInputSources(_ input: AsyncStream<Input>.Continuation) -> [any DispatchSourceProtocol] {
         let queue = DispatchQueue(label: "apus.keys")
         let keyboard = DispatchSource.makeReadSource(fileDescriptor: STDIN_FILENO, queue: queue)
@@ -132,7 +133,7 @@ struct TopSession {
         return [keyboard, window]
     }
 
-    /// Whenever there is news: the cluster, and the page that is seen.
+    /// Fetches the current page and a cluster sample on every refresh.
     private static func runFetchLoop(
         _ client: WatchClient, _ refreshTrigger: RefreshTrigger, _ fetchTarget: FetchTarget,
         _ input: AsyncStream<Input>.Continuation
@@ -150,7 +151,7 @@ struct TopSession {
                 if Task.isCancelled { return }
                 input.yield(.problem("\(error)"))
             }
-            // Much may happen at once.
+            // Limit the request rate during a burst of cluster events.
             guard await Task.pause(for: .milliseconds(100)) else { return }
         }
     }

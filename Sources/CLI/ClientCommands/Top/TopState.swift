@@ -1,12 +1,12 @@
 import ApusPrimitives
 
-/// What rows are sorted and chosen by.
+/// The sort order and filter of a table's rows.
 struct TopRowOrder: Equatable {
     var sorting: TopState.Sorting
     var filter: String
 }
 
-/// Where a user of `top` is, and what a key does there. It asks nobody and draws nothing.
+/// The navigation state of `top`, and its key handling. This type performs no I/O and no drawing.
 struct TopState {
     enum Page: Equatable {
         case table(TopGrouping)
@@ -20,42 +20,42 @@ struct TopState {
         var isReversed = false
     }
 
-    /// One page on top of another: going back finds the one below as it was.
+    /// One page in the navigation stack. Going back restores the previous layer unchanged.
     struct Layer {
         var page: Page
         var list = TopList()
-        /// Nil: as the table is made.
+        /// The sort order that the user chose. Nil for the table's default order.
         var sorting: Sorting?
         var filter = ""
-        /// Of a page of text.
+        /// The scroll offset of a text page, in lines.
         var scroll = 0
-        /// What the rows were sorted and chosen by when they were drawn last.
+        /// The sort order and filter with which the rows were last drawn.
         var lastDrawnOrder: TopRowOrder?
     }
 
-    /// What has to be done for a key.
+    /// Work that the caller must do in response to a key press.
     enum Effect: Equatable {
         case quit
-        /// Another page is seen, which needs its data.
+        /// The page changed, so its data must be fetched.
         case load
         case perform(TopAction)
     }
 
     let allowsWrites: Bool
     private(set) var layers: [Layer]
-    /// The text of a filter is being typed.
+    /// True while the user is typing a filter.
     private(set) var isEditingFilter = false
     private(set) var isPaused = false
-    /// Waits for a yes.
+    /// The action that is waiting for confirmation.
     private(set) var pendingAction: TopAction?
-    /// What an action has led to.
+    /// A status message for the footer, such as the result of an action.
     var message: String?
-    /// Rows or lines that are seen below the titles: known once something was drawn.
+    /// The number of visible rows or lines below the header. Drawing updates this value.
     var height = 10
-    /// The table that was drawn last: what a key needs to know of it.
+    /// The number of columns of the table that was drawn last, which the sort keys need.
     var columnCount = 1
     var defaultSortColumn = 0
-    /// Of the queue table.
+    /// The names of the paused queues in the queue table.
     var pausedQueues: Set<String> = []
 
     init(_ grouping: TopGrouping = .type, allowsWrites: Bool = false) {
@@ -124,7 +124,8 @@ struct TopState {
         return .load
     }
 
-    /// One thing less: the filter, the marks, the selection, the page.
+    /// Undoes one level of state. Escape first clears the filter, then the marks, then the top-level selection.
+    /// Otherwise the key closes the page or quits.
     private mutating func handleBackKey(_ key: KeyPress) -> Effect? {
         if key == .escape {
             if !layer.filter.isEmpty {
@@ -209,7 +210,7 @@ struct TopState {
         layer.scroll = max(0, layer.scroll + steps)
     }
 
-    // MARK: Changes
+    // MARK: Actions
 
     private mutating func handleActionKey(_ key: KeyPress) {
         let targets = layer.list.actionTargets

@@ -2,14 +2,14 @@ import ApusAPIModel
 import ApusAPIReports
 import Foundation
 
-/// What the rows of `top` are.
+/// The entity that each row of `top` represents.
 enum TopGrouping: String, CaseIterable {
     case type
     case queue
     case node
 }
 
-/// The tables of `top`, made of what the cluster said last.
+/// Builds the type, queue and node tables of `top` from the latest samples.
 extension TopTable {
     init(_ history: TopHistory, by grouping: TopGrouping) {
         switch grouping {
@@ -37,7 +37,7 @@ extension TopTable {
             let share = totalLoad > 0 ? loads[type.name].map { $0 / totalLoad } : nil
             let recent = type.recent
             let rate = recent.map { $0.completionRate + $0.failureRate }
-            // Every node serves a dozen types that nobody may ever use.
+            // Hide idle types, because every node serves a dozen built-in types that may never be used.
             guard running > 0 || rate ?? 0 > 0 || recent?.wait.p95 != nil || share ?? 0 > 0 else { return nil }
             let failed = recent.flatMap { recent in rate.flatMap { $0 > 0 ? recent.failureRate / $0 : nil } }
             return Row(
@@ -63,7 +63,7 @@ extension TopTable {
             .number("P95 RUN", 8, key: "p95_run_seconds"),
         ]
         defaultSortColumn = 1
-        // A queue's own count has those, too, that a node has taken and not begun.
+        // Count busy slots, because a queue's own count includes tasks that a node has leased but not started.
         let busy = Dictionary(
             (sample?.workers.nodes ?? []).flatMap(\.slots).compactMap { $0.queue.map { ($0, 1) } }, uniquingKeysWith: +)
         rows = (sample?.queues ?? []).map { queue in

@@ -1,16 +1,17 @@
 import Foundation
 
-/// A table that fills the width, with columns that keep their place while numbers change.
+/// A table that fills the screen width, with columns that keep their positions while the values change.
 struct TopTable {
     struct Column {
         var title: String
-        /// Characters that it needs, and those that it can use.
+        /// The minimum width of the column, in characters.
         var minWidth: Int
         var maxWidth: Int
         var isRightAligned = true
-        /// Begins with the least when it is sorted by.
+        /// True if sorting by this column starts with the smallest value.
         var isAscending = false
-        /// Those with the greatest go first when there is no room, and then the last ones. The first column always stays.
+        /// When space is short, columns with higher values are dropped first, and ties from the right. The first column
+        /// is never dropped.
         var dropPriority = 0
         /// The field that holds the column's numeric value in `--json`. Nil if there is none.
         var key: String?
@@ -19,7 +20,7 @@ struct TopTable {
             text(title, 10...40)
         }
 
-        /// - Parameter width: as much of it as the longest text takes.
+        /// Creates a text column that grows within `width` to fit its longest value.
         static func text(_ title: String, _ width: ClosedRange<Int>, dropPriority: Int = 0) -> Column {
             Column(
                 title: title, minWidth: width.lowerBound, maxWidth: width.upperBound, isRightAligned: false,
@@ -27,7 +28,7 @@ struct TopTable {
                 dropPriority: dropPriority)
         }
 
-        /// Seconds since something happened: the newest first.
+        /// Creates a column for the time since an event, which sorts the newest first.
         static func ago(_ title: String) -> Column { Column(title: title, minWidth: 7, maxWidth: 7, isAscending: true) }
 
         static func number(_ title: String, _ width: Int, dropPriority: Int = 0, key: String? = nil) -> Column {
@@ -44,14 +45,14 @@ struct TopTable {
     struct Cell: Equatable {
         enum Content: Equatable {
             case text(String)
-            /// A part of the column's width.
+            /// A bar that fills this fraction of the column's width.
             case bar(Double)
-            /// So many of so many.
+            /// The number of busy slots, out of a total.
             case slots(Int, of: Int)
-            /// Whole, or its end, which tells it from others.
+            /// An ID. If it does not fit, only its distinctive end is shown.
             case id(String)
 
-            /// What a user may look for.
+            /// The text that the filter searches.
             var text: String {
                 switch self {
                 case .text(let text), .id(let text): text
@@ -60,7 +61,7 @@ struct TopTable {
             }
         }
         var content: Content
-        /// What it is sorted by; nil: after all others, and by the name.
+        /// The value to sort by. Cells without one sort last, by their text and then by row name.
         var sortValue: Double?
         var color: Terminal.Color?
 
@@ -82,29 +83,29 @@ struct TopTable {
     }
 
     struct Row: Equatable {
-        /// Unique in the table.
+        /// The identifier of the row, which is unique in the table.
         var name: String
         var cells: [Cell]
     }
 
     var columns: [Column]
     var rows: [Row]
-    /// What it is sorted by, unless the user says something else.
+    /// The index of the column to sort by unless the user chooses another.
     var defaultSortColumn: Int
 
-    /// Only rows with this somewhere in their texts.
+    /// Keeps only the rows in which a cell contains `text`, ignoring case.
     mutating func filter(_ text: String) {
         guard !text.isEmpty else { return }
         rows.removeAll { row in !row.cells.contains { $0.content.text.localizedCaseInsensitiveContains(text) } }
     }
 
-    /// Names of the rows.
+    /// Returns the row names, sorted by a column.
     func sortedRowNames(by column: Int, isReversed: Bool) -> [String] {
         let isAscending = columns[column].isAscending != isReversed
         return rows.sorted { row, other in
             let (a, b) = (row.cells[column].sortValue, other.cells[column].sortValue)
             if a != b {
-                // What is not known stands at the end, whichever way it is sorted.
+                // Unknown values come last in both sort directions.
                 guard let a, let b else { return a != nil }
                 return isAscending ? a < b : a > b
             }
@@ -115,7 +116,7 @@ struct TopTable {
         }.map(\.name)
     }
 
-    /// The same for scripts, with numbers in place of pictures.
+    /// The table as plain text for scripts, with numbers in place of bars.
     var plainTable: Table {
         let shown = columns.indices.filter { columns[$0].title != "SLOTS" }
         var table = Table(columns: shown.map { Table.Column(title: columns[$0].title, isRightAligned: $0 > 0) })
@@ -136,7 +137,7 @@ struct TopTable {
 
     private static let gap = 2
 
-    /// The columns that there is room for, with their widths.
+    /// The columns that fit on screen, with their widths.
     struct Layout {
         var parts: [(column: Int, width: Int)]
     }
@@ -161,7 +162,7 @@ struct TopTable {
         return Layout(parts: Array(zip(shown, widths)))
     }
 
-    /// A text needs no more than its length, and a picture can use all that it gets.
+    /// Returns the width that a column can use, up to `maxWidth`: text needs only its length, and bars use any width.
     private func preferredWidth(of column: Int) -> Int {
         let texts = rows.map { row -> Int in
             switch row.cells[column].content {
@@ -172,13 +173,15 @@ struct TopTable {
         return min(columns[column].maxWidth, texts.max() ?? .max)
     }
 
-    /// - Parameter sorted: gets an arrow.
+    /// Renders the column titles.
+    ///
+    /// - Parameter sorted: The index of the sort column, which gets an arrow.
     func headerLine(_ layout: Layout, sorted: Int, isReversed: Bool, terminal: Terminal) -> String {
         let cells = layout.parts.map { column, width -> String in
             let isAscending = columns[column].isAscending != isReversed
             var title = columns[column].title
             if column == sorted {
-                // Where the title fills the column, its last letter gives way: the width stays.
+                // If the title fills the column, the arrow replaces its last letter so that the width does not change.
                 title = ScreenText.width(title) < width ? title : String(title.dropLast())
                 title += isAscending ? "▴" : "▾"
             }
@@ -207,23 +210,23 @@ struct TopTable {
         }.joined(separator: String(repeating: " ", count: Self.gap))
     }
 
-    /// To an eighth of a character.
+    /// Renders a horizontal bar with a resolution of one eighth of a character.
     static func renderBar(_ fraction: Double, width: Int) -> String {
         let eighths = Int((min(1, max(0, fraction)) * Double(width * 8)).rounded())
-        // Something is never shown as nothing.
+        // A nonzero value always gets a visible bar.
         guard eighths > 0 else { return fraction > 0 ? "▏" : "" }
         let rest = ["", "▏", "▎", "▍", "▌", "▋", "▊", "▉"][eighths % 8]
         return String(repeating: "█", count: eighths / 8) + rest
     }
 
-    /// A shape for each, as long as there is room.
+    /// Renders one square per slot, or a bar if the squares do not fit.
     static func renderSlots(_ busy: Int, of all: Int, width: Int) -> String {
         guard all <= width else { return renderBar(Double(busy) / Double(max(1, all)), width: width) }
         return String(repeating: "■", count: min(busy, all)) + String(repeating: "□", count: max(0, all - busy))
     }
 }
 
-/// For a narrow column: `12ms`, `1.8s`, `45s`, `5m`.
+/// Formats seconds for a narrow column: `12ms`, `1.8s`, `45s`, `5m`.
 func formatShortDuration(_ seconds: Double) -> String {
     if seconds < 0.0995 { return "\(Int((max(0, seconds) * 1000).rounded()))ms" }
     return seconds < 9.95 ? String(format: "%.1fs", seconds) : formatAge(seconds)

@@ -3,30 +3,29 @@ import ApusAPIReports
 import ApusPrimitives
 import Foundation
 
-/// The page of one task.
+/// The page of `top` that shows the details of one task.
 enum TopTaskDetails {
     static func fetch(_ client: WatchClient, _ id: TaskID) async throws -> [String] {
         async let diagnosis = client.get("/api/tasks/\(id)/why", as: TaskExplanationDocument.self)
         async let events = client.get("/api/tasks/\(id)/events", as: TaskEventsDocument.self)
         let task = try await client.get("/api/tasks/\(id)", as: TaskDocument.self)
-        // Dropped: the page says that its owner cannot be asked.
+        // Dropped: the page omits these sections if the task's owner is unreachable.
         return lines(task, try? await diagnosis, try? await events, terminal: Terminal(descriptor: STDOUT_FILENO))
     }
 
-    /// - Parameters:
-    ///   - why, events: nil: its owner cannot be asked.
+    /// Renders the page. `diagnosis` and `events` are nil if the task's owner is unreachable.
     static func lines(
         _ task: TaskDocument, _ diagnosis: TaskExplanationDocument?, _ events: TaskEventsDocument?, terminal: Terminal
     )
         -> [String]
     {
-        // Without colours, since errors and names are of others, and may hold anything.
+        // Colors are off, because errors and names are untrusted and may contain anything.
         let plain = Terminal(usesColor: false, isInteractive: true, columns: terminal.columns.map { $0 - 1 })
         var lines: [String] = []
         if let diagnosis, !isFinalStatus(task.status) {
             lines += wordWrap(diagnosis.detail, width: plain.columns) + [""]
         }
-        // A payload may be a megabyte.
+        // A payload can be a megabyte long.
         lines += TaskReport(task: task).lines(terminal: plain).map { truncateText($0, to: 2000) }
         if let events { lines += [""] + EventsText(history: events).lines(terminal: plain) }
         return lines.map { escapeControlCharacters($0, lineEnd: " ") }

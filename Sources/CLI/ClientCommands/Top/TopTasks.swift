@@ -3,11 +3,11 @@ import ApusAPIReports
 import ApusPrimitives
 import Foundation
 
-/// Which tasks a page of `top` lists.
+/// Selects the tasks that a page of `top` lists.
 enum TopTaskScope: Hashable, Sendable {
     case type(String)
     case queue(String)
-    /// What runs there.
+    /// The tasks running on this node.
     case node(String)
     case failed
 
@@ -20,7 +20,7 @@ enum TopTaskScope: Hashable, Sendable {
         }
     }
 
-    /// The queries that find them; none: the slots tell.
+    /// The query strings that find the tasks. Empty for a node, whose tasks are read from its slots.
     private var queries: [String] {
         func runningAndRecentQueries(_ filter: String, _ name: String) -> [String] {
             let value = name.urlEscaped
@@ -36,7 +36,7 @@ enum TopTaskScope: Hashable, Sendable {
 
     static let limit = 100
 
-    /// What runs, and then the newest.
+    /// Fetches the running tasks, followed by the newest tasks.
     func fetch(_ client: WatchClient) async throws -> [TopTask] {
         if case .node(let name) = self {
             let workers = try await client.get("/api/workers", as: WorkersDocument.self)
@@ -60,18 +60,18 @@ struct TopTask: Equatable, Sendable {
     var queue: String
     var createdAt: Timestamp?
     var startedAt: Timestamp?
-    /// How often it was begun; nil: not told.
+    /// The number of attempts started. Nil if unknown.
     var attempts: Int?
     var finishedAt: Timestamp?
-    /// Where it runs or ran.
+    /// The node or worker on which the task runs or ran.
     var node: String?
-    /// Of its node. A task may run in two: an attempt that does not end, and the next one.
+    /// The slot on that node. A task can occupy two slots: one for a stuck attempt, and one for the next attempt.
     var slot: Int?
-    /// The node whose task it is.
+    /// The node that owns the task.
     var owner: String?
     var error: String?
 
-    /// Unique in a list; see `TaskID(row:)`.
+    /// The row name, which is unique in a list. `TaskID(row:)` extracts the task ID.
     var row: String { slot.map { "\(id)\(TaskID.slotSeparator)\($0)" } ?? "\(id)" }
 
     init(_ task: TaskDocument) {
@@ -88,7 +88,7 @@ struct TopTask: Equatable, Sendable {
         error = task.error?.summaryLine
     }
 
-    /// Nil: the slot is free.
+    /// Creates the entry for the task in a slot. Returns nil if the slot is free.
     init?(_ slot: WorkersDocument.Slot, at node: String) {
         guard let id = slot.taskID else { return nil }
         self.id = id
@@ -105,20 +105,21 @@ struct TopTask: Equatable, Sendable {
 extension TaskID {
     fileprivate static let slotSeparator: Character = "/"
 
-    /// Of a `TopTask.row`.
+    /// Extracts the task ID from a `TopTask.row`.
     init?(row: String) { self.init(String(row.prefix { $0 != Self.slotSeparator })) }
 }
 
 extension [TopTask] {
-    /// What a user reads stays there, as far as it is known: elsewhere the newest tasks push the others out.
+    /// Returns the same rows, updated from `fresh` where possible, so that new tasks do not push out the rows that the
+    /// user is reading.
     ///
-    /// - Parameter fresh: of the same page.
+    /// - Parameter fresh: The newly fetched tasks of the same page.
     func updatedInPlace(with fresh: [TopTask]) -> [TopTask] {
         let freshByRow = Dictionary(fresh.map { ($0.row, $0) }) { first, _ in first }
         return map { task in
             if let new = freshByRow[task.row] { return new }
             var old = task
-            // It has gone on meanwhile, and only its own page tells how far.
+            // The task is no longer listed, so its current status is known only on its details page.
             if !isFinalStatus(task.status) { old.status = "?" }
             return old
         }
@@ -128,7 +129,7 @@ extension [TopTask] {
 extension TopTable {
     init(_ tasks: [TopTask], of scope: TopTaskScope, now: Double) {
         let isFailed = scope == .failed
-        // Slots do not tell when their tasks were created, and they may run those of others.
+        // Slots do not report when a task was created, and may run tasks that other nodes own.
         let isSlots = if case .node = scope { true } else { false }
         columns = [
             .text("TYPE", 10...30),

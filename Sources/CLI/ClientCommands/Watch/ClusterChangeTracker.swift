@@ -2,9 +2,10 @@ import ApusAPIModel
 import ApusAPIReports
 import ApusPrimitives
 
-/// What happens to a cluster, in sentences: found by comparing what it says now with what it said before.
+/// Derives human-readable cluster events by comparing each cluster document with the previous one.
 ///
-/// So nothing is told twice, whichever node answers, and what happened between two looks has its true time.
+/// Comparing documents reports every event once, whichever node responds, and gives an event that happened between two
+/// polls its actual time.
 struct ClusterChangeTracker {
     struct Event: Equatable {
         var at: Timestamp
@@ -14,21 +15,23 @@ struct ClusterChangeTracker {
 
     private var last: ClusterDocument?
     private var isUnreachable = false
-    /// What was told of takeovers, by ledger and term.
+    /// The failover phases that have been reported, keyed by ledger, term and phase.
     private var reportedPhases: Set<String> = []
     private struct Warning {
         var since: Timestamp
         var isReported = false
     }
-    /// Those of the last document.
+    /// The warnings in the last document.
     private var warnings: [String: Warning] = [:]
 
-    /// What a cluster mends faster is not worth a line, in milliseconds.
+    /// A warning that clears in less than this time is not reported.
     private static let minWarningMilliseconds: Int64 = 2000
 
-    /// What is new since the last document. Nothing is new in the first.
+    /// Returns the events since the previous document. The first document produces no events.
     ///
-    /// - Parameter now: for what no node tells the time of.
+    /// - Parameters:
+    ///   - cluster: The latest document, or nil if no node responded.
+    ///   - now: The time given to events for which the cluster reports no time.
     mutating func update(_ cluster: ClusterDocument?, at now: Timestamp) -> [Event] {
         guard let cluster else {
             defer { isUnreachable = true }
@@ -40,7 +43,7 @@ struct ClusterChangeTracker {
         let before = last
         last = cluster
         guard let before else {
-            // Old takeovers and warnings are in the report; only what is still to come of them is an event.
+            // The status report already shows earlier failovers and warnings, so mark them as reported.
             for failover in cluster.failovers { _ = failoverEvents(of: failover, at: now) }
             for warning in cluster.warnings { warnings[warning] = Warning(since: now, isReported: true) }
             return events
@@ -55,7 +58,7 @@ struct ClusterChangeTracker {
         return events.sorted { $0.at.milliseconds < $1.at.milliseconds }
     }
 
-    /// Warnings that have just become old enough.
+    /// Returns events for the warnings that have just lasted long enough to be reported.
     private mutating func persistentWarningEvents(_ current: [String], at now: Timestamp) -> [Event] {
         var events: [Event] = []
         let before = warnings
@@ -76,7 +79,7 @@ struct ClusterChangeTracker {
     }
 
     private func membershipEvents(_ before: ClusterDocument, _ cluster: ClusterDocument, at now: Timestamp) -> [Event] {
-        // That one joins is over in a moment: it has joined then.
+        // Joining takes only a moment, so a node is reported once it has joined.
         cluster.members.filter { $0.state != "joining" }.compactMap { member in
             let previous = before.members.first { $0.name == member.name }
             guard previous?.state != member.state || previous?.generation != member.generation else {
@@ -98,7 +101,7 @@ struct ClusterChangeTracker {
         }
     }
 
-    /// Those that were not told yet.
+    /// Returns events for the phases of a failover that have not been reported yet.
     private mutating func failoverEvents(of failover: FailoverDocument, at now: Timestamp) -> [Event] {
         let name = "\(failover.ledger)/\(failover.term)"
         func isNew(_ phase: String) -> Bool { reportedPhases.insert(name + phase).inserted }

@@ -3,12 +3,12 @@ import ApusWebClient
 import HTTPTypes
 import Synchronization
 
-/// Says when it is time to look at a cluster again: at once when something has happened, and once a second.
+/// Signals when to fetch the cluster's state again: immediately after a cluster event, and once per second.
 ///
-/// That something has happened comes from the event stream of one node, and when that ends, of another. Where no node has
-/// one, a second is all it takes.
+/// Events come from one node's event stream, and from another node when that stream ends. If no node offers a stream,
+/// only the periodic refresh remains.
 final class RefreshTrigger: Sendable {
-    /// As soon as they are read, one is enough for all that came meanwhile.
+    /// The refresh signals. Signals that arrive before the consumer reads are coalesced into one.
     let refreshes: AsyncStream<Void>
     private let continuation: AsyncStream<Void>.Continuation
     private let client: WatchClient
@@ -18,16 +18,16 @@ final class RefreshTrigger: Sendable {
         (refreshes, continuation) = AsyncStream.makeStream(bufferingPolicy: .bufferingNewest(1))
     }
 
-    /// It is time now, whatever the reason.
+    /// Triggers an immediate refresh.
     func requestRefresh() { continuation.yield() }
 
     private static let interval = Duration.seconds(1)
     private static let initialBackoff = Duration.milliseconds(250)
     private static let maxBackoff = Duration.seconds(4)
-    /// A stream says something at least every 10 s.
+    /// A stream that is silent for this long is abandoned. A healthy stream sends data at least every 10 seconds.
     private static let idleTimeout = Duration.seconds(15)
 
-    /// Until it is cancelled.
+    /// Produces refresh signals until the task is cancelled.
     func run() async {
         requestRefresh()
         await withTaskGroup { group in
@@ -38,7 +38,7 @@ final class RefreshTrigger: Sendable {
     }
 
     private func refreshPeriodically() async {
-        // It throws when it is cancelled.
+        // The pause returns false when the task is cancelled.
         while await Task.pause(for: Self.interval) { requestRefresh() }
     }
 
@@ -47,7 +47,7 @@ final class RefreshTrigger: Sendable {
         while !Task.isCancelled {
             if let node = await client.currentNode() {
                 let hasReceivedEvents = await followEventStream(node)
-                // The end of a stream may be that of its node.
+                // The stream may have ended because its node died.
                 await client.invalidateNode(node)
                 requestRefresh()
                 if hasReceivedEvents { backoff = Self.initialBackoff }
@@ -57,13 +57,13 @@ final class RefreshTrigger: Sendable {
         }
     }
 
-    /// - Returns: whether there were events.
+    /// Reads a node's event stream until it ends or stays idle for too long. Returns whether any event arrived.
     private func followEventStream(_ node: String) async -> Bool {
         let progress = EventStreamProgress()
         await withTaskGroup(of: Void.self) { group in
             group.addTask { await self.readEventStream(node, into: progress) }
             group.addTask {
-                // A node that hangs keeps its connections, and says nothing.
+                // A hung node keeps its connections open but sends nothing.
                 while await Task.pause(for: Self.interval) {
                     if ContinuousClock.now - progress.lastReceivedAt > Self.idleTimeout { return }
                 }
@@ -80,13 +80,13 @@ final class RefreshTrigger: Sendable {
             timeout: .seconds(86_400),
             maxResponseBytes: 0)
         request.connectTimeout = .seconds(2)
-        try? Credentials.current.addAuthorization(&request.headers, for: node)  // Dropped: the verb has told of it.
+        try? Credentials.current.addAuthorization(&request.headers, for: node)  // Dropped: the command has reported this error.
         request.onBody = { [self] bytes in if progress.recordBytes(bytes) { requestRefresh() } }
-        _ = try? await ClusterClient.httpClient.get().send(request)  // Dropped: there are other nodes, and another try.
+        _ = try? await ClusterClient.httpClient.get().send(request)  // Dropped: the caller reconnects.
     }
 }
 
-/// How far a stream is read.
+/// Tracks when an event stream last delivered data, and whether it has delivered any event.
 private final class EventStreamProgress: Sendable {
     private struct State {
         var counter = ServerSentEventCounter()
@@ -95,7 +95,7 @@ private final class EventStreamProgress: Sendable {
     }
     private let state = Mutex(State())
 
-    /// - Returns: whether an event has ended.
+    /// Consumes received bytes, and returns whether they completed an event.
     func recordBytes(_ bytes: [UInt8]) -> Bool {
         state.withLock { state in
             state.lastReceivedAt = .now

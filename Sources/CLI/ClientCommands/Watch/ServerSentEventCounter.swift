@@ -1,14 +1,14 @@
-/// Counts the events of a stream (Server-Sent Events) as its bytes come.
+/// Counts the events in a Server-Sent Events stream as its bytes arrive.
 ///
-/// Only that something has happened is of interest here: what, the documents of the API tell, whichever node answers.
+/// The content is ignored. An event only triggers a refresh, which can fetch the details from any node.
 struct ServerSentEventCounter {
     private var hasData = false
-    /// The first bytes of the line that has begun.
+    /// The first bytes of the current line.
     private var linePrefix: [UInt8] = []
 
     private static let dataField = Array("data:".utf8)
 
-    /// How many events these bytes end.
+    /// Consumes bytes, and returns the number of events that they complete.
     mutating func countEvents(_ bytes: some Sequence<UInt8>) -> Int {
         var count = 0
         for byte in bytes where byte != UInt8(ascii: "\r") {
@@ -16,7 +16,7 @@ struct ServerSentEventCounter {
                 if linePrefix.count < Self.dataField.count { linePrefix.append(byte) }
                 continue
             }
-            // An empty line ends an event. One without data is a sign of life.
+            // An empty line ends an event. An event without data is only a keep-alive.
             if linePrefix.isEmpty, hasData { count += 1 }
             hasData = !linePrefix.isEmpty && (hasData || linePrefix == Self.dataField)
             linePrefix.removeAll(keepingCapacity: true)

@@ -3,17 +3,17 @@ import ApusAPIReports
 import ApusPrimitives
 import Foundation
 
-/// `status --watch` on a terminal: the report, and below it what has happened lately.
+/// Runs `status --watch` on a terminal: the status report, with recent cluster events below it.
 struct StatusWatch {
     let options: ClientOptions
     let isWide: Bool
 
-    /// Of what happens, so much stays in the block. What is older moves above it, for good.
+    /// The number of events kept in the live region. Older events are printed permanently above it.
     static let maxVisibleEvents = 8
-    /// Two looks at a cluster in which much happens are so far apart.
+    /// The minimum time between two refreshes, which limits the request rate during a burst of events.
     private static let minRefreshInterval = Duration.milliseconds(50)
 
-    /// Until it is interrupted. The screen is the normal one, and needs no cleaning up.
+    /// Redraws the status until the process is interrupted. It uses the normal screen, so no cleanup is needed.
     func run() async throws {
         let client = try options.makeWatchClient()
         let refreshTrigger = RefreshTrigger(client)
@@ -23,9 +23,9 @@ struct StatusWatch {
         var page = StatusPage()
         for await _ in refreshTrigger.refreshes {
             let local = options.isLocal ? try LocalClusterDirectory().requireState() : nil
-            // Dropped: it is asked for again in a moment.
+            // Dropped: the next refresh fetches the queues again.
             async let queues = try? client.get("/api/queues", as: QueuesDocument.self)
-            // Dropped: the page says that nobody answers.
+            // Dropped: the report shows that no node responded.
             let cluster = try? await client.get("/api/cluster", as: ClusterDocument.self)
             if let cluster { await client.updateNodes(from: cluster.members) }
             let report = StatusReport(cluster: cluster, queues: await queues, alerts: await alerts.latest, local: local)
@@ -52,25 +52,25 @@ private actor AlertPoller {
     }
 }
 
-/// What `status --watch` has on the screen.
+/// The screen contents of `status --watch`.
 struct StatusPage {
     private var region = LiveRegion()
     private var changeTracker = ClusterChangeTracker()
     private var events: [ClusterChangeTracker.Event] = []
 
-    /// What to write for a new report.
+    /// Returns the terminal output that replaces the previous report with a new one.
     mutating func renderUpdate(_ report: StatusReport, isWide: Bool, terminal: Terminal) -> String {
         let (columns, rows) = (terminal.columns ?? 80, terminal.rows ?? 24)
         var terminal = terminal
-        // The last one stays empty.
+        // The last column stays empty.
         terminal.columns = max(1, columns - 1)
         let now = Timestamp(milliseconds: Int64(report.now.timeIntervalSince1970 * 1000))
-        // A warning is told late, with the time of its beginning.
+        // Sort again, because a warning is reported late but with its start time.
         events = (events + changeTracker.update(report.cluster, at: now)).sorted {
             $0.at.milliseconds < $1.at.milliseconds
         }
         var lines = report.lines(isWide: isWide, terminal: terminal)
-        // The cursor has the last row, and an empty line stands before the events.
+        // Reserve one row for the cursor and one for the blank line before the events.
         var freeRows = rows - lines.count - 2
         var visibleEvents: [[String]] = []
         for event in events.reversed().prefix(StatusWatch.maxVisibleEvents) {

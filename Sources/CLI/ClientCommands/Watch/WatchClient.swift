@@ -2,28 +2,32 @@ import ApusAPIModel
 import ApusAPIReports
 import HTTPTypes
 
-/// Asks the node of a cluster that has answered before, and another one when that does not any more.
+/// A client for long-running commands. It keeps using the node that last responded, and switches to another when that
+/// node fails.
 actor WatchClient {
     private var client: ClusterClient
     private var node: String?
-    /// Local nodes come and go with their processes: those that run now.
+    /// Returns a client for the local nodes that are currently running.
     private let refresh: (@Sendable () throws -> ClusterClient)?
 
-    /// - Parameter refresh: nil: the nodes are learnt from what the cluster says of its members.
+    /// Creates a client.
+    ///
+    /// - Parameter refresh: If nil, other nodes are discovered from the cluster's member list instead.
     init(_ client: ClusterClient, refresh: (@Sendable () throws -> ClusterClient)? = nil) {
         self.client = client
         self.refresh = refresh
     }
 
-    /// A dead node is known at once. One that is paused looks like one that has much to do.
+    /// The timeout before other nodes are tried. A dead node fails immediately, but a paused node looks like a busy
+    /// one.
     private static let preferredNodeTimeout = Duration.seconds(2)
-    /// A cluster that is very slow is still worth watching.
+    /// The timeout when all nodes are tried. It is longer, because a very slow cluster is still worth watching.
     private static let anyNodeTimeout = Duration.seconds(5)
 
-    /// The answer of any node that has one. Throws a sentence if there is none.
+    /// Fetches a document from any node that can serve it. Throws a `CommandFailure` if none can.
     func get<Document: Decodable & Sendable>(_ path: String, as type: Document.Type) async throws -> Document {
         if let node,
-            // Dropped: the next node is asked.
+            // Dropped: all nodes are tried next.
             let response = try? await ClusterClient.send(.get, path, to: node, timeout: Self.preferredNodeTimeout),
             response.status == 200
         {
@@ -36,7 +40,7 @@ actor WatchClient {
         return try response.exactDocument(as: type)
     }
 
-    /// Asks for a change, of one node that is there: nothing is sent twice.
+    /// Sends a modifying request to one reachable node, without retrying.
     func send(_ method: HTTPRequest.Method, _ path: String, body: [UInt8]? = nil) async throws -> ClusterClient.Response
     {
         let response = try await ClusterClient.send(
@@ -45,23 +49,24 @@ actor WatchClient {
         return response
     }
 
-    /// A node that answers; nil: none does.
+    /// Returns the URL of a responsive node, or nil if there is none.
     func currentNode() async -> String? {
         if let node { return node }
-        node = try? await client.reachableNode()  // Dropped: whoever asks for a document is told.
+        node = try? await client.reachableNode()  // Dropped: `get` reports the failure.
         return node
     }
 
-    /// The node may be gone: the next one that answers is asked from now on.
+    /// Stops preferring a node that may have died. The next node that responds takes its place.
     func invalidateNode(_ node: String) { if self.node == node { self.node = nil } }
 
-    /// Learns where the members are, so that it goes on when the node that was named by the user dies.
+    /// Adds the addresses of the cluster's members, so that the client survives the failure of the node that the user
+    /// named.
     func updateNodes(from members: [MemberDocument]) {
         guard refresh == nil, let first = client.nodes.first, let scheme = first.split(separator: ":").first else {
             return
         }
         let aliveNodes = members.filter { $0.state == "alive" }.map { "\(scheme)://\($0.http)" }
-        // Behind a load balancer, only what the user has named can be reached.
+        // Keep the user's URL, because behind a load balancer it is the only reachable address.
         client = ClusterClient(nodes: [first] + aliveNodes.filter { $0 != first })
     }
 }

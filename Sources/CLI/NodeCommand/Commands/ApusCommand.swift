@@ -6,9 +6,10 @@ import ArgumentParser
 import Dispatch
 import Foundation
 
-/// What the program does.
+/// The entry point of the `apus` executable.
 public enum Program {
-    /// Called before anything else: whoever is the first process of a container has children to collect.
+    /// Runs the command line and exits. Child reaping is set up first, because PID 1 of a container must collect
+    /// orphaned processes.
     public static func run() -> Never {
         child_settle()
         Task {
@@ -19,7 +20,7 @@ public enum Program {
     }
 }
 
-/// The command line, `apus VERB`; in the repository, `./cluster VERB` builds it first.
+/// The root command, `apus SUBCOMMAND`. In the repository, `./cluster SUBCOMMAND` builds it first.
 struct ApusCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "apus",
@@ -36,7 +37,7 @@ struct ApusCommand: AsyncParsableCommand {
             ])
 
     static func main() async {
-        // A reader that goes away (`| head`) ends a verb by an error of the write, and a node's peer ends nothing.
+        // A closed pipe (`| head`) or peer connection must cause a write error, not terminate the process.
         signal(SIGPIPE, SIG_IGN)
         let arguments = Array(CommandLine.arguments.dropFirst())
         do {
@@ -53,7 +54,8 @@ struct ApusCommand: AsyncParsableCommand {
                 Foundation.exit(failure.code)
             }
             let code = exitCode(for: error)
-            // Help and completion scripts. Other messages may quote arguments or responses.
+            // The parser prints only help and completion scripts. Other messages may quote arguments or responses, and
+            // need escaping.
             if code == .success { exit(withError: error) }
             let text = message(for: error)
             if !text.isEmpty, CommandFailure.wantsJSON(arguments) {
@@ -75,13 +77,14 @@ struct ApusCommand: AsyncParsableCommand {
         }
     }
 
-    /// Nil for errors that the argument parser formats, together with the usage of the command.
+    /// Converts an error to a `CommandFailure`. Returns nil for errors that the argument parser formats, together with
+    /// the usage of the command.
     private static func failure(for error: any Error) -> CommandFailure? {
         switch error {
         case let failure as CommandFailure: failure
-        // Thrown while the command runs, when the parser could only add the usage of the root command.
+        // This error is thrown while the command runs, when the parser could only add the usage of the root command.
         case let error as ValidationError: CommandFailure(error.message, code: 64)
-        // EX_CONFIG of sysexits.h
+        // 78 is EX_CONFIG in sysexits.h.
         case let error as SettingsError: CommandFailure("invalid configuration: \(error)", code: 78)
         case let error as LaunchError: CommandFailure(error.description)
         default: nil

@@ -82,11 +82,12 @@ struct JournalCommand: ParsableCommand {
 
         private func printMessage(_ text: String) { if !json { printParagraph(text) } }
 
-        /// - Returns: the directory that now holds the journal.
+        /// Moves the journal and `otherFiles` into a subdirectory, and returns the path of that subdirectory.
         private func quarantineJournal(_ dataDirectory: LockedDataDirectory, with otherFiles: [String]) throws -> String
         {
             let now = Timestamp(milliseconds: Int64(Date.now.timeIntervalSince1970 * 1000))
-            // Else the file `node` stays: a node that has been a member and finds no journal draws a new store id by itself.
+            // The file `node` stays unless it is in `otherFiles`. A former member that finds no journal generates a new
+            // store ID by itself.
             let moved = try dataDirectory.volume.quarantineJournal(others: otherFiles, at: now)
             let path = "\(dataDirectory.path)/\(moved.directory)"
             printMessage("Moved \(pluralize(moved.files.count, "file")) to \(path).")
@@ -108,7 +109,7 @@ struct JournalCommand: ParsableCommand {
                     repair: \(name) will fetch that replica automatically. Otherwise, run this command again with --yes.
                     """)
             }
-            // Behind a record there may be the next one of the same ledger.
+            // Skipping a record can reveal another unreadable record of the same ledger.
             var rest = records
             while !rest.isEmpty {
                 try StoredNode.leaveOut(rest, of: dataDirectory.volume, seed: .random(in: .min ... .max))
@@ -134,13 +135,13 @@ struct JournalCommand: ParsableCommand {
     }
 }
 
-/// Whose journal: a data folder, or the number of a local node.
+/// The argument that selects a journal: a data directory, or the number of a local node.
 struct JournalTarget: ParsableArguments {
     @Argument(
         help: ArgumentHelp("A node's data directory, or the number of a local node: 2 for node-2.", valueName: "node"))
     var node: String
 
-    /// Takes the folder, so that no node starts on it meanwhile.
+    /// Locks the data directory, so that no node starts on it while the command runs.
     func lockDirectory() throws -> LockedDataDirectory {
         let path: String
         if let index = Int(node) {
@@ -152,7 +153,7 @@ struct JournalTarget: ParsableArguments {
     }
 }
 
-/// A node's data folder, held so that the node cannot run.
+/// A node's data directory, locked so that the node cannot run.
 struct LockedDataDirectory {
     let path: String
     let lock: DirectoryLock
@@ -163,7 +164,7 @@ struct LockedDataDirectory {
         self.path = path
         volume = DiskVolume(path)
         do {
-            // Before the lock, which leaves a file behind: a mistyped folder is left as it is.
+            // Check before locking, because the lock creates a file and a mistyped directory must stay unchanged.
             guard let owner = try StoredNode.owner(of: volume) else {
                 throw CommandFailure("\(path) is not the data directory of a node: it has no file named `node`")
             }
@@ -179,7 +180,8 @@ struct LockedDataDirectory {
         }
     }
 
-    /// What a start could not read. One in segment 0, which there is not, if it refuses the whole journal for a record.
+    /// Returns the records that the node could not read at startup. If a record makes the whole journal unusable,
+    /// returns one entry with the nonexistent segment 0.
     func unreadableRecords(_ inspection: JournalInspection) -> [StoredLedgers.Unreadable] {
         guard inspection.rejection == nil, !inspection.segments.isEmpty else { return [] }
         do {
@@ -243,7 +245,7 @@ struct RepairDocument: Encodable {
         case moveJournal = "move_journal"
     }
 
-    /// The state before the repair.
+    /// The state of the journal before the repair.
     var journal: JournalDocument
     var action = Action.nothing
     var performed = false

@@ -33,11 +33,11 @@ struct NodeCommand: AsyncParsableCommand {
     @Flag(help: "With --print-config, print the settings as JSON.")
     var json = false
 
-    /// The node calls itself like this: see `attemptProgram`.
+    /// Set when the node starts itself as a subprocess to run one attempt. See `attemptProgram`.
     @Flag(help: .hidden)
     var attempt = false
 
-    /// This program with the arguments of its node, which runs one attempt in place of a node.
+    /// The command that runs one attempt in a subprocess: this program with the node's arguments and `--attempt`.
     static var attemptProgram: SubprocessCommand {
         SubprocessCommand(arguments: CommandLine.arguments.dropFirst() + ["--attempt"])
     }
@@ -68,7 +68,7 @@ struct NodeCommand: AsyncParsableCommand {
                 throw CommandFailure("--config: cannot read \(path): \(error)", code: error.isTooLarge ? 78 : 1)
             }
         }
-        // An attempt speaks to no other node, and must not fail by a file of keys that is being written.
+        // An attempt does not contact other nodes, and must not fail because the key file is being rewritten.
         let flags = attempt ? flags.merging([.clusterKey: ""]) { $1 } : flags
         let sources = SettingSources(
             flags: flags, aliases: aliasFlags, environment: ProcessInfo.processInfo.environment, file: file)

@@ -3,17 +3,21 @@ import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
-/// Finds the address that others reach this node at, for `--advertise auto`: the one from which it reaches what all nodes have in
-/// common, the registry or the seeds. A container in two networks has two, and only one leads to its peers.
+/// Detects the address at which other nodes reach this node, for `--advertise auto`.
+///
+/// The result is the local address that routes to the registry or the seeds, which all nodes share. A container in two
+/// networks has two addresses, and only one of them leads to its peers.
 enum AdvertiseAddress {
     static let automatic = "auto"
 
     private static let detectionTimeout = Duration.seconds(30)
     private static let retryInterval = Duration.milliseconds(500)
 
+    /// Returns the address to advertise. Throws if it is still ambiguous after `detectionTimeout`.
+    ///
     /// - Parameters:
-    ///   - common: what all nodes know.
-    ///   - isWildcard4: this node listens to IPv4 alone.
+    ///   - sharedEndpoints: The addresses of the registry and the seeds.
+    ///   - isIPv4Only: True if this node listens only on IPv4.
     static func detect(_ sharedEndpoints: [Address], ipv4Only isIPv4Only: Bool) async throws -> String {
         let deadline = ContinuousClock.now + detectionTimeout
         while true {
@@ -28,9 +32,10 @@ enum AdvertiseAddress {
             {
                 return source
             }
-            // A node that looks for nobody is alone, or is found by one of them: the log says by which.
+            // A node without a registry or seeds runs alone or waits to be contacted. The log shows which address was
+            // chosen.
             if sharedEndpoints.isEmpty || candidates.isEmpty { return candidates.first ?? "127.0.0.1" }
-            // Names of containers are known when these run.
+            // Retry, because a container's name resolves only once that container is running.
             guard .now < deadline else {
                 throw CommandFailure(
                     "--advertise auto: cannot choose among the addresses \(candidates.joined(separator: ", ")), because neither the "
@@ -40,12 +45,12 @@ enum AdvertiseAddress {
         }
     }
 
-    /// Those that are of use on this machine, or on one link, alone.
+    /// Returns whether an address is valid only on this machine or on a single link.
     private static func isLoopbackOrLinkLocal(_ host: String) -> Bool {
         host.hasPrefix("127.") || host == "::1" || host.hasPrefix("169.254.") || host.lowercased().hasPrefix("fe80:")
     }
 
-    /// From which addresses the kernel would send there. Nothing is sent.
+    /// Returns the source addresses that the kernel would use to reach `target`. No packet is sent.
     private static func sourceAddresses(toward target: Address) -> [String] {
         var hints = addrinfo()
         hints.ai_socktype = Int32(SOCK_DGRAM.rawValue)
@@ -69,7 +74,7 @@ enum AdvertiseAddress {
                         && getnameinfo(address, length, &text, socklen_t(text.count), nil, 0, NI_NUMERICHOST) == 0
                 }
             }
-            // Of an address that is valid on one link only, the system names the interface as well.
+            // Strip the `%interface` suffix of a link-local address.
             let host = String(
                 decoding: text.prefix { $0 != 0 && $0 != 37 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
             if isFound { found.append(host) }

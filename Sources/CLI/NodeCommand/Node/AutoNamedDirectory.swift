@@ -4,24 +4,27 @@ import ApusNodeCore
 import ApusPrimitives
 import Foundation
 
-/// The name and the folder of a node that is called `auto`. The folder knows the name, so a restart keeps it.
+/// The name and data directory of a node started with `--name auto`. The directory stores the name, so the name
+/// survives a restart.
 ///
-/// Nodes may share `--data`, as containers of one service share a volume. Each has a folder of its own there, called as it is, and its
-/// lock says whether somebody uses it. Who starts goes on with a folder that is free, the one with the newest view first: those of
-/// nodes that were taken away before are behind, and cannot begin a cluster. If none is free the node is a new one. Chance makes its
-/// name, since nobody can be asked yet who else there is.
+/// Several nodes may share `--data`, as the containers of one service share a volume. Each node uses a subdirectory
+/// named after itself, and locks it while running. A starting node reuses the unlocked subdirectory with the newest
+/// view, because those of nodes removed earlier are out of date and cannot bootstrap a cluster. If all are locked, the
+/// node creates a new subdirectory. Its name is random, because the node cannot know yet which names are in use.
 struct AutoNamedDirectory {
-    /// What `--name` says then.
+    /// The value of `--name` that requests a generated name.
     static let automatic = "auto"
 
     let name: NodeName
     let path: String
     let lock: DirectoryLock
 
-    /// - Parameter warnings: folders that no node can start with, and why.
+    /// Locks an unused data directory under `root`, or creates a new one.
+    ///
+    /// - Parameter warnings: Receives a message for each directory that is skipped because it is unreadable.
     static func acquire(in root: String, of cluster: String, warnings: inout [String]) throws -> AutoNamedDirectory {
         try FileManager.default.createDirectory(atPath: root, withIntermediateDirectories: true)
-        // Of a node that had a name before.
+        // The root is itself the data directory of a node that previously had an explicit name.
         if let lastUse = try StoredNode.lastUse(of: DiskVolume(root)) {
             return AutoNamedDirectory(name: lastUse.node, path: root, lock: try DirectoryLock(root))
         }
@@ -55,7 +58,8 @@ struct AutoNamedDirectory {
         access("\(directory)/\(StoredNode.identityFile)", F_OK) == 0
     }
 
-    /// `node-` and 8 letters and digits: of 256 nodes two have the same once in a hundred million clusters.
+    /// Generates `node-` followed by 8 letters and digits. About one in 100 million clusters of 256 nodes gets a
+    /// duplicate.
     private static func randomName() -> NodeName {
         let letters = "0123456789abcdefghijklmnopqrstuvwxyz"
         let text = "node-" + String((0..<8).compactMap { _ in letters.randomElement() })
@@ -65,10 +69,11 @@ struct AutoNamedDirectory {
 }
 
 extension NodeSettings {
-    /// The same for a node that is called `auto`, with the name and the folder that it gets. Others keep theirs.
+    /// Determines the final name and data directory. Returns the directory lock for `--name auto`, and nil for a node
+    /// with an explicit name.
     mutating func resolveNameAndDirectory(warnings: inout [String]) throws -> DirectoryLock? {
         guard name.rawValue == AutoNamedDirectory.automatic else {
-            // Who names a node that has got its name so goes on with its folder.
+            // A node that is explicitly given its generated name keeps using its subdirectory.
             let subdirectory = "\(data)/\(name)"
             if !AutoNamedDirectory.containsNodeData(data), AutoNamedDirectory.containsNodeData(subdirectory) {
                 setDataDirectory(to: subdirectory)

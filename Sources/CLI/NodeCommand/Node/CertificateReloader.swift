@@ -7,15 +7,17 @@ import Foundation
 import Logging
 import Synchronization
 
-/// The certificate for HTTPS, as its two files have it.
+/// Holds the HTTPS certificate and its private key, and reloads them when their files change.
 ///
-/// A renewal writes them one after the other, so they may be half, or of two pairs. Then the pair from before goes on.
+/// A renewal writes the two files one after the other, so they may be incomplete or mismatched. In that case the
+/// previous pair stays in use.
 final class CertificateReloader: Sendable {
     private let files: WatchedFiles
     private let initialContents: WatchedFiles.Contents
     private let current: Mutex<(certificate: ServerCertificate, rejection: String?)>
 
-    /// A pair that is out of date is taken here: a node that does not start would be missed by the others, too.
+    /// Loads the certificate and key. An expired certificate is accepted here, because a node that fails to start would
+    /// also be missing from the cluster.
     init(certificate: String, key: String) throws(CommandFailure) {
         let files = WatchedFiles(paths: [certificate, key])
         let pair: ServerCertificate
@@ -37,14 +39,14 @@ final class CertificateReloader: Sendable {
         current.withLock { CertificateState($0.certificate, rejection: $0.rejection) }
     }
 
-    /// What the node's servers listen on.
+    /// Returns the TLS network on which the node's HTTP servers listen.
     func secureNetwork(for node: Node) -> any StreamNetwork {
         SecureNetwork(
             serving: { [self] in current.withLock { $0.certificate } }, over: node.clientNetwork,
             scheduler: node.scheduler)
     }
 
-    /// Takes new pairs until its task is cancelled.
+    /// Reloads the certificate whenever its files change, until the task is cancelled.
     func run(_ logger: Logger) async {
         await files.watch(startingWith: initialContents) { readResult in
             do {

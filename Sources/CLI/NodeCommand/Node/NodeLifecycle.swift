@@ -5,11 +5,11 @@ import ApusTaskHandlers
 import Glibc
 import Logging
 
-/// A node and the servers for its clients: from the start until the process is told to end, or the node cannot go on.
+/// Runs a node and its HTTP servers from startup until a shutdown request or a fatal error.
 ///
-/// Only who is told to leave, by a signal or by a client, hands over what it has. A node that cannot go on (its journal
-/// has failed, its name is taken) is not to be trusted with that: its process ends at once, as if it had been killed, and
-/// the others take over.
+/// A node hands over its tasks only when a signal or a client requests a shutdown. After a fatal error, such as a
+/// failed journal or a duplicate name, its state cannot be trusted. The process then exits immediately, as if it had
+/// been killed, and the other nodes take over.
 struct NodeLifecycle {
     let node: Node
     let servers: [APIServer]
@@ -17,20 +17,20 @@ struct NodeLifecycle {
     let logger: Logger
     let format: LogFormat
 
-    /// How long a node that leaves waits for what runs and for its ledgers to be taken over. Below the 30 s after which `down`
-    /// and most supervisors kill.
+    /// How long a leaving node waits for running tasks and for the handover of its ledgers. It is below the 30 seconds
+    /// after which `down` and most supervisors kill the process.
     private static let shutdownTimeout = Duration.seconds(25)
     /// The longest time for which a node that has handed everything over keeps its port open.
     private static let loadBalancerDelay = Duration.seconds(4)
 
     func run() async throws {
-        // A node whose clients cannot reach it would join for nothing.
+        // Open the HTTP ports before joining, because a node that clients cannot reach should not join.
         try await node.start { for server in servers { _ = try await server.start() } }
         let listener = Task { await leaveOnSignal() }
         defer { listener.cancel() }
         let endpointTask = Task { await endpoints.run() }
         _ = await node.waitForStopReason()
-        // While it hands over what it owns HTTP still answers: it says that it drains.
+        // HTTP stays available during the handover, and reports that the node is draining.
         endpointTask.cancel()
         if node.fatalFailure == nil {
             let served = servers.first?.servedRequests
@@ -42,20 +42,22 @@ struct NodeLifecycle {
             await endpointTask.value
         }
         if let reason = node.fatalFailure {
-            // Not even in good order: a disk that hangs, or a client that waits, must not keep a process alive that others
-            // count on to be gone.
+            // Skip the graceful shutdown. A hung disk or a waiting client must not keep alive a process that other
+            // nodes expect to be gone.
             logger.critical("node is exiting after a fatal error", metadata: ["reason": "\(reason)"])
-            // Either gives the log a second at most.
+            // Both branches wait at most one second for the log to flush.
             if format == .text { printError("\(node.name) stopped: \(reason)") } else { StandardError.shared.flush() }
             _exit(1)
         }
         await node.stop()
     }
 
-    /// A load balancer needs a few failed health checks to stop sending requests. One that reaches the port just as it closes
-    /// fails, and cannot be retried, so a node with traffic keeps forwarding until that traffic ends.
+    /// Waits until requests stop arriving, for at most `loadBalancerDelay`.
     ///
-    /// - Parameter served: the number of requests when the node began to leave.
+    /// A load balancer needs a few failed health checks to stop sending requests. A request that reaches the port just
+    /// as it closes fails and cannot be retried, so a node with traffic keeps forwarding until that traffic ends.
+    ///
+    /// - Parameter served: The number of requests served when the node began to leave.
     private func waitForTrafficToStop(served: UInt64?) async {
         var served = served
         let deadline = ContinuousClock.now + Self.loadBalancerDelay
@@ -65,8 +67,8 @@ struct NodeLifecycle {
         }
     }
 
-    /// The first SIGTERM or SIGINT makes the node leave in good order; the second ends the process at once, with the exit
-    /// code that a shell shows for it.
+    /// Starts a graceful shutdown on the first SIGTERM or SIGINT. A second signal exits immediately, with the
+    /// conventional code of 128 plus the signal number.
     private func leaveOnSignal() async {
         var isLeaving = false
         for await number in terminationSignals() {

@@ -12,7 +12,7 @@ import ArgumentParser
 import Glibc
 import Logging
 
-/// Composes a node out of its settings, and runs it until it is told to leave.
+/// Assembles a node and its servers from the settings, and runs them until shutdown.
 struct NodeRunner {
     let settings: NodeSettings
     private let format: LogFormat
@@ -22,7 +22,9 @@ struct NodeRunner {
     private let traceWarnings: [String]
     private let lock: DirectoryLock?
 
-    /// - Parameter lock: of the data folder, if it is taken.
+    /// Creates a runner.
+    ///
+    /// - Parameter lock: The lock on the data directory, if the caller already holds it.
     init(settings: NodeSettings, format: LogFormat, lock: DirectoryLock? = nil) {
         self.settings = settings
         self.lock = lock
@@ -35,14 +37,16 @@ struct NodeRunner {
         (traces, traceWarnings) = NodeTracing.make(for: settings.name, logger)
     }
 
-    /// - Parameter warnings: of what was said about its settings.
+    /// Logs the startup warnings, and runs the node until shutdown.
+    ///
+    /// - Parameter warnings: Warnings from parsing the settings.
     func run(_ warnings: [String]) async throws {
         let warnings = warnings + traceWarnings + [settings.clusterKey?.warning].compactMap(\.self)
         guard format == .json else {
             for warning in warnings { printWarning(warning) }
             return try await run()
         }
-        // Who reads JSON gets nothing else from a node, also when it does not start.
+        // With JSON logs, all output must be JSON, even if the node fails to start.
         for warning in warnings { logger.warning("\(warning)") }
         do {
             try await run()
@@ -84,10 +88,11 @@ struct NodeRunner {
                 ? CommandFailure("cannot start the node: \(error)", code: 78) : error
         }
         backups.connect(to: node.service)
-        // Mails stay private even in a work directory that others may read. The `email` handler reports a failure to create it.
+        // Emails stay private even in a work directory that others may read. The `email` handler reports a failure to
+        // create the outbox.
         if settings.mailServer == nil { mkdir(settings.work + "/outbox", 0o700) }
         var limits = ServerSettings()
-        // Two addresses share them.
+        // The normal and the read-only listener share the connection limit.
         let addresses = settings.readOnly == nil ? 1 : 2
         limits.connections = min(limits.connections, max(16, files.maxClientConnections / addresses))
         let gate = TokenAuthenticator(
@@ -119,7 +124,7 @@ struct NodeRunner {
             throw error
         }
         await traces?.shutdown()
-        // Connections of handlers that do not end: the process does in any case.
+        // Close connections that stuck handlers still hold, since the process is exiting anyway.
         await outbound.shutdown()
     }
 
@@ -131,9 +136,9 @@ struct NodeRunner {
             secretDirectory: settings.secrets, subprocess: subprocess)
     }
 
-    /// In place of a node: runs the one attempt that the node of these settings has sent.
+    /// Runs the single attempt that the parent node sent to this subprocess, instead of running a node.
     ///
-    /// - Returns: with what the process has to end.
+    /// - Returns: The exit code of the process.
     static func runAttempt(_ settings: NodeSettings) async throws -> Int32 {
         await AttemptProcess.run(
             builtinHandlers(settings, try OutboundHTTP(policy: settings.outbound), subprocess: nil))

@@ -6,15 +6,17 @@ import ApusWebClient
 import Foundation
 import Logging
 
-/// Sends the traces of a node's tasks, if the environment says where to.
+/// Exports traces of a node's tasks, if the environment configures a trace receiver.
 struct NodeTracing {
     private let exporter: TraceExporter
     private let client: HTTPClient
 
-    /// How long a node that has left waits for the receiver.
+    /// How long a node waits at shutdown for the receiver to accept the remaining traces.
     private static let flushTimeout = Duration.seconds(3)
 
-    /// - Returns: nil: nobody wants them; and what is wrong with what was said.
+    /// Starts the exporter that the environment configures.
+    ///
+    /// - Returns: The instance, or nil if tracing is off, and warnings about invalid trace settings.
     static func make(for node: NodeName, _ logger: Logger) -> (NodeTracing?, warnings: [String]) {
         var warnings: [String] = []
         guard let settings = TraceSettings(ProcessInfo.processInfo.environment, warnings: &warnings) else {

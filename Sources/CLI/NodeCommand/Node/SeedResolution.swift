@@ -6,13 +6,14 @@ import Glibc
 import Logging
 
 extension Seed {
-    /// Asks the resolver, and blocks meanwhile.
+    /// Resolves the seed's host name, blocking the calling thread.
     init(resolving name: Address) {
         self.init(name: name, addresses: numericHosts(of: name.host).map { Address(host: $0, port: name.port) })
     }
 }
 
-/// Looks names of seeds up until the node has joined: an orchestrator gives a name to a node only once that has begun to run.
+/// Resolves the seeds' host names repeatedly until the node has joined. An orchestrator publishes a node's name only
+/// after that node has started.
 struct SeedResolver {
     let node: Node
     let logger: Logger
@@ -39,7 +40,7 @@ struct SeedResolver {
     }
 }
 
-/// Empty if the name is not known.
+/// Resolves a host name to IP addresses. Returns an empty array if the name is unknown.
 private func numericHosts(of name: String) -> [String] {
     if isNumericHost(name) { return [name] }
     var hints = addrinfo()

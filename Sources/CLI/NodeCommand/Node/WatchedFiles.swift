@@ -2,11 +2,12 @@ import ApusEventLoop
 import Dispatch
 import Glibc
 
-/// Files that belong together, and that a running node reads again: every 10 s, and at SIGHUP.
+/// A group of related files that a running node reloads every 10 seconds and on SIGHUP.
 ///
-/// A change is found by the content, since orchestrators exchange links and keep the times of files.
+/// Changes are detected by comparing contents, because orchestrators swap symbolic links and preserve modification
+/// times.
 struct WatchedFiles: Sendable {
-    /// What is in each of the files, in their order.
+    /// The bytes of each file, in the order of `paths`.
     typealias Contents = [[UInt8]]
 
     struct Unreadable: Error, Equatable, CustomStringConvertible {
@@ -15,13 +16,14 @@ struct WatchedFiles: Sendable {
 
     static let maxFileBytes = SettingFile.maxBytes
 
-    /// Done once: Dispatch sets a handler for the first source of a signal, and a later call would take that away from all.
+    /// Ignores SIGHUP, once per process. Dispatch installs a handler for the first source of a signal, and a later
+    /// `signal` call would remove it for all sources.
     static let ignoreHangUp: Void = { signal(SIGHUP, SIG_IGN) }()
 
     let paths: [String]
     var interval = Duration.seconds(10)
 
-    /// Reads them now, on the caller's thread: for the start.
+    /// Reads the files synchronously on the caller's thread, as needed at startup.
     func read() throws(Unreadable) -> Contents {
         var contents = Contents()
         for path in paths {
@@ -38,12 +40,14 @@ struct WatchedFiles: Sendable {
         return contents
     }
 
-    /// Offers what is in the files whenever that is not what was taken last, until the task is cancelled.
+    /// Calls `apply` whenever the contents differ from those last applied, until the task is cancelled.
     ///
-    /// From here on SIGHUP does not end the process. A pipe can be read only once, so it is not watched.
+    /// After this call, SIGHUP no longer terminates the process. A pipe can be read only once, so it is not watched.
+    ///
     /// - Parameters:
-    ///   - known: what has been taken at the start.
-    ///   - take: says whether it has taken them. If not, the next look is offered in any case: a certificate gets valid by waiting.
+    ///   - initialContents: The contents that were applied at startup.
+    ///   - apply: Returns whether it accepted the contents. If not, it is called again after the next read even without
+    ///     a change, because a certificate can become valid over time.
     func watch(startingWith initialContents: Contents, _ apply: (Result<Contents, Unreadable>) async -> Bool) async {
         _ = Self.ignoreHangUp
         guard !paths.contains(where: { Self.fileType(of: $0) == S_IFIFO }) else { return }
@@ -55,15 +59,16 @@ struct WatchedFiles: Sendable {
         }
     }
 
-    /// A disk that hangs holds up a thread of its own, and neither the loop nor the pool.
+    /// Returns a stream that reads the files periodically and on SIGHUP. Reads run on a separate queue, so a hung disk
+    /// blocks neither the event loop nor the thread pool.
     private func periodicReads() -> AsyncStream<Result<Contents, Unreadable>> {
         AsyncStream(bufferingPolicy: .bufferingNewest(1)) { continuation in
             let queue = DispatchQueue(label: "apus.files")
             let period = DispatchTimeInterval.milliseconds(Int(interval / .milliseconds(1)))
             let timer = DispatchSource.makeTimerSource(queue: queue)
-            // The first look is now: a SIGHUP may have come since the start.
+            // Read immediately, because a SIGHUP may have arrived since startup.
             timer.schedule(deadline: .now(), repeating: period)
-            // `nonisolated(unsafe)`: sources may be cancelled from any thread.
+            // `nonisolated(unsafe)` is safe here, because sources may be cancelled from any thread.
             nonisolated(unsafe) let sources: [any DispatchSourceProtocol] = [
                 timer, DispatchSource.makeSignalSource(signal: SIGHUP, queue: queue),
             ]

@@ -4,20 +4,22 @@ import ApusNodeCore
 import ApusSecurity
 import Glibc
 
-/// The setting `cluster-key`: the keys, and the file that they are read from again.
+/// The `cluster-key` setting: the keys, and the file from which they are reloaded.
 struct ClusterKeySetting: Equatable, Sendable {
     var keys: KeyRing
-    /// Nil: the setting has the keys themselves, and others take a restart.
+    /// The key file. Nil if the setting contains the keys themselves, in which case changing them requires a restart.
     var file: String?
 
-    /// Containers mount secrets as they like, so this stops no node.
+    /// A warning if the key file is world-readable. This is not an error, because container runtimes choose the mode of
+    /// mounted secrets.
     var warning: String? {
         var status = stat()
         guard let file, stat(file, &status) == 0, status.st_mode & S_IROTH != 0 else { return nil }
         return "the cluster key file is readable by every user of this machine; run `chmod o-r \(file)`"
     }
 
-    /// Gives the node what the file has from now on, until the task is cancelled. A bad file changes nothing.
+    /// Passes changes of the key file to the node until the task is cancelled. An invalid file leaves the keys
+    /// unchanged.
     func watchKeyFile(for node: Node, _ gate: TokenAuthenticator) async {
         guard let file else { return }
         await WatchedFiles(paths: [file]).watch(startingWith: []) { readResult in
@@ -35,7 +37,8 @@ struct ClusterKeySetting: Equatable, Sendable {
 }
 
 extension SettingReader {
-    /// The name of a file, or keys themselves where others do not see them. They are told in no message.
+    /// Reads `cluster-key`: a file path, or the keys themselves unless given as a flag. Error messages never quote a
+    /// key.
     mutating func readClusterKey() -> ClusterKeySetting? {
         guard let input = rawValue(of: .clusterKey), !input.text.isEmpty else { return nil }
         let file = KeyRing.containsKey(input.text) ? nil : input.text

@@ -15,18 +15,18 @@ enum ConfigFile {
         /// The name that the line uses, which may be an alias.
         var key: String
         var value: String
-        /// Everything after `=`. Apus 1.2 used this as the value.
+        /// The unparsed text after `=`, which Apus 1.2 used as the value.
         var literal: String
     }
 
-    /// The message quotes no value, which may be a secret.
+    /// An error in one line. The message never quotes a value, which may be a secret.
     struct SyntaxError: Error, CustomStringConvertible {
         let description: String
 
         init(_ description: String) { self.description = description }
     }
 
-    /// - Returns: nil for a blank line or a comment.
+    /// Parses one line. Returns nil for a blank line or a comment.
     static func parse(line: Substring) throws(SyntaxError) -> Entry? {
         let content = line.trimmed
         if content.isEmpty || content.hasPrefix("#") || content.hasPrefix(";") { return nil }
@@ -45,7 +45,7 @@ enum ConfigFile {
             literal: rest.trimmed)
     }
 
-    /// Keys may be written with `_` for `-`.
+    /// Looks up a setting by key. Keys may be written with `_` for `-`.
     private static func setting(named key: String) throws(SyntaxError) -> NodeSetting {
         if let setting = NodeSetting(key: key.replacing("_", with: "-")) { return setting }
         let plain = key.lowercased().replacing("_", with: "-").replacing(/^(export\s+)?(--|apus-)?/, with: "")
@@ -100,7 +100,10 @@ enum ConfigFile {
                 + "or put it in single quotes to use it literally")
     }
 
-    /// - Parameter allowsFormatting: some scripts and emoji need characters such as the zero-width joiner.
+    /// Throws if the text contains invalid UTF-8, control characters or formatting characters.
+    ///
+    /// - Parameter allowsFormatting: Allows characters such as the zero-width joiner, which some scripts and emoji
+    ///   need.
     private static func rejectInvisibleCharacters(_ text: String, allowsFormatting: Bool = false) throws(SyntaxError) {
         for scalar in text.unicodeScalars {
             if scalar == "\u{FFFD}" || scalar == "\0" {
@@ -126,7 +129,7 @@ extension NodeSetting {
         allCases.map(\.key) + allCases.filter { $0.key != $0.releasedKey }.map(\.releasedKey)
     }
 
-    /// The message for a secret that was passed as a flag. It does not quote the secret.
+    /// Returns the message for a secret that was passed as a flag. The message does not quote the secret.
     func secretInFlagMessage(_ secret: String, at origin: SettingOrigin) -> String {
         "\(origin): \(secret) on the command line is visible to every user of this machine; put the value in a file and "
             + "pass its path, or set \(environmentName)"

@@ -10,92 +10,97 @@ import ApusTaskHandlers
 import Glibc
 import Logging
 
-/// What one node is told before it starts. Made by `init(_:processors:)` from what was said, complete and consistent.
+/// The complete, validated settings of a node. `init(_:processors:)` builds them from flags, environment variables and
+/// the configuration file.
 struct NodeSettings: Equatable, Sendable {
-    /// Unique in the cluster, the same after a restart; `auto`: to be found (`OwnFolder`). `node-1`
+    /// The node name, which is unique in the cluster and stable across restarts. `AutoNamedDirectory` resolves `auto`.
+    /// Default: `node-1`.
     var name: NodeName
-    /// Where clients are listened to (TCP). `127.0.0.1:8000`
+    /// The TCP listen address for clients. Default: `127.0.0.1:8000`.
     var http: Address
-    /// Where those are listened to who only look (TCP). Nil: nowhere.
+    /// The TCP listen address for read-only clients. Nil if there is none.
     var readOnly: Address?
-    /// The file of the certificate for HTTPS, at `http` and `readOnly`. Nil: clients speak plainly.
+    /// The certificate file for HTTPS on `http` and `readOnly`. Nil if clients use plain HTTP.
     var httpCertificate: String?
-    /// The file of its key: the same file, if it is not said.
+    /// The file with the certificate's private key. Default: the certificate file.
     var httpCertificateKey: String?
-    /// What browsers call the node behind its proxies.
+    /// The URLs at which browsers reach the node through its proxies.
     var publicURL: [WebOrigin]
-    /// Where other nodes are listened to (TCP). `127.0.0.1:9000`
+    /// The TCP listen address for other nodes. Default: `127.0.0.1:9000`.
     var peer: Address
-    /// Where gossip is listened to (UDP): as `peer`, if it is not said.
+    /// The UDP listen address for gossip. Default: `peer`.
     var gossip: Address
-    /// The numeric host that others reach this node at: as `peer`, if it is not said; `auto`: to be found (`OwnAddress`).
+    /// The IP address at which other nodes reach this node. `AdvertiseAddress` resolves `auto`. Default: the host of
+    /// `peer`.
     var advertise: String
-    /// What must survive a restart. `apus-data/NAME`
+    /// The directory for state that must survive a restart. Default: `apus-data/NAME`.
     var data: String
-    /// Where handlers read and write files: `work` in the data folder, if it is not said.
+    /// The directory in which handlers read and write files. Default: `work` in the data directory.
     var work: String
-    /// Where schedules write backups: `backups` in the data folder, if it is not said.
+    /// The directory for scheduled backups. Default: `backups` in the data directory.
     var backups: String
-    /// Nil: members are found by seeds, results are kept by the nodes only.
+    /// The Redis registry. If nil, nodes find each other through seeds and store results themselves.
     var redis: RedisURL?
-    /// The file that has its address.
+    /// The file that contains the Redis URL, if the setting names a file.
     var redisFile: String?
-    /// Gossip addresses to begin with; the host may be a name.
+    /// The gossip addresses of the nodes to contact first. Hosts may be DNS names.
     var seeds: [Address]
-    /// Nodes of another cluster are refused; also part of the registry's keys. `default`
+    /// The cluster name, which is also part of the Redis keys. Nodes of another cluster are rejected. Default:
+    /// `default`.
     var cluster: String
-    /// Nil: other nodes are let in without one.
+    /// The cluster key. If nil, other nodes can join without authentication.
     var clusterKey: ClusterKeySetting?
-    /// The network is trusted. `no`
+    /// Whether the network is trusted. Default: false.
     var isTrustedNetwork: Bool
-    /// Tasks that run at a time: 1...1024. Twice the number of processors.
+    /// The number of tasks that run concurrently, from 1 to 1024. Default: twice the number of processors.
     var slots: Int
-    /// The slots run tasks of these queues only; none: of all.
+    /// The queues whose tasks this node runs. Empty means all queues.
     var queues: [String]
-    /// When a task counts as durable on this node's disk. `always`
+    /// When a task counts as durable on this node's disk. Default: `always`.
     var sync: SyncPolicy
-    /// How many nodes hold each task: 1...5. Counts at the node that founds the cluster. 2
+    /// The number of nodes that store each task, from 1 to 5. Only the founder's value counts. Default: 2.
     var replicas: Int
     var minReplicas: Int
-    /// What this node does when no majority is left and all that are missing are proven to be gone. `survive`
+    /// The policy for when the quorum is lost and all missing nodes are confirmed to have exited. Default: `survive`.
     var onPartition: NodeConfiguration.PartitionPolicy
-    /// Open tasks that the node's own ledger takes before it answers 503: 1...100,000,000. 1,000,000
+    /// The number of unfinished tasks that the node's own ledger accepts before it responds with 503, from 1 to
+    /// 100,000,000. Default: 1,000,000.
     var maxQueued: Int
-    /// About how many bytes they may take: 65,536...2^40. 2^30
+    /// The approximate size limit of those unfinished tasks, from 64 KiB to 1 TiB. Default: 1 GiB.
     var maxQueuedBytes: Int
-    /// When clients need a token. `auto`
+    /// When clients need an API token. Default: `auto`.
     var tokens: TokenMode
-    /// Which addresses handlers may connect to. `private`
+    /// The addresses that handlers may connect to. Default: `private`.
     var outbound: OutboundPolicy
-    /// The file with the secrets that callbacks are signed with.
+    /// The file with the secrets that sign webhooks.
     var webhookSecretsFile: String?
-    /// What is in it. Nil: the node takes no tasks with callbacks.
+    /// The webhook signing secrets. If nil, the node rejects tasks with webhooks.
     var webhookSecrets: WebhookSecrets?
-    /// The file that says which server takes the mails of `email`.
+    /// The file that contains the URL of the mail server for `email` tasks.
     var mailServerFile: String?
-    /// Nil: they go into the outbox.
+    /// The mail server. If nil, emails are written to the outbox directory.
     var mailServer: MailServer?
-    /// The folder of the programs that tasks of type `exec` may run. Nil: none.
+    /// The directory of the programs that `exec` tasks may run. Nil if there is none.
     var programs: String?
-    /// The folder of the secrets that tasks may name. Nil: none.
+    /// The directory of the secrets that tasks may reference. Nil if there is none.
     var secrets: SecretDirectory?
-    /// Zero keeps files forever.
+    /// How long files that tasks write to the work directory are kept. Zero keeps them forever.
     var fileRetention: Duration
-    /// What the register of ended tasks may take: 0, or 1 MiB to 64 GiB. 256 MiB
+    /// The size limit of the archive of finished tasks: 0, or 1 MiB to 64 GiB. Default: 256 MiB.
     var archiveBytes: Int
-    /// Whether the journal may use io_uring. `yes`
+    /// Whether the journal may use io_uring. Default: true.
     var usesIOUring: Bool
-    /// Where plots link to. Nil: nowhere.
+    /// The URL that the dashboard's charts link to. Nil if they have no link.
     var grafana: String?
-    /// Queues that have metrics of their own: 0...1000. 50
+    /// The maximum number of queues with their own metrics, from 0 to 1000. Default: 50.
     var metricsQueues: Int
-    /// `info`
+    /// The minimum level of logged events. Default: `info`.
     var logLevel: Logger.Level
-    /// `auto`
+    /// The format of the log. Default: `auto`.
     var logFormat: LogFormat.Choice
 
     enum TokenMode: String, CaseIterable, Sendable {
-        /// If the cluster requires them, and the node listens beyond its machine.
+        /// A token is needed if the cluster requires tokens and the node listens on a non-loopback address.
         case auto
         case required
     }
@@ -109,7 +114,8 @@ struct NodeSettings: Equatable, Sendable {
 }
 
 extension NodeSettings {
-    /// Understands what was said, and fills in the rest. Throws everything that is wrong with it.
+    /// Parses and validates the given values, and applies defaults for the rest. Throws one error that lists every
+    /// problem.
     init(_ sources: SettingSources, processors: Int) throws(SettingsError) {
         var reader = SettingReader(sources)
         name = reader.readNodeName()
@@ -202,7 +208,7 @@ extension NodeSettings {
         if !reader.problems.isEmpty { throw SettingsError(problems: reader.problems) }
     }
 
-    /// The value without a unit, if `shown` prints the setting with one.
+    /// Returns the value without a unit, if `displayValues` shows the setting with one.
     func plainNumber(of setting: NodeSetting) -> String? {
         switch setting {
         case .maxQueuedBytes: return String(maxQueuedBytes)
@@ -214,7 +220,7 @@ extension NodeSettings {
         }
     }
 
-    /// Each setting with its value as it would be said, for `--print-config`. Settings without a value show `-`.
+    /// Each setting with its value in input syntax, for `--print-config`. Settings without a value show `-`.
     var displayValues: [(setting: NodeSetting, value: String)] {
         NodeSetting.allCases.map { setting in
             switch setting {
@@ -247,7 +253,7 @@ extension NodeSettings {
             case .onPartition: (setting, onPartition.rawValue)
             case .tokens: (setting, tokens.rawValue)
             case .outbound: (setting, outbound.rawValue)
-            // Never what is in it.
+            // The secrets themselves are never shown.
             case .webhookSecrets: (setting, webhookSecretsFile ?? webhookSecrets?.description ?? "-")
             case .smtp: (setting, mailServerFile ?? mailServer?.description ?? "-")
             case .programs: (setting, programs ?? "-")

@@ -1,4 +1,4 @@
-/// Where the value of a setting came from. Greater beats lesser.
+/// The source of a setting's value. Later cases take precedence over earlier ones.
 enum SettingOrigin: Hashable, Sendable, CustomStringConvertible {
     case defaultValue
     case file(path: String, line: Int)
@@ -14,7 +14,7 @@ enum SettingOrigin: Hashable, Sendable, CustomStringConvertible {
         }
     }
 
-    /// Whether both are flags, both are environment variables, or both are lines of the file.
+    /// Returns whether both origins are flags, both are environment variables, or both are lines of the file.
     func isSameSource(as other: SettingOrigin) -> Bool {
         switch (self, other) {
         case (.file, .file), (.environment, .environment), (.flag, .flag): true
@@ -23,7 +23,7 @@ enum SettingOrigin: Hashable, Sendable, CustomStringConvertible {
     }
 }
 
-/// Why a node does not start: everything that is wrong with its settings, not only the first.
+/// The error for invalid settings. It lists every problem, not only the first.
 struct SettingsError: Error, Equatable, CustomStringConvertible {
     var problems: [String]
 
@@ -32,7 +32,7 @@ struct SettingsError: Error, Equatable, CustomStringConvertible {
             problems.count == 1
             ? problems[0]
             : "\(problems.count) problems:\n" + problems.map { "  " + $0 }.joined(separator: "\n")
-        // Problems quote what was said, and a cluster key may stand in the wrong place.
+        // Problems quote the given values, and a cluster key may have been passed to the wrong setting.
         return text.replacing(/apuskey_[A-Za-z0-9_-]+/, with: "apuskey_***")
     }
 }

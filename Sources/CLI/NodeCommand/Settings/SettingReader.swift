@@ -7,8 +7,8 @@ import ApusRegistry
 import ApusTaskHandlers
 import Foundation
 
-/// Turns the texts of `SettingSources` into values, and collects what is wrong with them. A wrong value reads as the
-/// standard one, so that reading goes on and every problem is told at once.
+/// Parses the strings in `SettingSources` into typed values, and collects validation problems. An invalid value is
+/// replaced by its default, so that parsing continues and all problems are reported together.
 struct SettingReader {
     private let sources: SettingSources
     private(set) var problems: [String]
@@ -61,7 +61,7 @@ struct SettingReader {
         }
     }
 
-    /// An address to listen on: `localhost` or digits, and a port.
+    /// Reads a listen address: `localhost` or an IP address, and a port.
     mutating func readListenAddress(_ setting: NodeSetting, defaultValue: Address) -> Address {
         readValue(setting, defaultValue: defaultValue, "IP:PORT, such as 127.0.0.1:8000 or [::1]:8000") { text in
             guard let address = Address(text), address.port > 0 else { return nil }
@@ -80,7 +80,7 @@ struct SettingReader {
         readValue(setting, defaultValue: defaultValue, "a path") { $0.isEmpty || $0.utf8.contains(0) ? nil : $0 }
     }
 
-    /// Absolute, since handlers work in another folder.
+    /// Reads `programs` as an absolute path, because handlers run in another directory.
     mutating func readProgramsDirectory() -> String? {
         guard let input = sources.values[.programs] else { return nil }
         guard let path = realpath(input.text, nil) else {
@@ -96,7 +96,7 @@ struct SettingReader {
         return String(cString: path)
     }
 
-    /// - Parameter work: the work folder, whose files any task can read.
+    /// Reads `secrets`, which must be outside the work directory because any task can read the files there.
     mutating func readSecretsDirectory(outside workDirectory: String) -> SecretDirectory? {
         guard let input = sources.values[.secrets], !input.text.isEmpty,
             checkPath(input.text, of: .secrets, outside: workDirectory)
@@ -109,7 +109,7 @@ struct SettingReader {
         }
     }
 
-    /// Complains if the secret at `path` is in the work folder.
+    /// Reports a problem and returns false if the confidential file at `path` is inside the work directory.
     @discardableResult mutating func checkPath(_ path: String?, of setting: NodeSetting, outside workDirectory: String)
         -> Bool
     {
@@ -128,7 +128,7 @@ struct SettingReader {
         return false
     }
 
-    /// The components of the absolute path, with symbolic links resolved as far as the path exists.
+    /// Returns the components of the absolute path, with symbolic links resolved as far as the path exists.
     private static func resolvedComponents(_ path: String) -> [Substring] {
         let absolute = path.hasPrefix("/") ? path : FileManager.default.currentDirectoryPath + "/" + path
         return absolute.split(separator: "/").reduce([]) { parents, name in
@@ -140,7 +140,7 @@ struct SettingReader {
         }
     }
 
-    /// What is in the file that was said; nil: it cannot be read.
+    /// Reads the file that a setting names. Reports a problem and returns nil if the file is unreadable.
     private mutating func readFile(_ input: (text: String, origin: SettingOrigin), expected: String) -> String? {
         do throws(SettingFile.ReadError) {
             return String(decoding: try SettingFile.read(at: input.text), as: UTF8.self)
@@ -150,10 +150,10 @@ struct SettingReader {
         }
     }
 
-    /// An address, or the name of a file that has it. A password is told in no message.
+    /// Reads `redis`: a URL, or the path of a file that contains the URL. Error messages never quote the password.
     mutating func readRedisURL() -> (file: String?, url: RedisURL?) {
         guard let input = sources.values[.redis] else { return (nil, nil) }
-        // What is no file is read as an address, whose message says what is expected.
+        // A value that is not an existing file is parsed as a URL, whose error describes the expected format.
         let file = !input.text.contains("://") && access(input.text, F_OK) == 0 ? input.text : nil
         do {
             let text = try file.map { String(decoding: try WatchedFiles(paths: [$0]).read()[0], as: UTF8.self).trimmed }
@@ -170,7 +170,8 @@ struct SettingReader {
         }
     }
 
-    /// Only the names: the files are read by the node that runs, and not by the processes of its attempts.
+    /// Reads only the paths of the certificate and key. The node loads the files later, and its attempt subprocesses
+    /// never do.
     mutating func readCertificatePaths() -> (certificate: String?, key: String?) {
         let paths = [NodeSetting.httpCertificate, .httpCertificateKey].map { setting -> String? in
             guard let input = sources.values[setting], !input.text.isEmpty else { return nil }
@@ -186,7 +187,8 @@ struct SettingReader {
         return (paths[0], paths[1] ?? paths[0])
     }
 
-    /// The name of a file, or the secrets themselves where others do not see them. They are told in no message.
+    /// Reads `webhook-secrets`: a file path, or the secrets themselves unless given as a flag. Error messages never
+    /// quote a secret.
     mutating func readWebhookSecrets() -> (file: String?, secrets: WebhookSecrets?) {
         guard let input = sources.values[.webhookSecrets], !input.text.isEmpty else { return (nil, nil) }
         let isSecret = input.text.hasPrefix(WebhookSecrets.prefix)
@@ -205,7 +207,7 @@ struct SettingReader {
         }
     }
 
-    /// The address of a server, or the name of a file that has it. A password is told in no message.
+    /// Reads `smtp`: a URL, or the path of a file that contains the URL. Error messages never quote the password.
     mutating func readMailServer() -> (file: String?, server: MailServer?) {
         guard let input = sources.values[.smtp], !input.text.isEmpty else { return (nil, nil) }
         let isAddress = input.text.hasPrefix("smtp:") || input.text.hasPrefix("smtps:")
@@ -228,7 +230,7 @@ struct SettingReader {
         }
     }
 
-    /// One of the words that there are.
+    /// Reads a setting whose value is one of the cases of an enum.
     mutating func readChoice<Choice: RawRepresentable<String> & CaseIterable>(
         _ setting: NodeSetting, defaultValue: Choice
     ) -> Choice {
@@ -242,7 +244,9 @@ struct SettingReader {
         }
     }
 
-    /// - Parameter words: what is known; the nearest is told to who said something else.
+    /// Reads a setting with a fixed set of values.
+    ///
+    /// - Parameter choices: The valid values. The error for any other value suggests the closest one.
     private mutating func readValue<Value>(
         _ setting: NodeSetting, defaultValue: Value, oneOf choices: [String], _ parse: (String) -> Value?
     ) -> Value {
@@ -251,7 +255,7 @@ struct SettingReader {
         return readValue(setting, defaultValue: defaultValue, "one of \(choices.joined(separator: ", "))" + hint, parse)
     }
 
-    /// Values between commas; an empty text is an empty list.
+    /// Reads a comma-separated list. An empty string is an empty list.
     mutating func readList<Value>(_ setting: NodeSetting, _ expected: String, _ parse: (String) -> Value?) -> [Value] {
         readValue(setting, defaultValue: [], "a comma-separated list of \(expected)") { text in
             var values: [Value] = []

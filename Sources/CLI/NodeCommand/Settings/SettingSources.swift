@@ -3,18 +3,20 @@ import ApusPrimitives
 import ApusRegistry
 import Foundation
 
-/// What was said about a node's settings, before any of it is understood: one value and its origin for each setting.
+/// The unparsed settings of a node: one string and its origin for each setting that was given.
 ///
-/// A flag beats an environment variable, which beats the file. A name that is no setting is refused with the nearest one
-/// that is: a setting that is silently not in force is worse than a node that does not start. In the environment it is a warning, since
-/// others write there as well.
+/// A flag overrides an environment variable, which overrides the file. An unknown name is an error that suggests the
+/// closest setting, because a silently ignored setting is worse than a node that does not start. An unknown environment
+/// variable is only a warning, because other programs set variables too.
 struct SettingSources: Sendable {
     private(set) var values: [NodeSetting: (text: String, origin: SettingOrigin)] = [:]
     private(set) var problems: [String] = []
     private(set) var warnings: [String] = []
     let configPath: String?
 
-    /// - Parameter aliases: flags that were given under their former names.
+    /// Collects the settings from all sources.
+    ///
+    /// - Parameter aliases: Flags that were given under their former names.
     init(
         flags: [NodeSetting: String] = [:], aliases: [NodeSetting: String] = [:], environment: [String: String] = [:],
         file: (path: String, text: String)? = nil
@@ -34,14 +36,14 @@ struct SettingSources: Sendable {
             if case .file = origin { literal = entries.first { $0.setting == setting }?.literal ?? text }
             if literal != path { checkLiteralDirectory(literal, insteadOf: path, of: setting, from: origin) }
         }
-        // Dropped: `SettingReader` tells what is wrong with the address.
+        // Dropped: `SettingReader` reports an invalid URL.
         if let redis = values[.redis], case .flag = redis.origin, (try? RedisURL(redis.text))?.password != nil {
             warnings.append(NodeSetting.redis.secretInFlagMessage("a password", at: redis.origin))
         }
     }
 
-    /// Sources are read in ascending precedence, so a value replaces the one from an earlier source. Within one source,
-    /// a setting and its alias must agree.
+    /// Records a value. Sources are read in ascending precedence, so the value replaces one from an earlier source.
+    /// Within one source, a setting and its alias must agree.
     private mutating func set(_ setting: NodeSetting, to text: String, from origin: SettingOrigin) {
         if let earlier = values[setting], earlier.origin.isSameSource(as: origin), earlier.text != text {
             // The values are not quoted, since they may be secrets.
@@ -54,7 +56,7 @@ struct SettingSources: Sendable {
 
     private mutating func readConfigFile(_ text: String, path: String) -> [ConfigFile.Entry] {
         var entries: [ConfigFile.Entry] = []
-        var lineNumbers: [String: Int] = [:]  // Bound: the names of the settings.
+        var lineNumbers: [String: Int] = [:]  // Bound: one entry per setting name.
         for (index, line) in text.fileLines.enumerated() {
             let origin = SettingOrigin.file(path: path, line: index + 1)
             do {
@@ -73,7 +75,8 @@ struct SettingSources: Sendable {
         return entries
     }
 
-    /// Flags and variables need this too: no shell expands `--data=~/apus`, or the environment of a service.
+    /// Expands a leading `~`. Flags and variables need this too, because no shell expands `--data=~/apus` or the
+    /// environment of a service.
     private mutating func expandingHome(in path: String, from origin: SettingOrigin, home: String?) -> String {
         guard path.hasPrefix("~") else { return path }
         if path != "~", !path.hasPrefix("~/") {
@@ -86,7 +89,8 @@ struct SettingSources: Sendable {
         return path
     }
 
-    /// Apus 1.2 took comments, quotes and `~` as part of a path. A node must not silently abandon the data that it stored there.
+    /// Checks for a directory that Apus 1.2 created by treating comments, quotes or `~` as part of the path. A node
+    /// must not silently abandon the data stored there.
     private mutating func checkLiteralDirectory(
         _ literal: String, insteadOf path: String, of setting: NodeSetting, from origin: SettingOrigin
     ) {
@@ -99,7 +103,8 @@ struct SettingSources: Sendable {
         guard setting == .data else {
             return warnings.append(advice + "; move its files to the new path and delete it")
         }
-        // Dropped: a directory that cannot be listed is checked by itself. Nodes named `auto` use subdirectories.
+        // Nodes named `auto` store their data in subdirectories.
+        // Dropped: if the directory cannot be listed, only the directory itself is checked.
         let children = ((try? files.contentsOfDirectory(atPath: literal)) ?? []).map { "\(literal)/\($0)" }
         guard ([literal] + children).contains(where: AutoNamedDirectory.containsNodeData) else { return }
         problems.append(
@@ -128,7 +133,8 @@ struct SettingSources: Sendable {
         }
     }
 
-    /// It sets some for each service: for one that is called `apus`, `APUS_SERVICE_HOST` and `APUS_PORT=tcp://10.0.0.1:8000`, say.
+    /// Returns whether Kubernetes injected the variable. For a service named `apus`, it sets variables such as
+    /// `APUS_SERVICE_HOST` and `APUS_PORT=tcp://10.0.0.1:8000`.
     private func isKubernetesVariable(_ name: String, _ value: String) -> Bool {
         name.hasSuffix("_SERVICE_HOST") || name.contains("_SERVICE_PORT")
             || name.contains(/_PORT_[0-9]+_(TCP|UDP|SCTP)/)

@@ -7,7 +7,8 @@ import ApusTaskLedger
 import Foundation
 import Logging
 
-/// Has a node call the handlers of a program: with what a worker would get, and takes what a worker would say.
+/// Runs a program's `Handlers` inside a node. It converts an attempt to the lease that a worker would receive, and
+/// converts the worker's outcome back.
 struct HandlerAdapter: TaskHandler {
     let taskType: String
     let handlers: Handlers
@@ -32,7 +33,7 @@ struct HandlerAdapter: TaskHandler {
     }
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        // Who has the lease is this node's business.
+        // The node tracks the real lease, so a placeholder is enough here.
         let lease = WorkerLease(
             attempt: AttemptID(ledger: LedgerID(0), id: attempt.id, token: attempt.token),
             holder: NodeID(name: attempt.node, generation: Generation(0)))
@@ -53,13 +54,14 @@ struct HandlerAdapter: TaskHandler {
         }
         if end.release == true { throw CancellationError() }
         if let wait = end.wait { throw AttemptSuspended(try Suspension(wait)) }
-        // Byte for byte as the handler has written it.
+        // Slice out the result, so that it stays byte for byte as the handler encoded it.
         let start = #"{"lease":"\#(lease)","result":"#.utf8.count
         return Array(text.dropFirst(start).dropLast())
     }
 }
 
-/// What a handler says of its attempt goes to this node, and all else to the cluster.
+/// Routes a handler's progress updates and checkpoints to its attempt on this node, and all other requests to the
+/// cluster.
 private struct AttemptTransport: ClusterTransport {
     let attempt: TaskAttempt
     let cluster: InProcessTransport
@@ -79,7 +81,7 @@ private struct AttemptTransport: ClusterTransport {
             attempt.reportProgress(fraction, try JSONDecoder().decode(ProgressUpdate.self, from: body).note)
             return Data()
         }
-        // The only other word is a checkpoint.
+        // The only other request on a lease saves a checkpoint.
         let start = #"{"checkpoint":"#.utf8.count
         let checkpoint = body.dropFirst(start).dropLast()
         try await attempt.saveCheckpoint(checkpoint.elementsEqual("null".utf8) ? [] : Array(checkpoint))

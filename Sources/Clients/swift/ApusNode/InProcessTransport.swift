@@ -3,11 +3,11 @@ import ApusHTTPAPI
 import Foundation
 import Synchronization
 
-/// The node of this process, asked as any node is, but without a connection.
+/// Sends API requests directly to the node in this process, without a network connection.
 final class InProcessTransport: ClusterTransport {
     private let api = Mutex<DirectAPI?>(nil)
 
-    /// The node is made after the handlers that ask it.
+    /// Attaches the node's API. The node is created after the handlers that use this transport.
     func connect(to api: DirectAPI) { self.api.withLock { $0 = api } }
 
     func sendOnce(
@@ -21,7 +21,7 @@ final class InProcessTransport: ClusterTransport {
         throw ProblemDetails.makeError(response.status, data)
     }
 
-    /// There is no other node to ask: it is tried again until the time is up.
+    /// Retries on the same node until the timeout elapses, because there is no other node to try.
     func sendWithRetry(
         _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
         wait: Duration

@@ -25,12 +25,12 @@ public final class Node: Sendable {
     private let server: APIServer
     private let gate: TokenAuthenticator
     private let logger: Logger
-    /// Nil: there is no key, or no file to read it from again.
+    /// The key file to reload. Nil if there is no key, or the key was given directly.
     private let keyFile: String?
     /// A client that calls this node directly, without a network connection.
     public let client: Client
 
-    /// How long a node that leaves waits for what runs, and for its tasks to be taken over.
+    /// How long a leaving node waits for running tasks and for the handover of its tasks.
     private static let shutdownTimeout = Duration.seconds(25)
 
     /// Creates a node and locks its data directory. The node does not listen until you call `run()`.
@@ -81,7 +81,7 @@ public final class Node: Sendable {
     /// - Throws: An error if the node cannot listen on its addresses or fails while running.
     public func run() async throws {
         try await core.start { [server] in _ = try await server.start() }
-        // Not at SIGHUP, as `apus node` does: signals belong to the program.
+        // Unlike `apus node`, an embedded node does not reload on SIGHUP, because signals belong to the host program.
         let keys = DispatchSource.makeTimerSource(queue: DispatchQueue(label: "apus.keys"))
         keys.setEventHandler { [core, gate, keyFile] in
             guard let keyFile else { return }
@@ -98,7 +98,8 @@ public final class Node: Sendable {
             core.cancelStopWait()
         }
         guard core.fatalFailure == nil else {
-            // Its journal is not to be trusted any more: nothing is handed over. A disk that hangs must not hold up the program.
+            // The journal cannot be trusted, so nothing is handed over. Stop in the background, so that a hung disk
+            // does not block the program.
             Task { [server, core] in
                 await server.shutdown()
                 await core.stop()

@@ -1,7 +1,7 @@
 import Apus
 package import Foundation
 
-/// Answers what `Client` and `TaskContext` ask.
+/// Handles the API requests of `Client` and `TaskContext`.
 extension TestCluster: ClusterTransport {
     package func sendWithRetry(
         _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
@@ -30,7 +30,7 @@ extension TestCluster: ClusterTransport {
         case ("GET", "tasks", 2):
             let index = try index(of: segments[1])
             if tasks[index].isUnfinished { await run() }
-            // However long somebody waits: time stands still.
+            // Virtual time does not advance while a caller waits, so the task cannot finish.
             if tasks[index].isUnfinished { throw WaitTimedOut(id: segments[1]) }
             return try JSONEncoder().encode(tasks[index].document)
         case ("DELETE", "tasks", 2):
@@ -58,7 +58,7 @@ extension TestCluster: ClusterTransport {
 
     // MARK: Submissions
 
-    /// - Returns: the id of the task.
+    /// Adds a task, or merges it into an existing one, and returns the task's ID.
     private func submit(_ submission: TestSubmission) throws -> String {
         var submission = submission
         submission.metadata.merge(TracePropagation.headers) { own, _ in own }
@@ -127,7 +127,7 @@ extension TestCluster: ClusterTransport {
         return try JSONEncoder().encode(schedules[try index(ofSchedule: schedule.name)].document(since: start))
     }
 
-    /// A firing of a schedule, unless the task of an earlier one is in its way.
+    /// Submits the task for one run of a schedule, applying the schedule's overlap policy.
     func submitRun(of schedule: TestSchedule) {
         let unfinished = tasks.indices.filter { tasks[$0].isUnfinished && tasks[$0].schedule == schedule.name }
         if schedule.definition.overlap == "skip", !unfinished.isEmpty { return }

@@ -1,7 +1,7 @@
 import Apus
 import Foundation
 
-/// The member `unique` of a submission.
+/// The `unique` member of a submission.
 struct TestUnique: Decodable {
     let key: String
     let onRepeat: String
@@ -16,7 +16,7 @@ struct TestUnique: Decodable {
         case atMost = "at_most"
     }
 
-    /// Its key, with the values of the payload that it names.
+    /// Returns the key, with its `{{payload.NAME}}` placeholders replaced by values from the payload.
     func resolvedKey(for payload: AnyJSON) throws -> String {
         try key.replacing(/\{\{\s*([^{}\s]+)\s*\}\}/) { match in
             var value: AnyJSON? = .object(["payload": payload])
@@ -40,16 +40,18 @@ struct TestUnique: Decodable {
     }
 }
 
-/// One task per key: a task that has not begun takes in later requests with its unique key.
+/// Deduplication: submissions with the same unique key are merged into the pending task.
 extension TestCluster {
-    /// - Returns: the task that has taken it in; nil: it is one of its own.
+    /// Merges a submission into an existing task with the same unique key, if the policy allows it.
+    ///
+    /// - Returns: The ID of the existing task, or nil if the submission becomes a new task.
     func coalesce(_ task: inout TestTask) throws -> String? {
         guard let unique = task.submission.unique else { return nil }
         let payload = task.submission.payload
         let uniqueKey = [task.submission.queue, task.submission.taskType, try unique.resolvedKey(for: payload)]
         task.uniqueKey = uniqueKey
         if let limit = unique.atMost { task.due = min(task.due, time + .seconds(limit)) }
-        // Windows begin with the time of this cluster, so that each run of a test is the same.
+        // Windows are aligned to virtual time, so that tests are deterministic.
         if let align = unique.align { task.due = .seconds(((time.seconds / align).rounded(.down) + 1) * align) }
         if unique.onRepeat == "append" { task.submission.payload = .array([payload]) }
         guard let index = tasks.lastIndex(where: { $0.uniqueKey == uniqueKey }) else { return nil }
@@ -82,7 +84,7 @@ extension TestCluster {
         return last.id
     }
 
-    /// Tasks of one key run one after the other.
+    /// Returns whether an earlier task with the same unique key is unfinished. Such tasks run one at a time.
     func isBlockedByUniqueKey(_ task: TestTask) -> Bool {
         guard let uniqueKey = task.uniqueKey, task.isUnfinished else { return false }
         return tasks.first { $0.uniqueKey == uniqueKey && $0.isUnfinished }?.id != task.id

@@ -1,12 +1,12 @@
 import Apus
 import Foundation
 
-/// Tasks that clients complete, signals, files, and attempts that end by waiting.
+/// External completion, signals, files and suspended tasks.
 extension TestCluster {
     private static let defaultSignalTTL = Duration.seconds(7 * 86_400)
     private static let maxFileBytes = 12_000_000
 
-    /// The id of the task that an entry of `depends_on` names.
+    /// Returns the ID of the task that an entry of `depends_on` refers to.
     func resolveDependency(_ entry: AnyJSON) throws -> String {
         if case .text(let id) = entry { return tasks[try index(of: id)].id }
         guard case .object(let members) = entry, case .text(let name)? = members["signal"] else {
@@ -15,7 +15,7 @@ extension TestCluster {
         return try findOrCreateTask(forSignal: name)
     }
 
-    /// Who waits for a signal, or who sends it, makes its task.
+    /// Returns the ID of the task that represents a signal. The first waiter or sender creates that task.
     private func findOrCreateTask(forSignal name: String) throws -> String {
         guard (1...200).contains(name.utf8.count) else {
             throw Refused(status: 422, detail: "a signal name must be 1 to 200 bytes long")
@@ -28,7 +28,7 @@ extension TestCluster {
         return task.id
     }
 
-    /// `?ttl`; nil if the path has none.
+    /// Returns the `ttl` query parameter, or nil if the path has none.
     private static func ttlParameter(in path: String) -> Duration? {
         URLComponents(string: path)?.queryItems?.first { $0.name == "ttl" }?.value.flatMap { Int($0) }.map {
             .seconds($0)
@@ -83,9 +83,9 @@ extension TestCluster {
         return file.content
     }
 
-    // MARK: Attempts that wait
+    // MARK: Suspension
 
-    /// - Returns: why it cannot wait; nil: it does.
+    /// Suspends a task as its handler requested. Returns nil on success, or the reason why the task cannot wait.
     func suspend(_ index: Int, _ request: SuspensionBody) -> TestOutcome.Failure? {
         var awaited: [TestTask.Document] = []
         do {
@@ -116,7 +116,7 @@ extension TestCluster {
         return finishedCount < (suspension.isAny ? 1 : suspension.awaited.count)
     }
 
-    /// Its wait is over: what has ended by now is told to each later attempt.
+    /// Ends a task's suspension, and records the current outcomes of the awaited tasks for all later attempts.
     func resume(_ index: Int) {
         let outcomes = (tasks[index].suspension?.awaited ?? []).map { currentOutcome(of: $0) }
         tasks[index].awaited += outcomes

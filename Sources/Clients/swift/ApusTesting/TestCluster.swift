@@ -33,12 +33,12 @@ public actor TestCluster {
     private let logger: Logger
     var tasks: [TestTask] = []
     var schedules: [TestSchedule] = []
-    /// The task that each idempotency key stands for.
+    /// The task ID for each idempotency key.
     var keys: [String: String] = [:]
-    /// The task that stands for each signal, and until when its value is kept.
+    /// The task that represents each signal, and the time at which the signal's value expires.
     var signals: [String: (task: String, until: Duration?)] = [:]
     var files: [String: (content: Data, until: Duration)] = [:]
-    /// The date when its time began.
+    /// The real date that corresponds to virtual time zero.
     let start = Date()
     /// The virtual time that has elapsed since the cluster was created.
     public private(set) var time = Duration.zero
@@ -114,7 +114,7 @@ public actor TestCluster {
             || isBlockedByUniqueKey(task)
     }
 
-    /// Runs a task, and those that its handler gets together with it.
+    /// Runs a task, together with the other due tasks that belong in its chunk.
     private func runTask(at index: Int) async {
         let type = tasks[index].submission.taskType
         let chunkCandidates = tasks.indices.lazy.filter { [self] other in
@@ -138,7 +138,8 @@ public actor TestCluster {
         }
     }
 
-    /// False: it ends without an attempt.
+    /// Starts an attempt. Returns false if no handler should run: the task has expired, a dependency has failed, or the
+    /// task awaits external completion.
     private func startAttempt(_ index: Int) -> Bool {
         tasks[index].expireIfDue(at: time)
         guard tasks[index].isUnfinished else { return false }

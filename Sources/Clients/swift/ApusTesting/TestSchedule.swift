@@ -1,9 +1,10 @@
 import Apus
 import Foundation
 
-/// A schedule of a test cluster. Those with an interval fire as time moves, and any of them when the test says so.
+/// A schedule in a test cluster. Interval schedules fire as virtual time advances, and the test can fire any schedule
+/// explicitly.
 struct TestSchedule {
-    /// As it is set.
+    /// The schedule's fields as the client submitted them.
     struct Definition: Codable {
         struct Task: Codable {
             var type: String
@@ -23,7 +24,7 @@ struct TestSchedule {
         }
     }
 
-    /// As it is told.
+    /// The schedule as the API returns it.
     struct Document: Encodable {
         fileprivate var name: String
         fileprivate var next: [String]
@@ -45,7 +46,7 @@ struct TestSchedule {
     let definition: Definition
     let task: TestSubmission
     private let body: Data
-    /// Nil: only the test has it fire.
+    /// The virtual time of the next run. Nil if only the test can fire the schedule.
     private(set) var next: Duration?
 
     init(_ name: String, _ body: Data, at time: Duration) throws {
@@ -56,7 +57,8 @@ struct TestSchedule {
         next = definition.paused ? nil : definition.interval.map { time + .seconds($0) }
     }
 
-    /// Whether it is set as it was: then it goes on as it did.
+    /// Returns whether both schedules were set with the same request body, in which case the existing one keeps its
+    /// timing.
     func hasSameDefinition(as other: TestSchedule) -> Bool { body == other.body }
 
     mutating func advanceNextFiring() {

@@ -1,7 +1,7 @@
 import Apus
 import Foundation
 
-/// What a client asks for, as far as it matters without a cluster.
+/// The fields of a task submission that the test cluster supports.
 struct TestSubmission: Decodable {
     let taskType: String
     var payload: AnyJSON
@@ -16,13 +16,13 @@ struct TestSubmission: Decodable {
     let retry: TaskOptions.RetryPolicy
     var metadata: [String: String]
     let key: String?
-    /// Ids of tasks, and `{"signal": NAME}`.
+    /// The dependencies: task IDs, and `{"signal": NAME}` objects.
     let dependsOn: [AnyJSON]
     let unique: TestUnique?
-    /// `fail`, `run` or `cancel`.
+    /// The dependency failure policy: `fail`, `run` or `cancel`.
     let onDependencyFailure: String
 
-    /// Whether a client completes it, and no handler.
+    /// Whether a client completes the task instead of a handler.
     var awaitsExternalCompletion: Bool { taskType == Approval<NoOutput>.taskType }
 
     private enum CodingKeys: String, CodingKey {
@@ -58,7 +58,7 @@ struct TestSubmission: Decodable {
     }
 }
 
-/// What a worker says of the end of an attempt.
+/// The outcome of an attempt, as a worker reports it.
 struct TestOutcome: Decodable {
     struct Failure: Codable, Hashable {
         var type: String
@@ -82,17 +82,17 @@ struct TestOutcome: Decodable {
 struct TestTask {
     enum Status: String, Encodable { case pending, processing, completed, failed, cancelled, expired }
 
-    /// As `GET /api/tasks/{id}` shows it.
+    /// The task as `GET /api/tasks/{id}` returns it.
     struct Document: Encodable {
         var id: String
-        /// Nil: it had not ended when a wait for it was over.
+        /// The task's status. Nil for an awaited task that was still unfinished when the wait ended.
         var status: Status?
         var result = AnyJSON.null
         var error: TestOutcome.Failure?
         var signal: String?
     }
 
-    /// As a lease has it.
+    /// The task as it appears in a lease.
     private struct LeasePayload: Encodable {
         let id, taskType, queue, token: String
         let payload: AnyJSON
@@ -110,22 +110,22 @@ struct TestTask {
 
     let id = UUID().uuidString.lowercased()
     var submission: TestSubmission
-    /// The schedule that it comes from.
+    /// The name of the schedule that submitted the task.
     let schedule: String?
     let submittedAt: Duration
     var due: Duration
     var expiry: Duration?
-    /// The ids of those that it depends on.
+    /// The IDs of the task's dependencies.
     var parents: [String] = []
-    /// Its queue, type and unique key.
+    /// The task's queue, type and unique key, which together identify its duplicates.
     var uniqueKey: [String]?
-    /// Of one that a client completes: the tasks before it have ended.
+    /// True if the task's dependencies have finished and it is waiting for a client to complete it.
     var isAwaitingCompletion = false
-    /// What its last attempt waits for, and until when.
+    /// The tasks and signals that the suspended task is waiting for, and the deadline of the wait.
     var suspension: (awaited: [Document], isAny: Bool, until: Duration?)?
-    /// What earlier attempts have waited for.
+    /// The tasks and signals that earlier attempts waited for.
     var awaited: [Document] = []
-    /// Attempts that ended by waiting, which uses no retry.
+    /// The number of attempts that ended by suspending the task, which do not count as retries.
     var suspensionCount = 0
     var status = Status.pending
     var attempt = 0
@@ -133,7 +133,9 @@ struct TestTask {
     var result = AnyJSON.null
     var error: TestOutcome.Failure?
 
-    /// - Parameter start: the date at the beginning of the test cluster's time.
+    /// Creates a pending task.
+    ///
+    /// - Parameter start: The real date that corresponds to virtual time zero.
     init(_ submission: TestSubmission, at time: Duration, since start: Date, by schedule: String? = nil) {
         self.submission = submission
         self.schedule = schedule
@@ -142,19 +144,20 @@ struct TestTask {
             date.map { .seconds($0.timeIntervalSince(start)) } ?? seconds.map { time + .seconds($0) }
         }
         due = max(time, virtualTime(submission.runAt, submission.delay) ?? time)
-        // The time in which a client may answer begins when the tasks before it have ended.
+        // For an externally completed task, the expiry period starts when its dependencies have finished.
         if !submission.awaitsExternalCompletion || submission.dependsOn.isEmpty {
             expiry = virtualTime(submission.expiresAt, submission.expiresIn)
         }
     }
 
-    /// When something happens to it by itself: it is due, its wait is over, or it expires.
+    /// Returns the virtual time at which the task becomes due, stops waiting or expires. Returns nil if no such event
+    /// is scheduled.
     func nextEventTime(isBlocked: Bool) -> Duration? {
         guard status == .pending else { return nil }
         return isBlocked ? [expiry, suspension?.until].compactMap { $0 }.min() : min(due, expiry ?? due)
     }
 
-    /// Ends it if it was not started in time.
+    /// Marks the task as expired if it has not started by its expiry time.
     mutating func expireIfDue(at time: Duration) {
         if let expiry, expiry <= time { status = .expired }
     }
@@ -167,10 +170,10 @@ struct TestTask {
             id: id, taskType: submission.taskType, queue: submission.queue, token: "1.1.\(attempt)",
             payload: submission.payload, attempt: attempt, timeout: submission.timeout, metadata: submission.metadata,
             parents: parents.map(\.document), awaited: awaited, checkpoint: checkpoint)
-        return (try? JSONEncoder().encode(leased)) ?? Data()  // Dropped: it was read from JSON.
+        return (try? JSONEncoder().encode(leased)) ?? Data()  // Dropped: the values came from JSON.
     }
 
-    /// One that it depends on has not completed.
+    /// Fails or cancels the task because a dependency did not complete.
     mutating func abort(failedDependency parent: TestTask) {
         status = submission.onDependencyFailure == "cancel" ? .cancelled : .failed
         error = TestOutcome.Failure(
@@ -178,7 +181,7 @@ struct TestTask {
             message: "task \(parent.id), which it depends on, is \(parent.status.rawValue)", retryable: false)
     }
 
-    /// It rests as its policy says, without the part that is random: each run of a test is the same.
+    /// Fails the task or schedules a retry. The retry delay has no jitter, so that tests are deterministic.
     mutating func recordFailure(_ failure: TestOutcome.Failure, at time: Duration) {
         error = failure
         guard failure.retryable, attempt - suspensionCount <= submission.maxRetries else {

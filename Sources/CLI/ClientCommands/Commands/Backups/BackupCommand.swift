@@ -83,23 +83,24 @@ struct BackupCommand: AsyncParsableCommand {
     }
 }
 
-/// `3 tasks, 1 workflow, 0 keys and 2 settings`
+/// Formats the contents of a backup: `3 tasks, 1 workflow, 0 keys and 2 settings`.
 func formatBackupCounts(tasks: Int, workflows: Int, keys: Int, settings: Int) -> String {
     "\(pluralize(tasks, "task")), \(pluralize(workflows, "workflow")), \(pluralize(keys, "key")) and \(pluralize(settings, "setting"))"
 }
 
-/// Sends requests that may be repeated, to one node after the other, until the cluster has got over a takeover.
+/// Sends idempotent requests, and retries transient failures on any reachable node for long enough to outlast a
+/// failover.
 struct RetryingClient {
     private let cluster: ClusterClient
     private var node: String?
 
     init(_ cluster: ClusterClient) { self.cluster = cluster }
 
-    /// - Returns: a good answer.
+    /// Sends a request until a node responds with 200. Throws on a permanent error or when the retry deadline passes.
     mutating func sendWithRetry(
         _ method: HTTPRequest.Method, _ path: String, body: [UInt8]? = nil
     ) async throws -> ClusterClient.Response {
-        // A cluster that is not there at all is told at once.
+        // Fail immediately if the cluster is unreachable from the start.
         if node == nil { node = try await cluster.reachableNode() }
         let deadline = ContinuousClock.now + Limits.backupRetryTimeout
         var isRetry = false

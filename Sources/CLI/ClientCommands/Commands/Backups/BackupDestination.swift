@@ -1,18 +1,21 @@
 import ApusEventLoop
 import Foundation
 
-/// Where `apus backup` writes.
+/// Opens the output of `apus backup`.
 ///
-/// A regular file is written under a temporary name and renamed when it is complete, so a failed backup never replaces a good one.
-/// A symbolic link is followed. A pipe or a character device is written directly, because a rename would replace it.
+/// A regular file is written under a temporary name and renamed when it is complete, so a failed backup never replaces
+/// a good one. A symbolic link is followed. A pipe or a character device is written directly, because a rename would
+/// replace it.
 enum BackupDestination {
     private static let fatalSignals = [SIGINT, SIGTERM, SIGHUP, SIGQUIT]
-    /// As on Linux.
+    /// The maximum number of symbolic links to follow, as on Linux.
     private static let maxLinks = 40
-    // Set before the signal handlers are installed, which may take no lock.
+    // Signal handlers cannot take locks, so this variable is set before they are installed.
     nonisolated(unsafe) private static var temporaryPath: UnsafeMutablePointer<CChar>?
 
-    /// - Parameter path: - is the standard output.
+    /// Calls `body` with a handle that writes to the destination.
+    ///
+    /// - Parameter path: The file to write, or `-` for standard output.
     static func write<Value>(to path: String, _ body: (FileHandle) async throws -> Value) async throws -> Value {
         var (file, output) = (stat(), stat())
         guard path != "-" else { return try await body(rawOutput) }
@@ -20,7 +23,7 @@ enum BackupDestination {
             guard errno == ENOENT else { throw writeError(path) }
             return try await replaceAtomically(path, body)
         }
-        // `/dev/stdout`, perhaps redirected to a file.
+        // The path refers to standard output, for example `/dev/stdout`, which may be redirected to a file.
         if fstat(rawOutput.fileDescriptor, &output) == 0, (file.st_dev, file.st_ino) == (output.st_dev, output.st_ino) {
             return try await body(rawOutput)
         }
@@ -59,7 +62,7 @@ enum BackupDestination {
         return value
     }
 
-    /// Unlike `realpath`, this follows a link whose target does not exist yet.
+    /// Follows symbolic links. Unlike `realpath`, this also follows a link whose target does not exist yet.
     private static func resolveSymbolicLinks(_ path: String) -> String {
         var path = path
         for _ in 0..<maxLinks {
@@ -78,7 +81,7 @@ enum BackupDestination {
                 signal(number, SIG_DFL)
                 raise(number)
             }
-            // A signal that was ignored, as by `nohup`, stays ignored.
+            // A signal that was ignored, for example by `nohup`, stays ignored.
             if let previous { signal(number, previous) }
         }
     }

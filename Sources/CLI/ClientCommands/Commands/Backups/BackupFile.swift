@@ -1,9 +1,9 @@
 import ApusService
 import Foundation
 
-/// A backup on a disk, which may be larger than the memory. It is read twice: to see that it is whole, and to send it.
+/// A backup file, which may be larger than memory. It is read twice: once to verify it, and once to upload it.
 struct BackupFile {
-    /// Of a page, or of the file.
+    /// A line with metadata: the header of the file, or the last line of a page or of the file.
     struct ControlLine: Decodable {
         var kind: String
         var after: String?
@@ -13,7 +13,7 @@ struct BackupFile {
         var workflows: Int?
         var missingResults: Int?
         var crc32: UInt32?
-        /// Only the first line has these.
+        /// The cluster name. Only the header line has this field and `startedAt`.
         var cluster: String?
         var startedAt: String?
     }
@@ -21,10 +21,11 @@ struct BackupFile {
     let path: String
     private let bytes: Data
 
-    /// What is sent in one request, unless a single line is longer.
+    /// The maximum size of one import request, unless a single line is longer.
     private static let maxPartBytes = 1 << 20
 
-    /// Undoes what editors and transfers do to text files: a byte order mark, UTF-16, CRLF, and blank lines at the end.
+    /// Opens the file, and undoes the changes that editors and transfers make to text files: a byte order mark, UTF-16,
+    /// CRLF, and trailing blank lines.
     init(_ path: String) throws(CommandFailure) {
         self.path = TextFile.displayName(of: path)
         let descriptor = path == "-" ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC)
@@ -35,7 +36,7 @@ struct BackupFile {
         let input = FileHandle(fileDescriptor: descriptor, closeOnDealloc: path != "-")
         let contents: Data
         do {
-            // A pipe cannot be mapped.
+            // A pipe cannot be memory-mapped.
             contents =
                 path == "-" || status.st_mode & S_IFMT == S_IFIFO
                 ? try input.readToEnd() ?? Data()
@@ -54,7 +55,7 @@ struct BackupFile {
 
     var hasCRLF: Bool { bytes.prefix { $0 != 0x0A }.last == 0x0D }
 
-    /// Whole lines, each with its LF.
+    /// The contents, split into request-sized parts of complete lines that each end in LF.
     var parts: some Sequence<[UInt8]> {
         sequence(state: bytes.startIndex) { [bytes] start -> [UInt8]? in
             guard start < bytes.endIndex else { return nil }
@@ -69,7 +70,7 @@ struct BackupFile {
 
     var firstLine: ControlLine? { ControlLine(lastLineOf: [UInt8](bytes.prefix { $0 != 0x0A })[...]) }
 
-    /// Describes the first line that is not JSON, with its position.
+    /// A description of the first line that is not JSON, with its position. Nil if all lines are valid.
     var syntaxError: String? {
         var line = 1
         for part in parts {
@@ -81,9 +82,10 @@ struct BackupFile {
         return nil
     }
 
-    /// Half a backup looks like a whole one of a smaller cluster.
+    /// Verifies the end line and the checksum. Without this check, a truncated backup would look like a complete backup
+    /// of a smaller cluster.
     ///
-    /// - Returns: the last line.
+    /// - Returns: The end line.
     @discardableResult func verifyIntegrity() throws(CommandFailure) -> ControlLine {
         func failure(_ reason: String) -> CommandFailure {
             CommandFailure("\(path) \(reason); nothing was changed" + (syntaxError.map { "\n\($0)" } ?? ""))
@@ -113,7 +115,7 @@ extension BackupFile.ControlLine {
     init?(lastLineOf lines: ArraySlice<UInt8>) {
         let decoder = JSONDecoder()
         decoder.keyDecodingStrategy = .convertFromSnakeCase
-        // Dropped: the caller says that it is none.
+        // Dropped: the caller reports that the data is not a backup.
         guard let line = try? decoder.decode(Self.self, from: Data(lines[Self.startOfLastLine(in: lines)...])) else {
             return nil
         }

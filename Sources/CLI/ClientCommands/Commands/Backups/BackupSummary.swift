@@ -1,6 +1,6 @@
 import ApusService
 
-/// The result of verifying a backup file without a cluster: what `restore --dry-run` prints.
+/// The result of verifying a backup file without a cluster, which `restore --dry-run` prints.
 struct BackupSummary: Encodable {
     let cluster: String?
     let startedAt: String?

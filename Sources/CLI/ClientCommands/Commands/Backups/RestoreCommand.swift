@@ -85,7 +85,7 @@ struct ApplyCommand: AsyncParsableCommand {
     func run() async throws {
         let backup = try BackupFile(file)
         if let error = backup.syntaxError { throw CommandFailure(error) }
-        // The node says what is wrong with a line of no known kind.
+        // Lines of an unknown kind are sent too, so that the node reports the error.
         var body = backup.parts.flatMap {
             BackupText.blankingLines(ofKinds: ["key", "task", "workflow", "workflow_end", "more", "end"], in: $0).bytes
         }

@@ -37,8 +37,9 @@ struct DrainCommand: AsyncParsableCommand {
         printOutput("Node \(name) is drained. \(restart) to put it back in service.")
     }
 
-    /// A node of the local cluster takes precedence over `APUS_URL`, because `drain` was released as a local command,
-    /// and an existing script must not start to drain a remote node of the same name.
+    /// Returns the local node that the argument names, if any. A local node takes precedence over `APUS_URL`, because
+    /// `drain` was released as a local command, and an existing script must not start to drain a remote node of the
+    /// same name.
     private func localNode() throws -> LocalClusterState.Node? {
         guard options.cluster.node == nil, let index = LocalNodeIndex(argument: name) else { return nil }
         let home = LocalClusterDirectory()
@@ -46,7 +47,8 @@ struct DrainCommand: AsyncParsableCommand {
         return try home.requireNode(index.number, in: home.requireState())
     }
 
-    /// A local node gets the request directly, so draining it does not depend on its peers.
+    /// Creates the client for the request. A local node gets the request directly, so draining it does not depend on
+    /// its peers.
     private func makeClient(for local: LocalClusterState.Node?) throws -> ClusterClient {
         let client = try options.cluster.makeClient()
         guard let node = local else { return client }

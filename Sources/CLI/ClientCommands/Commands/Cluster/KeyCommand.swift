@@ -26,7 +26,7 @@ struct KeyCommand: AsyncParsableCommand {
         var json = false
 
         func run() throws {
-            // A file that the shell has just made is readable for everybody.
+            // A file that the shell has just created by redirection is world-readable.
             var output = stat()
             if fstat(STDOUT_FILENO, &output) == 0, output.st_mode & S_IFMT == S_IFREG, output.st_size == 0 {
                 fchmod(STDOUT_FILENO, 0o600)
@@ -80,12 +80,12 @@ struct KeyCommand: AsyncParsableCommand {
     private static func changeKeyPolicy(_ action: String, _ options: CommonOptions) async throws {
         let (document, response) = try await options.cluster.makeClient().request(
             .post, "/api/cluster/key/" + action, timeout: .seconds(30), as: ClusterKeyDocument.self)
-        // The advice says so if the HTTP API is still open.
+        // The advice warns if the HTTP API still accepts unauthenticated requests.
         options.printResponse(
             response, orLines: [keyPolicyLine(document)] + (document.required ? [KeyCommand.adviceLine(document)] : []))
     }
 
-    /// The server's advice as a sentence.
+    /// Formats the server's advice as a sentence.
     private static func adviceLine(_ document: ClusterKeyDocument) -> String {
         let text = substituteProgramName(in: document.advice)
         return text.prefix(1).uppercased() + String(text.dropFirst()) + "."

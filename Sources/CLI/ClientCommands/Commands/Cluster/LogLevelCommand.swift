@@ -29,7 +29,7 @@ struct LogLevelCommand: AsyncParsableCommand {
         options.printResponse(response, orMessage: Self.confirmationMessage(document))
     }
 
-    /// The server judges the level, and names those that there are.
+    /// Builds the request body. The server validates the level, and lists the valid levels in its error.
     func requestBody() throws -> [UInt8] {
         var fields = ["level": JSONValue.string(level)]
         if let time {

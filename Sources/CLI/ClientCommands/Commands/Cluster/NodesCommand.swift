@@ -33,7 +33,8 @@ struct NodesCommand: AsyncParsableCommand {
         }
     }
 
-    /// Wraps `Dismiss` so that its aliases exist only here: `apus delete` would not say what it deletes.
+    /// Wraps `DismissCommand` so that its aliases exist only under `nodes`. A top-level `apus delete` would be
+    /// ambiguous.
     struct DismissNodeCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "dismiss", abstract: DismissCommand.configuration.abstract,
@@ -46,7 +47,7 @@ struct NodesCommand: AsyncParsableCommand {
 }
 
 extension ClientOptions {
-    /// The name of the node that a command argument refers to. In the local cluster, `2` means `node-2`.
+    /// Returns the name of the node that a command argument refers to. In the local cluster, `2` means `node-2`.
     func nodeName(_ argument: String) -> String {
         guard isLocal, let index = LocalNodeIndex(argument: argument) else { return argument }
         return "node-\(index.number)"

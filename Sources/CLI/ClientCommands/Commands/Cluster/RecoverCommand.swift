@@ -45,7 +45,8 @@ struct RecoverCommand: AsyncParsableCommand {
         if json { printJSON(response.body) } else { printOutput(RecoveryText(report: forced).recoveredLines) }
     }
 
-    /// The report of the node that would lose least: each knows only the copies of those that it reaches.
+    /// Fetches a recovery report from every node, and returns the one that would lose the least. Each node knows only
+    /// the replicas on the nodes that it can reach.
     private func fetchBestReport(_ nodes: ClusterClient) async throws -> (
         report: RecoveryDocument, body: [UInt8], url: String
     ) {
@@ -57,12 +58,13 @@ struct RecoverCommand: AsyncParsableCommand {
                     .get, "/api/cluster/recovery", to: node, timeout: .seconds(5))
                 found.append((try response.document(as: RecoveryDocument.self), response.body, node))
             } catch let error as CommandFailure {
-                // Told if nobody has anything better to say.
+                // Prefer an error response to a connection failure. The error is thrown only if no node returns a
+                // report.
                 if error.code != 2 || failure.code == 2 { failure = error }
             }
         }
         let best = found.max { first, second in
-            // One that sees a majority is right: there is one.
+            // A report that finds a quorum wins, because it proves that a quorum exists.
             (first.report.isNeeded ? 0 : 1, first.report.view, first.report.keptLedgers.count)
                 < (second.report.isNeeded ? 0 : 1, second.report.view, second.report.keptLedgers.count)
         }
@@ -71,7 +73,7 @@ struct RecoverCommand: AsyncParsableCommand {
     }
 }
 
-/// What `recover` says.
+/// Formats the output of `recover`.
 struct RecoveryText {
     var report: RecoveryDocument
 

@@ -54,17 +54,17 @@ struct StatusCommand: AsyncParsableCommand {
         return report.exitCode
     }
 
-    /// After `up`.
+    /// Prints the status of the local cluster, as `up` does when it finishes.
     static func printOnce(_ client: ClusterClient, local: LocalClusterState) async throws {
         let report = try await fetchReport(client, local: local)
         printOutput(report.lines(isWide: false, terminal: .output))
     }
 
     private static func fetchReport(_ client: ClusterClient, local: LocalClusterState?) async throws -> StatusReport {
-        // Dropped: the report lacks only the name of a queue.
+        // Dropped: without the queues, the report only omits queue names.
         async let queues = try? client.firstResponse("/api/queues") { $0.status == 200 }.document(
             as: QueuesDocument.self)
-        // Dropped: an earlier version has no such route, and a token may not allow it.
+        // Dropped: earlier versions lack this route, and a token may not allow it.
         async let alerts = try? Alert.fetch(from: client)
         let cluster = try await fetchCluster(client)
         return StatusReport(
@@ -75,7 +75,7 @@ struct StatusCommand: AsyncParsableCommand {
         try await fetchClusterResponse(client)?.document(as: ClusterDocument.self)
     }
 
-    /// Nil if nobody answers.
+    /// Fetches `/api/cluster` from any node. Returns nil if no node responds.
     private static func fetchClusterResponse(_ client: ClusterClient) async throws -> ClusterClient.Response? {
         do {
             return try await client.firstResponse("/api/cluster") { $0.status == 200 }

@@ -32,7 +32,7 @@ struct TopCommand: AsyncParsableCommand {
         var history = TopHistory()
         history.add(try await TopSample.fetch(client, at: 0))
         if by == .node {
-            // What nodes do in a second is the difference of two counts.
+            // Per-node rates need two samples of the counters.
             try await Task.sleep(for: .seconds(1))
             history.add(try await TopSample.fetch(client, at: 1))
         }

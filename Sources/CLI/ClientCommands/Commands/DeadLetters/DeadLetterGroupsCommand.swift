@@ -31,7 +31,7 @@ extension DeadLettersCommand {
             let response = try await ClusterClient.send(
                 .get, requestTarget("/api/errors", listing.filter.query),
                 to: try await listing.options.cluster.makeClient().reachableNode(), timeout: .seconds(10))
-            // Nodes of an earlier version have no groups.
+            // Nodes of earlier versions do not support error groups.
             guard grouped || response.status != 404 else { return try await listing.printTasks() }
             let errors = try response.document(as: ErrorsDocument.self)
             guard grouped || errors.missing.isEmpty else { return try await listing.printTasks() }
@@ -74,7 +74,7 @@ extension DeadLettersCommand {
 }
 
 extension RetryProgressDocument {
-    /// `Of 37 retried tasks: 35 completed, 2 failed again.`
+    /// A summary such as `Of 37 retried tasks: 35 completed, 2 failed again.`
     var text: String {
         let rest = [("failed again", failed), ("cancelled", cancelled), ("unfinished", open), ("unknown", unknown)]
         let parts = [("completed", completed)] + rest.filter { $0.1 > 0 }

@@ -139,7 +139,7 @@ extension DeadLettersCommand {
 
         func run() async throws {
             let client = try bulk.options.cluster.makeClient()
-            // With --json the output is one document: the final one.
+            // With `--json`, only the final document is printed.
             let isSilent = wait && bulk.options.json
             switch try await bulk.resolveSelection(client) {
             case .task(let id):
@@ -164,7 +164,8 @@ extension DeadLettersCommand {
             while true {
                 let (outcome, response) = try await bulk.options.cluster.makeClient().request(
                     .get, "/api/dead-letters/retries/\(id)", as: RetryProgressDocument.self)
-                // A node that is only slow may answer the next time. One of an earlier version never does.
+                // Keep polling for a while: a slow node may respond next time, but a node of an earlier version never
+                // will.
                 incompletePolls = outcome.unknown > 0 && !outcome.missing.isEmpty ? incompletePolls + 1 : 0
                 guard outcome.open == 0, incompletePolls == 0 || incompletePolls > 25 else {
                     try await Task.sleep(for: .milliseconds(200))
@@ -218,7 +219,8 @@ extension DeadLettersCommand {
             }
         }
 
-        /// Error groups and short task IDs both have 8 hexadecimal digits, so only a search can tell them apart.
+        /// Resolves the arguments to one task or a filter. Error groups and short task IDs both have 8 hexadecimal
+        /// digits, so only a search can distinguish them.
         func resolveSelection(_ client: ClusterClient) async throws -> Selection {
             guard let id else { return .matching(filter) }
             guard id.count == 8, id.allSatisfy(\.isHexDigit), let short = ShortID(id) else {
@@ -240,6 +242,8 @@ extension DeadLettersCommand {
             return .task(try short.uniqueMatch(from: matches, noun: "dead letter"))
         }
 
+        /// Retries or purges one dead letter.
+        ///
         /// - Parameter action: `retry` or `purge`.
         static func applyToTask(_ id: TaskID, _ action: String, _ client: ClusterClient) async throws
             -> ClusterClient.Response
@@ -250,7 +254,9 @@ extension DeadLettersCommand {
             return response
         }
 
-        /// - Returns: the ID under which the cluster tracks a retry.
+        /// Retries or purges all dead letters that match the filter, and prints a summary.
+        ///
+        /// - Returns: The ID under which the cluster tracks a bulk retry.
         func applyToMatching(
             _ filter: DeadLetterFilter, _ action: String, _ client: ClusterClient, isSilent: Bool
         ) async throws -> String? {

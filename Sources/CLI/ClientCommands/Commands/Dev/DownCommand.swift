@@ -42,7 +42,7 @@ struct DownCommand: AsyncParsableCommand {
         }
         for node in alive {
             node.process?.signal(SIGTERM)
-            // A stopped process meets its SIGTERM only when it goes on.
+            // A suspended process handles SIGTERM only after it is resumed.
             node.process?.signal(SIGCONT)
         }
         let progress = ProgressLine()
@@ -88,7 +88,7 @@ struct DownCommand: AsyncParsableCommand {
         try home.save(state)
     }
 
-    /// Only what this program put there: the folder may be one that the user named.
+    /// Deletes only the files that Apus created, because the user may have chosen a directory that holds other files.
     private func deleteClusterFiles(_ state: LocalClusterState, _ home: LocalClusterDirectory) throws {
         let files = FileManager.default
         var paths = state.nodes.map(home.nodeDirectory) + [home.redisDirectory, home.workDirectory, home.stateFile]

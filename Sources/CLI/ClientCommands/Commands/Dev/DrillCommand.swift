@@ -26,7 +26,7 @@ struct DrillCommand: AsyncParsableCommand {
     @OptionGroup var output: LocalOutput
 
     private static let readyTimeout = Duration.seconds(60)
-    /// How long nothing may end before what is left counts as lost.
+    /// If no task finishes for this long, the remaining tasks count as lost.
     private static let stallTimeout = Duration.seconds(60)
 
     func run() async throws {
@@ -56,7 +56,7 @@ struct DrillCommand: AsyncParsableCommand {
         }
         try await runUntilStopped(drill, length, progress)
         try await drill.restoreNodes()
-        // Dropped: no error comes here.
+        // Dropped: the progress count, which is not shown here.
         try await LocalNodeLauncher(home: home).waitUntilReady(try home.requireState().nodes, within: Self.readyTimeout)
         { _ in }
         let report = try await drill.finish(stallTimeout: Self.stallTimeout)
@@ -69,7 +69,7 @@ struct DrillCommand: AsyncParsableCommand {
         if report.exitCode != 0 { throw ExitCode(report.exitCode) }
     }
 
-    /// Until the time is over, or Ctrl-C. Whatever fails, the nodes are mended.
+    /// Runs the drill until its time is up or the user presses Ctrl-C. Restores the nodes if the drill throws.
     private func runUntilStopped(_ drill: DrillRunner, _ length: Duration, _ progress: ProgressLine) async throws {
         let signals = terminationSignals()
         let listener = Task {
@@ -83,7 +83,7 @@ struct DrillCommand: AsyncParsableCommand {
                 let (accepted, ended) = await drill.progress
                 let seconds = formatDuration(ContinuousClock.now - startTime, digits: 0)
                 await progress.show("\(seconds.leftPadded(8))  \(accepted) accepted, \(ended) finished")
-                // Cancelled: the loop ends.
+                // Cancellation cuts the sleep short and ends the loop.
                 await Task.pause(for: .milliseconds(500))
             }
         }

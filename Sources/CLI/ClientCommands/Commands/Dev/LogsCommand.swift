@@ -20,7 +20,7 @@ struct LogsCommand: ParsableCommand {
         guard FileManager.default.fileExists(atPath: log) else {
             throw CommandFailure("log file \(log) does not exist yet")
         }
-        // A reader that goes away (`| head`) ends this, too.
+        // Exit when the reader closes the pipe, as `| head` does.
         signal(SIGPIPE, SIG_DFL)
         var tail = try LogTail(log, lines: lines)
         while true {

@@ -13,7 +13,7 @@ struct RestartCommand: AsyncParsableCommand {
 
     private static let shutdownTimeout = Duration.seconds(30)
     private static let readyTimeout = Duration.seconds(60)
-    /// A node that needs others to go on says so by then.
+    /// How long to wait if too few nodes are running for a quorum. By then, the node reports why it is not ready.
     private static let minorityReadyTimeout = Duration.seconds(3)
 
     func run() async throws {
@@ -35,7 +35,7 @@ struct RestartCommand: AsyncParsableCommand {
             let startTime = ContinuousClock.now
             let isMinority = 2 * state.nodes.count { $0.processStatus == .running } <= state.nodes.count
             do {
-                // Dropped: no error comes here.
+                // Dropped: the progress count, which is not shown here.
                 try await nodes.waitUntilReady(
                     [node], within: isMinority ? Self.minorityReadyTimeout : Self.readyTimeout
                 ) { _ in }

@@ -75,12 +75,12 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
 
     @OptionGroup var aliases: UpAliasOptions
 
-    /// How many nodes one machine is asked to run.
+    /// The allowed number of nodes in a local cluster.
     private static var countRange: ClosedRange<Int> { 1...64 }
     private static var readyTimeout: Duration { .seconds(60) }
     private static var healthTimeout: Duration { .seconds(5) }
 
-    /// Nil: nothing is said.
+    /// The parsed value of `--ports`. Nil if the option was not given.
     private var portChoice: PortChoice? {
         get throws {
             guard let ports else { return nil }
@@ -122,7 +122,8 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         try await StatusCommand.printOnce(ClusterClient(nodes: state.nodes.map(\.url)), local: state)
     }
 
-    /// Gives new members a moment to get their backups. What is not well after it is shown as it is.
+    /// Waits briefly for new nodes to get their backup replicas. After the timeout, the status is shown even if it is
+    /// degraded.
     private func waitUntilHealthy(_ state: LocalClusterState) async throws {
         let running = state.nodes.filter { $0.processStatus == .running }
         let client = ClusterClient(nodes: running.map(\.url))
@@ -196,7 +197,7 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             )
         }
 
-        // The ports of all are known before the first starts, so that a port that is taken starts nothing at all.
+        // All ports are assigned before the first process starts, so that a port conflict starts nothing.
         output.printMessage(try await LocalRedis(home: home).ensureRunning(in: &planned))
         if try home.createWebhookSecretIfMissing() {
             output.printMessage("Created a webhook signing secret in \(home.secretsFile).")
@@ -213,7 +214,8 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         return planned
     }
 
-    /// Two clusters of one machine are told apart before either has an id: one may get the ports of the other's dead nodes.
+    /// Generates a name that distinguishes local clusters before they have IDs. One cluster may reuse the ports of
+    /// another's dead nodes.
     private static func randomClusterName() -> String {
         let digits = String(UInt16.random(in: .min ... .max), radix: 16)
         return "local-" + String(repeating: "0", count: 4 - digits.count) + digits

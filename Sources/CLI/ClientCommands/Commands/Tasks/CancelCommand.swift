@@ -42,7 +42,8 @@ struct CancelCommand: AsyncParsableCommand {
                 : "Task \(task) is \(statusText(document.status))\(worker) and was asked to stop.")
     }
 
-    /// A node examines a limited number of tasks per request, so this follows the cursor to the end.
+    /// Cancels all matching tasks. A node examines a limited number of tasks per request, so this follows the cursor to
+    /// the end.
     private func cancelAll(_ client: ClusterClient) async throws {
         let selection = all ? [URLQueryItem(name: "all", value: "true")] : try await filter.resolvedQuery(client)
         var total: CancelledDocument?
@@ -65,7 +66,7 @@ struct CancelCommand: AsyncParsableCommand {
 }
 
 extension CommandFailure {
-    /// The error for a bulk action that did not cover every node.
+    /// Creates the error for a bulk action that did not cover every node.
     init(partialOn nodes: [String]) {
         self.init(
             "some tasks may have been skipped because of a timeout or failover on \(nodes.joined(separator: ", ")); "

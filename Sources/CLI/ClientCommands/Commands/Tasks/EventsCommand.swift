@@ -24,7 +24,7 @@ struct EventsCommand: AsyncParsableCommand {
     }
 }
 
-/// What `events ID` prints.
+/// Formats the output of `events ID`.
 struct EventsText {
     var history: TaskEventsDocument
 
@@ -69,7 +69,8 @@ struct EventsText {
     private func detailText(for event: TaskEventsDocument.Event) -> String {
         if let error = event.error {
             let parsed = ErrorCause(of: TaskFailure(type: error.type, message: error.message, isRetryable: false))
-            // A history keeps only the beginning of a trace, which would bury the events. A bare traceback may lack its end.
+            // The history keeps only the start of a stack trace, which would bury the events, so show just the cause
+            // and location. A bare traceback may lack its last line.
             guard let location = parsed.location, !parsed.cause.isEmpty || parsed.trace != error.message else {
                 return "\(error.type): \(error.message)"
             }

@@ -50,7 +50,7 @@ extension CommonOptions {
 extension ClusterClient {
     /// Waits for a task and prints its result. Throws unless the task completes.
     ///
-    /// - Parameter asTask: prints the whole task document instead, even if the task did not complete.
+    /// - Parameter asTask: If true, prints the whole task document instead, even if the task did not complete.
     func printResult(of id: TaskID, asTask: Bool) async throws {
         let (task, body) = try await waitForOutcome(of: id)
         if asTask { printJSON(body) }

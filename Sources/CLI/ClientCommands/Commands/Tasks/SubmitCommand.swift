@@ -40,7 +40,7 @@ struct SubmitCommand: AsyncParsableCommand {
 
     private var json: Bool { output.json }
 
-    /// Tasks of one request, when there are many.
+    /// The maximum number of tasks in one batch request.
     private static let maxBatchSize = 1000
     private static let countRange = 1...1_000_000
 
@@ -77,7 +77,7 @@ struct SubmitCommand: AsyncParsableCommand {
         if document.status != "completed" { throw ExitCode(1) }
     }
 
-    /// The ID comes first, because scripts read it from there.
+    /// Formats the response to a submission. The ID comes first, because scripts read it from there.
     private static func lines(of task: AcceptedDocument) -> [String] {
         let replicas = task.durability.holders.filter { $0 != task.node }
         let replication = replicas.isEmpty ? "not replicated" : "replicated to " + replicas.joined(separator: ", ")
@@ -94,8 +94,8 @@ struct SubmitCommand: AsyncParsableCommand {
         var ids: [TaskID] = []
         var rejected: [String: Int] = [:]
         var durabilityLevels: Set<String> = []
-        // Each node gets its part, in many turns: so the tasks of all nodes are equally old, and none has to wait for those of
-        // another. A node that is not ready leaves its turn to the others.
+        // Send many small batches round-robin, so that the tasks on all nodes are equally old and no node's tasks wait
+        // behind another's. The batch of a node that is not ready goes to another node.
         let size = min(Self.maxBatchSize, max(25, count / 48))
         for (batchIndex, start) in stride(from: 0, to: count, by: size).enumerated() {
             let tasks = Array(repeating: task, count: min(size, count - start))
@@ -129,14 +129,15 @@ struct SubmitCommand: AsyncParsableCommand {
         if ids.count < count { throw ExitCode(1) }
     }
 
-    /// Tells how long the tasks took by their own times: to ask for all of them takes longer.
+    /// Waits for all tasks and prints a summary. The duration comes from the tasks' own timestamps, because polling
+    /// them all takes longer.
     private func waitForAll(_ ids: [TaskID], _ client: ClusterClient) async throws {
         let progress = ProgressLine()
         var outcomes: [String: Int] = [:]
         var first: Timestamp?
         var last: Timestamp?
         for id in ids {
-            // One after the other: the first ones wait for long, the last ones have ended by then.
+            // Sequential polling is enough: the later tasks finish while the first ones are awaited.
             let task = try await client.waitForOutcome(of: id).document
             outcomes[task.status, default: 0] += 1
             first = min(first ?? task.createdAt, task.createdAt)

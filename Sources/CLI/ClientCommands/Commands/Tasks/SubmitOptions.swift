@@ -2,7 +2,8 @@ import ApusAPIModel
 import ApusPrimitives
 import ArgumentParser
 
-/// When a submitted task may run. The tasks of schedules and subscriptions cannot have these fields.
+/// The options that control when a submitted task may run. The tasks of schedules and subscriptions cannot have these
+/// fields.
 struct TimingOptions: ParsableArguments {
     @Option(help: .duration("Start the task after this delay, such as 30s or 5m."), transform: OptionValue.parseSeconds)
     var delay: Double?
@@ -32,7 +33,9 @@ struct TimingOptions: ParsableArguments {
             valueName: "action"))
     var onDependencyFailure: String?
 
-    /// - Parameter parents: the full IDs of `dependsOn`.
+    /// Adds the timing and dependency fields to a task.
+    ///
+    /// - Parameter parents: The full IDs of the tasks in `dependsOn`.
     func addFields(to task: inout JSONFields, parents: [TaskID]) {
         var dependencies = parents.map { JSONValue.string($0.description) }
         for name in dependsOnSignal { dependencies.append(.object(["signal": .string(name)])) }
@@ -45,7 +48,7 @@ struct TimingOptions: ParsableArguments {
     }
 }
 
-/// How repeated submissions are recognized: by an idempotency key, or by a deduplication key.
+/// The options that detect repeated submissions, by an idempotency key or by a deduplication key.
 struct DeduplicationOptions: ParsableArguments {
     @Option(
         help: ArgumentHelp(

@@ -57,7 +57,7 @@ struct TaskFilter: ParsableArguments {
         ]) + metadata.map { URLQueryItem(name: "metadata.\($0.key)", value: $0.value) }
     }
 
-    /// All parameters. The workflow may be given by a short ID, which takes a request to resolve.
+    /// Returns all query parameters. The workflow may be given by a short ID, which takes a request to resolve.
     func resolvedQuery(_ client: ClusterClient) async throws -> [URLQueryItem] {
         guard let workflow else { return query }
         let id = try await client.resolveWorkflowID(workflow)
@@ -72,6 +72,7 @@ func validateTimeRange(since: Timestamp?, until: Timestamp?) throws {
 }
 
 extension URLComponents {
-    /// As a request has it. Foundation leaves the plus sign, which servers take for a space.
+    /// The path and query for an HTTP request. Foundation does not escape the plus sign, which servers decode as a
+    /// space.
     var requestTarget: String { (string ?? path).replacing("+", with: "%2B") }
 }

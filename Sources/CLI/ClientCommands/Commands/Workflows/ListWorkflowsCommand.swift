@@ -47,7 +47,8 @@ struct ListWorkflowsCommand: AsyncParsableCommand {
         printOutput(Self.lines(of: page, at: .now, terminal: .output))
     }
 
-    /// On a screen, what holds a workflow up stands below it, since an id leaves no room. In a pipe each has one line.
+    /// Renders the list. On a terminal, a workflow's blocker is printed below its row, because the ID leaves too little
+    /// width. In a pipe, each workflow has one line.
     static func lines(of page: WorkflowListDocument, at now: Timestamp, terminal: Terminal) -> [String] {
         guard !page.workflows.isEmpty else { return ["No workflows found."] + page.footerLines("workflows") }
         let isScreen = terminal.columns != nil

@@ -38,7 +38,7 @@ struct AddWorkflowStepsCommand: AsyncParsableCommand {
         let (workflow, response) = try await options.cluster.makeClient().request(
             .post, "/api/workflows/\(id)/tasks", body: body, as: ExtendedWorkflowDocument.self)
         if options.json { return printJSON(response.body) }
-        // Of the steps of groups the answer has only those that were named.
+        // The response lists the steps of a group only if the request named them.
         let refs = workflow.tasks.map(\.ref)
         guard refs.count <= 50 else {
             return printOutput("Steps added. Run `\(programName) workflows get \(id)` to see them.")
@@ -129,7 +129,8 @@ struct SubmitWorkflowCommand: AsyncParsableCommand {
 
     @OptionGroup var options: CommonOptions
 
-    /// Of one that was accepted now, and of one that was accepted before under the same key.
+    /// The part of the response that is common to a new workflow and to one accepted earlier under the same idempotency
+    /// key.
     private struct SubmitResponse: Decodable { var id: TaskID }
 
     func run() async throws {
@@ -158,11 +159,11 @@ struct GetWorkflowCommand: AsyncParsableCommand {
     }
 }
 
-/// What `workflow get ID` prints.
+/// Formats the output of `workflow get ID`.
 struct WorkflowText {
     var workflow: WorkflowDocument
 
-    /// The API reports a workflow that is being cancelled as `failing`.
+    /// The status for display. The API reports a workflow that is being cancelled as `failing`.
     var status: String {
         workflow.status == "failing" && workflow.isCancelRequested
             ? "cancelling" : workflow.status == "calling_back" ? "running its callback" : workflow.status
