@@ -2,9 +2,10 @@ import ApusSimulator
 import Foundation
 import Synchronization
 
-/// Runs many seeds, and tells what came of them.
+/// Runs the simulations for many seeds, and prints the failures and a summary.
 struct Campaign {
-    /// One in so many seeds runs a second time, in a process whose sets have another order, and has to give the same trace.
+    /// One seed in this many runs a second time, in a process with a different set iteration order, and must produce
+    /// the same trace.
     static let repeatInterval: UInt64 = 50
     static let shrinkingRuns = 400
 
@@ -20,7 +21,7 @@ struct Campaign {
         var failures: [(SimulationRequest, SimulationReport)] = []
     }
 
-    /// - Returns: whether all is fine.
+    /// Runs the seeds until `maxFailures` runs have failed, and returns whether all runs passed.
     mutating func run(_ seeds: [UInt64]) -> Bool {
         let state = Mutex(State())
         let progress = ProgressLine(total: seeds.count)
@@ -97,7 +98,7 @@ struct Campaign {
     }
 }
 
-/// A line that is written over, if somebody looks.
+/// A progress line that is updated in place if standard output is a terminal.
 final class ProgressLine: Sendable {
     private let total: Int
     private let isShown = isatty(STDOUT_FILENO) == 1
@@ -120,7 +121,8 @@ final class ProgressLine: Sendable {
         }
     }
 
-    /// For who reads a log of a long campaign: the whole comes at its end.
+    /// Prints a line immediately if the output is a log, where the full report appears only at the end of a long
+    /// campaign.
     func printIfNotTerminal(_ line: String) { if !isShown { ReportFormatter.printAndFlush(line) } }
 
     func clear() { if isShown { FileHandle.standardOutput.write(Data("\r\u{1B}[K".utf8)) } }

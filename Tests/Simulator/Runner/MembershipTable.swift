@@ -1,7 +1,7 @@
 import ApusPrimitives
 import ApusSimulator
 
-/// Failure detection alone, in clusters of several sizes: see `MembershipExperiment`.
+/// Prints a table of failure detection results for several cluster sizes; see `MembershipExperiment`.
 struct MembershipTable {
     func print() {
         Swift.print("healthy members falsely declared dead in 1,000 node-hours (5 to 10 members)")

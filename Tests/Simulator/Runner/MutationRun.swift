@@ -2,16 +2,17 @@ import ApusSimulator
 import Foundation
 import Synchronization
 
-/// Plants one bug after the other, and runs seeds until it is found: what cannot find a known bug proves nothing about unknown
-/// ones.
+/// Mutation testing for the simulator: enables one planted bug at a time, and runs seeds until a checker detects the
+/// bug. A simulator that misses known bugs gives no confidence about unknown bugs.
 struct MutationRun {
     let pool: RunnerPool
     let settings: [String]
-    /// For each bug.
+    /// The maximum number of seeds to run for each bug.
     let seeds: Int
     let from: UInt64
 
-    /// What a bug is looked for with that shows only when many things come together; forced unless `settings` force it.
+    /// Forced options for the bugs that appear only under a rare combination of conditions. `settings` overrides these
+    /// options.
     private static let settingsByBug = [
         "outdated-copy-taken": ["queues=4", "settings=20", "load=400", "intensity=90"],
         "lapsed-leads": ["queues=4", "settings=20", "load=400", "expiring=50", "looks=300", "wishes=0", "intensity=0"],
@@ -102,7 +103,7 @@ struct MutationRun {
         var runs = 0
     }
 
-    /// - Returns: whether each was found.
+    /// Searches for each bug, prints the results, and returns whether all bugs were found.
     func run(_ bugs: [String]) -> Bool {
         var survivors: [String] = []
         for bug in bugs {
@@ -147,7 +148,7 @@ struct MutationRun {
                 }
             },
             done: { request, report in
-                // What fails without the bug as well does not count.
+                // A run that also fails without the bug does not count.
                 let isFound = report.failure != nil && !failsWithoutBug(request)
                 state.withLock { state in
                     state.runs += 1

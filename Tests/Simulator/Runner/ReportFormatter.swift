@@ -1,7 +1,7 @@
 import ApusSimulator
 import Foundation
 
-/// What is printed.
+/// Formats the simulator's output.
 enum ReportFormatter {
     static var optionsTable: String {
         var lines = ["name             drawn (weight)                          meaning"]
@@ -37,13 +37,13 @@ enum ReportFormatter {
         return lines.joined(separator: "\n") + "\n"
     }
 
-    /// At once, also into a file.
+    /// Prints a line and flushes it immediately, even if standard output is a file.
     static func printAndFlush(_ line: String) {
         print(line)
         fflush(nil)
     }
 
-    /// Name and number, three to a line, ascending by name.
+    /// Formats the counts as lines of three columns, sorted by name.
     static func columns(_ counts: [String: Int]) -> [String] {
         let cells = counts.sorted { $0.key < $1.key }.map { pad("\($0.key) \($0.value)", 32) }
         return stride(from: 0, to: cells.count, by: 3).map { "  " + cells[$0..<min($0 + 3, cells.count)].joined() }

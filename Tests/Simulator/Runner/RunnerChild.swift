@@ -1,9 +1,10 @@
 import ApusSimulator
 import Foundation
 
-/// A process that simulates: reads requests, a line of JSON each, and answers each with one line.
+/// The main loop of a child process, which reads one JSON request per line and writes one JSON report per line.
 ///
-/// Runs have a process of their own since what they find may be a trap: the crew then knows which seed it was.
+/// Simulations run in child processes because a bug may cause a trap. `RunnerPool` then knows which seed caused the
+/// trap.
 enum RunnerChild {
     static func serveRequests() throws {
         let decoder = JSONDecoder()

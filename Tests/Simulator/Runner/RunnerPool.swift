@@ -3,11 +3,11 @@ import Foundation
 import Glibc
 import Synchronization
 
-/// The processes that simulate: each carries out one request at a time.
+/// The pool of child processes that run simulations, each one request at a time.
 ///
-/// Nobody in it shares anything: a trap in one run ends one process, and is a finding like any other.
+/// The processes share no state. A trap therefore ends only one process, and is reported like any other violation.
 final class RunnerPool: Sendable {
-    /// Real time after which a run is taken for stuck.
+    /// The real time after which a run counts as hung.
     static let runTimeoutSeconds = 300.0
 
     private struct State {
@@ -19,8 +19,8 @@ final class RunnerPool: Sendable {
 
     init(jobs: Int) { self.jobs = jobs }
 
-    /// Carries out what `next` gives, `jobs` at a time, until it gives nothing more. Both functions are called from several
-    /// threads.
+    /// Runs the requests that `next` returns, `jobs` at a time, until `next` returns nil. Both closures are called from
+    /// several threads.
     func runAll(
         next: @escaping @Sendable () -> SimulationRequest?,
         done: @escaping @Sendable (SimulationRequest, SimulationReport) -> Void
@@ -38,7 +38,7 @@ final class RunnerPool: Sendable {
         group.wait()
     }
 
-    /// On the caller's thread, in a process of its own.
+    /// Runs one request in a new process, and blocks the calling thread until the report arrives.
     func run(_ request: SimulationRequest, isHashingFixed: Bool = true) -> SimulationReport {
         let runner = makeRunner(isHashingFixed: isHashingFixed)
         defer { runner.shutDown() }
@@ -56,7 +56,7 @@ final class RunnerPool: Sendable {
     }
 }
 
-/// One of them: started when it is needed, and again when it has died.
+/// One child process of the pool. The process is launched on demand, and again after it has died.
 final class RunnerProcess: Sendable {
     private struct State {
         var process: Process?
@@ -66,11 +66,11 @@ final class RunnerProcess: Sendable {
         var runs = 0
     }
 
-    /// Whether sets and dictionaries have the same order in every process. Where they do not, code that depends on their order
-    /// shows.
+    /// Whether sets and dictionaries have the same iteration order in every process. A random order exposes code that
+    /// depends on the order.
     private let isHashingFixed: Bool
     private let state = Mutex(State())
-    /// Runs after which a process is replaced: what a world leaks does not add up.
+    /// The number of runs after which the process is replaced, so that leaked memory does not accumulate.
     private static let maxRunsPerProcess = 400
 
     init(isHashingFixed: Bool) { self.isHashingFixed = isHashingFixed }
@@ -100,7 +100,7 @@ final class RunnerProcess: Sendable {
 
     func shutDown() { state.withLock { Self.terminateProcess(&$0) } }
 
-    // MARK: The process
+    // MARK: Process management
 
     private struct Timeout: Error {}
 
@@ -124,8 +124,8 @@ final class RunnerProcess: Sendable {
     }
 
     private static func terminateProcess(_ state: inout State) {
-        // It reads to the end of its input, and then ends.
-        try? state.input?.close()  // Dropped: its process ends in any case.
+        // The child exits when its input ends.
+        try? state.input?.close()  // Dropped: the process is killed next.
         if let process = state.process {
             if process.isRunning { kill(process.processIdentifier, SIGKILL) }
             process.waitUntilExit()
@@ -148,14 +148,14 @@ final class RunnerProcess: Sendable {
         var report = SimulationReport(seed: request.seed)
         report.failure = SimulationReport.Failure(
             property: property.rawValue, meaning: property.meaning, detail: detail, seconds: 0)
-        if let settings = try? PlanSettings(request.settings) {  // Dropped: the failure is reported without its plan.
+        if let settings = try? PlanSettings(request.settings) {  // Dropped: the report omits the plan.
             report.plan =
                 SimulationPlan(seed: request.seed, forced: settings.forced, filter: settings.filter).description
         }
         return report
     }
 
-    /// Nil at the end of the output.
+    /// Reads one line from the child. Returns nil at the end of the output, and throws `Timeout` if the run hangs.
     private static func readLine(_ state: inout State) throws -> Data? {
         guard let output = state.output else { return nil }
         let deadline = Date().addingTimeInterval(RunnerPool.runTimeoutSeconds)

@@ -2,7 +2,7 @@ import ApusSimulator
 import ArgumentParser
 import Foundation
 
-/// The simulator's command line. See `scripts/simulate`, which builds it.
+/// The simulator's command line. `scripts/simulate` builds and runs this program.
 @main
 struct Simulate: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -87,7 +87,7 @@ struct Simulate: ParsableCommand {
         }
     }
 
-    /// The bugs to plant.
+    /// The planted bugs that `--only` selects, or all planted bugs.
     private var selectedBugs: [String] {
         only.map { $0.split(separator: ",").map(String.init) } ?? SimulationRequest.bugs
     }

@@ -1,7 +1,7 @@
 import ApusSimulator
 import Foundation
 
-/// What came of many runs.
+/// The aggregated results of many runs.
 struct Summary: Sendable {
     private(set) var runs = 0
     private var repeats = 0
@@ -9,7 +9,8 @@ struct Summary: Sendable {
     private var nodeSeconds = 0.0
     private var seconds = 0.0
     private var events: UInt64 = 0
-    /// Of all runs, in any order: the same before and after a change that does not touch what nodes do.
+    /// The XOR of all trace hashes, which is independent of the order of the runs. A change that does not affect node
+    /// behavior keeps this value.
     private var traces: UInt64 = 0
     private var elapsed = 0.0
     private var faults: [String: Int] = [:]

@@ -2,13 +2,13 @@ import ApusPrimitives
 import ApusTaskLedger
 import Foundation
 
-/// Judges who was told of the ends of tasks and workflows, when all is over. (That no run has two entries which tell of it is judged as
-/// they are committed: `LedgerHistory`.)
+/// Checks, at the end of a run, the callbacks (webhooks) for finished tasks and workflows. `LedgerHistory` checks at
+/// commit time that no run has two callback entries.
 ///
-/// - What has a callback and has ended has its delivery, in its ledger or in the registry.
-/// - A delivery that has completed has told somebody.
-/// - Each run is told under one id, and as what clients were told.
-/// - Nobody is told of what has no callback.
+/// - Every finished task with a callback URL has a delivery task, in its ledger or in the registry.
+/// - Every completed delivery task has sent its callback.
+/// - Each run is reported under one delivery ID, with the status that clients saw.
+/// - No callback is sent for a task without a callback URL.
 struct CallbackChecker {
     private let world: World
     private let inspector: ClusterInspector
@@ -16,7 +16,7 @@ struct CallbackChecker {
     private let responseChecker: ResponseChecker
     private let hasRedisLostData: Bool
 
-    /// How long an end may wait for its commit and its turn.
+    /// The maximum time between the end of a task and the creation of its delivery, including the commit.
     private static let maxDelay = Duration.seconds(2)
 
     private struct Message: Decodable {
@@ -40,11 +40,11 @@ struct CallbackChecker {
         var run: UInt32
     }
 
-    /// What somebody may be told of.
+    /// A task or workflow that a callback may report on.
     private struct Subject {
         var url: String?
         var sentAt: Instant?
-        /// How each run ended, as clients were told; nil: they were not.
+        /// Returns the final status that clients saw for a run, or nil if no client saw one.
         var reportedStatus: (UInt32) -> String? = { _ in nil }
     }
 
@@ -59,14 +59,14 @@ struct CallbackChecker {
     func firstViolation(in records: [TaskID: TaskRecord]) -> Violation? {
         var reported: [TaskRun: (id: TaskID, status: String)] = [:]
         for (id, payload) in world.observations.callbacks {
-            // Dropped: it is reported here.
+            // Dropped: a decoding failure is reported as a violation.
             guard let message = try? JSONDecoder().decode(Message.self, from: Data(payload)) else {
                 return makeViolation("the payload of \(id) is no message")
             }
             let content = message.message.data
             guard let subject = subject(content.id, records[content.id]) else {
-                // A part of a workflow that only the registry has tells nothing of its callback. One that is gone may have been
-                // a dead letter.
+                // The callback URL is unknown for a workflow step that only the registry stores. A missing task may
+                // have been a purged dead letter.
                 if submissions.isBulkPurgeRequested(nil) || submissions.sendTime(content.id) != nil
                     || world.redis?.results[content.id] != nil
                     || inspector.isExempt(content.id, since: nil) || hasRedisLostData
@@ -116,7 +116,8 @@ struct CallbackChecker {
         return nil
     }
 
-    /// What has only just ended may be told in the next turn. The clock that its end was noted by may be behind.
+    /// Returns whether the task finished so recently that its delivery may not exist yet. Also checks the handler runs,
+    /// because the clock that stamped the end may be behind.
     private func mayHaveJustEnded(_ id: TaskID, at end: Int64) -> Bool {
         VirtualClock.trueTimestamp(world.now).milliseconds - end < Self.maxDelay.milliseconds
             || world.observations.runs(of: id).contains { world.now - ($0.ended ?? world.now) < Self.maxDelay }

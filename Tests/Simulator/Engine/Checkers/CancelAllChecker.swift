@@ -2,9 +2,10 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Judges what is left of a customer's tasks after all of them were cancelled.
+/// Checks the result of cancelling all tasks of a customer.
 ///
-/// If nothing has changed owners meanwhile, no task that was acknowledged before is open, but for those that were asked to stop.
+/// If no ledger changed its owner meanwhile, every task acknowledged before the request must be finished or have a
+/// pending cancellation.
 struct CancelAllChecker {
     let customer: String
     let requestedAt: Instant

@@ -4,33 +4,34 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Looks into all nodes now and then, and compares what is there with what may be: views, ledgers, the lemma, sizes.
+/// Periodically inspects the state of all nodes, and checks the invariants of views, ledgers, replicas and size limits.
 ///
-/// It looks and lets go: a second reference to a ledger would have the node copy all of it at its next change.
+/// The inspector retains no ledger state, because a second reference would make the node copy the whole ledger on its
+/// next change.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class ClusterInspector: @unchecked Sendable {
     private let world: World
     private let groundTruth: GroundTruth
     private let submissions: Submissions
     private let eventLog: EventLog
-    /// By ledger; iterated only in sorted order.
+    /// The committed history of each ledger. Iterated only in sorted order.
     private(set) var histories: [LedgerID: LedgerHistory] = [:]
-    /// Where a task was accepted. Never iterated.
+    /// The ledger in which each task was last seen. Never iterated.
     private var ledgerOfTask: [TaskID: LedgerID] = [:]
-    /// Of each node: what was ready when it was looked at last.
+    /// The ready tasks of each node at the last inspection, by node index.
     private(set) var readyLists: [Int: ReadyList] = [:]
-    /// When each ledger was first served in its term.
+    /// The time at which each ledger was first seen with a primary in its current term.
     private(set) var servedSince: [LedgerID: (term: Term, at: Instant)] = [:]
-    /// When each was last seen to be served.
+    /// The time at which each ledger was last seen with a primary.
     private var lastServed: [LedgerID: Instant] = [:]
     private var viewNumbers: [Int: UInt64] = [:]
     private(set) var replicaCheckCount = 0
-    /// The greatest of all views that were seen.
+    /// The highest feature level in any view seen so far.
     private var featureLevel: UInt64 = 0
     private var deadMembers = DeadMemberTracker()
     private var countChecker = CountChecker()
-    /// Tasks are compared with what was submitted when they are first seen.
+    /// The tasks that were already compared with their submissions. Each task is compared once.
     private var seenTasks: Set<TaskID> = []
 
     init(_ groundTruth: GroundTruth, _ submissions: Submissions, _ eventLog: EventLog) {
@@ -42,7 +43,7 @@ final class ClusterInspector: @unchecked Sendable {
 
     var entryCount: Int { histories.values.reduce(0) { $0 + $1.entryCount } }
 
-    /// Looks at every node.
+    /// Inspects every running node, and returns the first violation.
     func inspectAllNodes() -> Violation? {
         groundTruth.trackNewNodes()
         for node in world.nodes {
@@ -50,7 +51,7 @@ final class ClusterInspector: @unchecked Sendable {
             groundTruth.machines[node.index].identity = identity
             groundTruth.machines[node.index].profile = profile
         }
-        // Views first: what is the newest one decides what the ledgers have to hold.
+        // Inspect the views first, because the newest view determines which replicas must be complete.
         for node in world.nodes {
             guard let view = node.inspect({ $0.view }) ?? nil else { continue }
             groundTruth.machines[node.index].installedView = view
@@ -91,7 +92,8 @@ final class ClusterInspector: @unchecked Sendable {
         return nil
     }
 
-    /// Has each owner count anew what it derives from its tasks. That takes longer than `inspect`, so it is done less often.
+    /// Makes each owner recompute the state that it derives from its tasks, and reports a mismatch. This is slower than
+    /// `inspectAllNodes`, so it runs less often.
     func checkDerivedState() -> Violation? {
         for node in world.nodes {
             guard let fault = StepMeter.withoutCounting({ node.inspect(\.derivedFault) ?? nil }) else { continue }
@@ -128,7 +130,7 @@ final class ClusterInspector: @unchecked Sendable {
                 return Violation(.unbounded, "\(id) at node \(node) has \(tasks) tasks", at: world.now)
             }
             if let violation = checkRetentionLimits(of: served, at: node) { return violation }
-            // What was taken over waits for the fence of the node that had it (rule R3).
+            // After a failover, tasks wait until the previous primary's permit has expired (rule R3).
             if isListed {
                 list.add(
                     served.copy,
@@ -140,10 +142,10 @@ final class ClusterInspector: @unchecked Sendable {
         return nil
     }
 
-    /// Where little is kept it is seen whether that is so.
+    /// Checks the ledger's limits on idempotency keys and archived outcomes, in runs that configure small limits.
     private func checkRetentionLimits(of served: ServedLedger, at node: Int) -> Violation? {
         let id = served.copy.id
-        // With a key shard a ledger gets what another one has taken.
+        // A ledger that takes over a key shard also receives the keys that another ledger has accepted.
         if let limit = world.settings.maxKeyBytes, let view = groundTruth.view,
             served.copy.state.keys.cost > limit * max(1, keyOwnerCount(in: view))
         {
@@ -160,18 +162,20 @@ final class ClusterInspector: @unchecked Sendable {
             at: world.now)
     }
 
-    /// How many ledgers may have taken keys up to the bound. Errands fill each one soon, also one that is deleted since.
+    /// Returns how many ledgers may each have accepted keys up to the limit. Scenario tasks fill a ledger quickly, so
+    /// deleted ledgers count too in runs that have such tasks.
     private func keyOwnerCount(in view: View) -> Int {
         histories.values.allSatisfy(\.scenarioEntries.isEmpty) ? view.ledgers.count : Int(view.nextLedger.rawValue) - 1
     }
 
-    /// With the end of a workflow its steps may be forgotten.
+    /// Tolerance above the limit on archived outcomes, because all steps of a workflow become evictable at once when
+    /// the workflow ends.
     private static let archivedSlack = 50
 
     private func inspectBackupReplicas(_ core: NodeCore, at node: Int) -> Violation? {
         for copy in core.copies {
             if let violation = checkReplicaIsComplete(copy, at: node, core) { return violation }
-            // A ledger that was given up may have had other entries at the same place.
+            // An abandoned ledger may have had different entries at the same position.
             if groundTruth.exemptLedgers[copy.id] == nil, let problem = countChecker.countMismatch(in: copy) {
                 return Violation(.falseLiveStats, "node \(node) \(problem)", at: world.now)
             }
@@ -187,7 +191,7 @@ final class ClusterInspector: @unchecked Sendable {
 
     private func updateHistory(_ served: ServedLedger, at node: Int) -> (Invariant, String)? {
         let id = served.copy.id
-        // A node that does not know yet that it was replaced by a copy which lacked something still has what was given up.
+        // Ignore a deposed primary whose successor lacked entries, because it still has the abandoned entries.
         if groundTruth.exemptLedgers[id] != nil, groundTruth.view?.ledger(id).map({ served.term < $0.term }) ?? true {
             return nil
         }
@@ -198,7 +202,8 @@ final class ClusterInspector: @unchecked Sendable {
             history.reset()
         }
         if let problem = history.appendCommittedEntries(served, at: node) { return problem }
-        // A process that ends by itself may be the only one that had the view, and nobody has looked at it before.
+        // A process that exited on a disk fault may have been the only one with the view, before any inspection saw
+        // that view.
         guard let place = history.firstExtendedEntry, featureLevel < Limits.waitsFeatureLevel,
             !world.nodes.indices.contains(where: { groundTruth.mayExitOnDiskFault($0, since: .zero) })
         else { return nil }
@@ -207,7 +212,7 @@ final class ClusterInspector: @unchecked Sendable {
 
     private var appliedExemptions: [LedgerID: Instant] = [:]
 
-    /// The lemma: every replica that the newest view lists holds everything that is committed.
+    /// Checks that a replica listed in the newest view holds every committed entry (rule R2).
     private func checkReplicaIsComplete(_ copy: LedgerCopy, at node: Int, _ core: NodeCore) -> Violation? {
         guard let ledger = groundTruth.view?.ledger(copy.id), let history = histories[copy.id],
             ledger.replicas.contains(StoreHolder(name: world.nodes[node].name, store: core.profile.store))
@@ -215,9 +220,9 @@ final class ClusterInspector: @unchecked Sendable {
         replicaCheckCount += 1
         switch history.isContained(in: copy) {
         case true?:
-            // Not as long as its disk lacks a part of it, since the process may end; nor without what it may have acknowledged
-            // before and its primary does not know to be committed yet: what that had at last, if it serves nothing any more,
-            // was not seen.
+            // A damaged replica is intact again only when all its entries are on disk, because the process may exit.
+            // The replica also needs the entries that it may have acknowledged earlier and that the primary does not
+            // yet know to be committed. Those entries are unknown unless the primary was inspected after the data loss.
             let isSeen = lastServed[copy.id].map { $0 > groundTruth.machines[node].lastLoss ?? .zero } ?? false
             if core.unwrittenBytes == 0, copy.last == history.newest, isSeen {
                 groundTruth.markIntact(copy.id, at: node)
@@ -235,18 +240,19 @@ final class ClusterInspector: @unchecked Sendable {
         }
     }
 
-    /// Every task that is there was submitted, and is in one ledger.
+    /// Checks that every new task in the ledger was submitted by a client, and is in no other ledger.
     private func checkNewTasks(_ copy: LedgerCopy) -> Violation? {
         guard copy.state.tasks.count != checkedTaskCounts[copy.id] else { return nil }
         checkedTaskCounts[copy.id] = copy.state.tasks.count
-        // In an order that is the same in every run: clients ask for what became known last.
+        // The order must be deterministic, because clients query the tasks that became known most recently.
         for record in copy.state.tasks where !seenTasks.contains(record.id) {
             let id = record.id
             seenTasks.insert(id)
-            // One that is not committed may come to nothing, and be accepted anew under its key: the end will tell.
+            // An uncommitted task may be discarded and accepted again under its key. The final check detects
+            // duplicates.
             let violation = submissions.checkLedgerTask(id, record.spec, at: world.now, isCommitted: false)
             if let violation { return violation }
-            // What is left of a ledger whose copies were destroyed is taken in by others.
+            // Other ledgers adopt the remaining tasks of a ledger whose replicas were destroyed.
             if let other = ledgerOfTask[id], other != copy.id, groundTruth.exemptLedgers[other] == nil {
                 return Violation(.resurrected, "\(id) is in \(other) and in \(copy.id)", at: world.now)
             }
@@ -262,8 +268,8 @@ final class ClusterInspector: @unchecked Sendable {
         return histories.keys.sorted().first { TaskID.tag(of: $0) == id.ledgerTag }
     }
 
-    /// By a ledger that is served. Its history does not say so if that began anew after that; and a copy that was made of a
-    /// snapshot does not know which tasks were forgotten, but up to which.
+    /// Returns whether a served ledger has evicted the task. `LedgerHistory` does not know of evictions before its last
+    /// reset. A replica created from a snapshot knows only the highest evicted ID, not the individual tasks.
     func isEvicted(_ id: TaskID) -> Bool {
         let isPast = history(of: id)?.end == nil
         return world.nodes.contains { node in
@@ -280,15 +286,17 @@ final class ClusterInspector: @unchecked Sendable {
 
     func history(of id: TaskID) -> LedgerHistory.History? { ledger(of: id).flatMap { histories[$0]?.tasks[id] } }
 
-    /// Whether what is known of the task may be wrong, since every copy of its ledger was destroyed after it was accepted.
+    /// Returns whether the task is exempt from checks, because all replicas of its ledger were destroyed after the task
+    /// was sent at `since`.
     func isExempt(_ id: TaskID, since: Instant?) -> Bool {
-        // Of the ledger that has accepted it, or of one that has taken it in since.
+        // Consider both the ledger that accepted the task and any ledger that has adopted it since.
         let owners = [ledgerOfTask[id]] + groundTruth.exemptLedgers.keys.filter { TaskID.tag(of: $0) == id.ledgerTag }
         guard let at = owners.compactMap({ $0.flatMap { groundTruth.exemptLedgers[$0] } }).max() else { return false }
         return since.map { $0 <= at + .seconds(1) } ?? true
     }
 
-    /// What a key stands for may be known by any ledger by now: its shard may have moved.
+    /// Returns whether the task's idempotency key is exempt from checks. Data loss in any ledger counts, because the
+    /// key's shard may have moved.
     func isKeyExempt(_ id: TaskID, since: Instant?) -> Bool {
         isExempt(id, since: since)
             || (Array(groundTruth.exemptLedgers.values) + Array(groundTruth.damagedLedgers.values)).contains { at in
@@ -296,7 +304,7 @@ final class ClusterInspector: @unchecked Sendable {
             }
     }
 
-    /// The record of a task wherever it is: with its primary first.
+    /// Returns the task's record from its primary, or otherwise from any backup replica.
     func record(of id: TaskID) -> (record: TaskRecord, node: Int, isServed: Bool)? {
         for node in world.nodes {
             let record = node.inspect { core in core.servedLedgers.lazy.compactMap { $0.copy.state[id] }.first } ?? nil
@@ -310,7 +318,7 @@ final class ClusterInspector: @unchecked Sendable {
     }
 }
 
-/// What was ready at a node at some moment, for the check of priorities: the best few, and all that was.
+/// A snapshot of the ready tasks of one node, used to check that tasks start in priority order.
 struct ReadyList {
     struct Item {
         var id: TaskID
@@ -320,7 +328,8 @@ struct ReadyList {
         var queue: String
         var fairnessKey: String?
 
-        /// Whether nothing but time decides which of the two comes first.
+        /// Returns whether both tasks share a queue and a fairness key, so that fair scheduling does not affect their
+        /// order.
         func hasSameQueueAndFairnessKey(as record: TaskRecord) -> Bool {
             queue == record.spec.queue && fairnessKey == record.spec.fairnessKey
         }
@@ -329,30 +338,31 @@ struct ReadyList {
     static let length = 16
 
     let at: Instant
-    /// Every task that was ready.
+    /// The IDs of all ready tasks.
     private(set) var pending: Set<TaskID> = []
-    /// Those that nothing kept from starting, the best first.
+    /// Up to `length` ready tasks that the node was free to start, in the order in which they should start.
     private(set) var best: [Item] = []
 
     init(at: Instant) { self.at = at }
 
-    /// Long ledgers are listed less often: all their tasks are looked at.
+    /// Returns whether a new snapshot is due. Large ledgers get one per second, because a snapshot visits every task.
     static func isDue(after last: Instant?, tasks: Int, at now: Instant) -> Bool {
         tasks < 300 || last.map { now - $0 >= .seconds(1) } ?? true
     }
 
-    /// The static key of `ReadyQueue`: smaller is better.
+    /// Returns the static sort key that `ReadyQueue` uses. A task with a smaller key starts first.
     static func sortKey(_ record: TaskRecord) -> Instant {
         record.enqueuedAt - Limits.agingWeight * Int(record.spec.priority.rawValue - 1)
     }
 
-    /// - Parameter type: of which the node can start nothing itself, as of that of workers.
+    /// Adds the ready tasks of a ledger to the snapshot.
+    /// - Parameter type: A task type that the node cannot run. Such tasks, like worker tasks, are left out of `best`.
     mutating func add(_ copy: LedgerCopy, excluding type: String?, isFenced: Bool) {
         guard copy.state.unfinishedCount > 0, copy.state.unfinishedCount < 2000 else { return }
         for record in copy.state.tasks where record.status == .pending {
             let id = record.id
             pending.insert(id)
-            // One whose lease was lost rests as well.
+            // A task that has lost a lease may also be waiting for a fencing delay.
             if !isFenced, record.attempts == 0, record.spec.type != type, record.spec.type != SimulatedWorkers.taskType
             {
                 best.append(

@@ -1,21 +1,24 @@
 import ApusPrimitives
 import ApusViews
 
-/// Who could hear whom, and until when: what a fence may be measured by, whatever the nodes themselves believe (rule R3).
+/// Tracks when each pair of nodes could last communicate. The checkers use these times to verify, independently of the
+/// nodes' own state, that a node without a quorum stops starting tasks (rule R3).
 ///
-/// Looked at often, and when something starts; a pair is in contact if both processes run and nothing is cut between them, in
-/// either direction. What begins between two looks counts only if it still lasts at one of them.
+/// Connectivity is sampled periodically and just before it changes. Two nodes are connected if both processes are
+/// running and the network is not cut in either direction. A connection that begins and ends between two samples is not
+/// seen.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class ConnectivityTracker: @unchecked Sendable {
-    /// A node starts nothing unless a majority has answered what it sent less than this ago (rule R3).
+    /// The lifetime of a permit. A node starts a task only if a quorum has responded to a request sent less than this
+    /// long ago (rule R3).
     static let fence = Duration.seconds(2)
-    /// For clocks that run at different speeds, and for the time between two looks.
+    /// Tolerance for clock drift and for the interval between two samples.
     static let slack = Duration.milliseconds(250)
     static let interval = Duration.milliseconds(50)
 
     private let world: World
-    /// `from * count + to`: when the two were last in contact.
+    /// The time at which each pair of nodes was last connected, at index `a * nodeCount + b` with `a < b`.
     private var lastContact: [Instant] = []
     private var nodeCount = 0
     private let isEnabled: Bool
@@ -56,14 +59,14 @@ final class ConnectivityTracker: @unchecked Sendable {
         a == b || areConnected(a, b) ? .zero : world.now - lastContact[min(a, b) * nodeCount + max(a, b)]
     }
 
-    /// Why a node must not start anything now; nil: it may, as far as can be seen.
+    /// Returns why the node must not start tasks now, or nil if the node may have a permit.
     func fencingReason(for node: Int) -> String? {
         guard isEnabled, node < nodeCount, let view = world.nodes[node].inspect({ $0.view }) ?? nil else { return nil }
         var reachableVoters = 0
         var silences: [Duration] = []
         for voter in view.voters {
             guard let other = groundTruth.nodeIndex(named: voter.name), other < nodeCount else { continue }
-            // Permits also go by way of a third node (`Detour`), whose ways to both must have been open.
+            // A permit can also be relayed by a third node, which must have been connected to both nodes.
             let silence =
                 (0..<nodeCount).map { max(self.timeSinceContact(node, $0), self.timeSinceContact($0, other)) }.min()
                 ?? .zero

@@ -2,12 +2,13 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Judges the sums that `status` shows.
+/// Checks the task counts that `apus status` shows.
 ///
-/// - Copies of a ledger that have the same entries have the same counts, so an heir goes on with them.
-/// - Each task that waits has one reason.
+/// - Replicas of a ledger that have the same entries have the same counts, so that a new primary continues from the
+///   correct counts.
+/// - Each waiting task has exactly one wait reason.
 struct CountChecker {
-    /// What each ledger's primary had when it was looked at last.
+    /// The log position and counts of each ledger's primary at the last inspection.
     private var served: [LedgerID: (place: LogPosition, counts: TaskCounts)] = [:]
 
     mutating func recordCounts(ofPrimary copy: LedgerCopy) { served[copy.id] = (copy.last, copy.state.evictedCounts) }

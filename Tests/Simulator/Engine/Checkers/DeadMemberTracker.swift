@@ -1,8 +1,9 @@
 import ApusPrimitives
 
-/// Whom each node holds dead or gone: that generation does not come back.
+/// Tracks the members that each node considers dead or departed, to check that such a generation never becomes alive
+/// again.
 ///
-/// A node that returns under a new generation of its own was away itself, and begins anew.
+/// A node's record is cleared when the node restarts or rejoins under a new generation.
 struct DeadMemberTracker {
     private struct ObserverState {
         let observer: NodeID
@@ -12,10 +13,11 @@ struct DeadMemberTracker {
 
     private var observers: [Int: ObserverState] = [:]
 
+    /// Records a node's current member list.
     /// - Parameters:
-    ///   - members: whom the node knows, and whether they live.
-    ///   - start: which start of its process it is.
-    /// - Returns: who was dead or gone for it before, and lives.
+    ///   - members: The members that the node knows, and whether the node considers each alive.
+    ///   - start: The start count of the node's process.
+    /// - Returns: A member that the node considered dead or departed earlier and now considers alive, or nil.
     mutating func findResurrectedMember(
         _ members: [(id: NodeID, isLiving: Bool)], by observer: NodeID, start: Int, at node: Int
     ) -> NodeID? {

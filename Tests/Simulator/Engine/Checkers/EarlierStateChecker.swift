@@ -2,21 +2,21 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Judges what a node tells of the state of a task at an earlier time, by what was seen at that time.
+/// Checks the state that a node reports for a task at an earlier time against what the simulator observed at that time.
 ///
-/// The question is for a time by a clock that is right. Nodes answer by the times that their owners have noted, each by its own
-/// clock: what is near to that time, as near as any clock was ever wrong, may have been before or after it.
+/// The query uses true time, but owners stamp events with their own clocks. An event within the greatest observed clock
+/// error of the queried time may therefore appear on either side of that time.
 ///
-/// - A task is not there before it was sent, and is there once its client was told.
-/// - Its outcome is what clients were told of it, from the time on that they were told with it, and not before; later, if a
-///   clock ahead of that had noted what came before it.
-/// - Nothing has completed before a handler has.
-/// - It has the priority that it was submitted with, until somebody asks for another one; and that, once it was told to have
-///   it.
-/// - In quiet times, when nothing was wrong with any node since it was sent: it is `processing`, there, while a handler runs
-///   it, and about as many attempts have begun as were seen to.
+/// - A task does not exist before it was sent, and exists once its client has the acknowledgment.
+/// - A task has the outcome that clients saw from the reported finish time on, and not before. The outcome may appear
+///   later if a clock that was ahead stamped the preceding event.
+/// - No task is completed before a handler has completed.
+/// - A task has its submitted priority until a client requests another priority, and has the new priority once the
+///   change is confirmed.
+/// - If no node has had a fault since the task was sent, the task is `processing` on the right node while a handler
+///   runs it. Its attempt count is then close to the number of observed starts.
 struct EarlierStateChecker {
-    /// Until an owner has noted what an executor does, if nothing is wrong.
+    /// The maximum time that an owner needs to record an executor's progress when there is no fault.
     private static let lag = Duration.seconds(2)
 
     let id: TaskID
@@ -25,9 +25,9 @@ struct EarlierStateChecker {
     let world: World
     let groundTruth: GroundTruth
 
-    /// The time that was asked for.
+    /// The queried time as a wall-clock timestamp.
     var timestamp: Timestamp { VirtualClock.trueTimestamp(time) }
-    /// Surely before the time, and surely after it, whatever clocks say.
+    /// The bounds of the queried time, allowing for the error of any node's clock.
     private var certainlyBefore: Instant { time - groundTruth.clockError - .milliseconds(20) }
     private var certainlyAfter: Instant { time + groundTruth.clockError + .milliseconds(20) }
 
@@ -38,7 +38,7 @@ struct EarlierStateChecker {
         }
     }
 
-    /// Nil: nothing is wrong with the answer.
+    /// Returns what is wrong with the response, or nil if the response is plausible.
     func lookupProblem(of lookup: Result<HistoricalLookup, TaskLookupError>, mayBeRetried: Bool) -> String? {
         switch lookup {
         case .success(.notAccepted(let at)):
@@ -82,8 +82,8 @@ struct EarlierStateChecker {
         return nil
     }
 
-    /// Whether somebody has taken the ledger over since the attempts of the run began: he may have voided the lease before he
-    /// heard of the end, and then it was at work until he did.
+    /// Returns whether the ledger has failed over since an attempt of this run began. The new primary may have revoked
+    /// the lease before it learned of the outcome, so the task counts as unfinished until then.
     private func wasRecordedLate(_ run: UInt32) -> Bool {
         let ledger = groundTruth.view?.ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag }
         return world.observations.runs(of: id).contains {
@@ -106,13 +106,14 @@ struct EarlierStateChecker {
     private func attemptProblem(_ state: TaskSnapshot) -> String? {
         guard isFaultFree, state.interruptions == 0 else { return nil }
         let runs = world.observations.runs(of: id).filter { $0.token.run == state.run }
-        // One that was given back has a number, too. It counts if its owner was told that it began.
+        // A released attempt also uses an attempt number. That attempt counts if the owner learned of its start.
         let most = runs.filter { $0.began < certainlyAfter }.map(\.token.attempt).max() ?? 0
         let least = UInt32(runs.count { $0.began + Self.lag < certainlyBefore })
-        // The last one may be about to begin, or wait for its commit on a slow disk; or have been cancelled, or given back by
-        // the one that had it, before that.
+        // The last attempt may be about to start, or be waiting for its commit on a slow disk. The attempt may also
+        // have been cancelled or released before it started.
         let isBeginning = [.processing, .cancelled, .pending].contains(state.status)
-        // Answers to workers are lost, and with them the attempts that they bring; and not all workers say what they have begun.
+        // A lost lease response loses the attempts in it, and some workers do not report which attempts they have
+        // started.
         let isForWorkers = known.task.spec.type == SimulatedWorkers.taskType
         guard isForWorkers || (least...max(least, most + (isBeginning ? 1 : 0))).contains(state.attempt) else {
             return "was \(describe(state)) and had begun \(state.attempt) attempts; \(least) to \(most) were seen"
@@ -127,7 +128,7 @@ struct EarlierStateChecker {
         return nil
     }
 
-    /// Whether the attempt may have failed by then, though its handler goes on.
+    /// Returns whether the attempt may have timed out by the queried time, although its handler is still running.
     private func mayHaveTimedOut(_ run: Observations.HandlerRun) -> Bool {
         certainlyAfter - run.began > .milliseconds(Int64(known.task.spec.timeout) * 97 / 100)
     }

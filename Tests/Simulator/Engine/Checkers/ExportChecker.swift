@@ -4,27 +4,29 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Judges one backup that has come to its last line.
+/// Checks one backup file after its last page has arrived.
 ///
-/// It has each task that was committed before it began, and that a ledger still holds. Each workflow in it is closed. That holds while ledgers
-/// change owners, too. A ledger that has lost what it had committed may get it back at any time, also behind the cursor. So after a loss of
-/// power without syncs, the loss of all copies, or a forced view, nothing is judged.
+/// The backup must contain every task that was committed before the backup began and that a ledger still holds, and
+/// every workflow in the backup must have an end marker. Both rules also hold during a failover. A ledger that has lost
+/// committed entries may regain them at any time, even behind the backup's cursor. The check is therefore skipped after
+/// a power loss without syncs, the loss of all replicas, or a forced view.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class ExportChecker: @unchecked Sendable {
     let began: Instant
     private let groundTruth: GroundTruth
     private let submissions: Submissions
-    /// What ledgers had in which all was committed: also workflows, firings and deliveries. Never iterated.
+    /// The tasks of fully committed ledgers when the backup began, including workflows, schedule firings and
+    /// deliveries. Never iterated.
     private var committed: Set<TaskID> = []
-    /// Never iterated.
+    /// The IDs that the backup contains so far. Never iterated.
     private var exported: Set<TaskID> = []
     private var openWorkflow: TaskID?
     private var formatError: String?
-    /// All pages so far.
+    /// The concatenated bytes of all pages received so far.
     private(set) var lines: [UInt8] = []
 
-    /// Before the first page is asked for.
+    /// Records the committed tasks. Must be called before the first page is requested.
     init(_ groundTruth: GroundTruth, _ submissions: Submissions) {
         self.groundTruth = groundTruth
         self.submissions = submissions
@@ -42,7 +44,7 @@ final class ExportChecker: @unchecked Sendable {
     func recordPage(_ page: BackupPage) {
         lines += page.lines
         for line in page.lines.split(separator: 0x0A) {
-            // As in `{"kind":"task","id":"...",`.
+            // A line begins with `{"kind":"task","id":"...",`.
             let words = line.prefix(80).split(separator: UInt8(ascii: "\"")).map { String(decoding: $0, as: UTF8.self) }
             guard words.count > 7, words[5] == "id", words[3] != "key", let id = TaskID(words[7]) else { continue }
             switch words[3] {
@@ -59,7 +61,7 @@ final class ExportChecker: @unchecked Sendable {
         if page.next == nil, let openWorkflow { formatError = "the workflow \(openWorkflow) is not closed" }
     }
 
-    /// After the last page.
+    /// Returns the first violation in the backup, if any. Must be called after the last page.
     func firstViolation() -> Violation? {
         let world = groundTruth.world
         let views = world.nodes.compactMap { $0.inspect { $0.view } ?? nil } + [groundTruth.view].compactMap(\.self)
@@ -69,7 +71,7 @@ final class ExportChecker: @unchecked Sendable {
             views.allSatisfy({ $0.cluster == newest.cluster })
         else { return nil }
         if let formatError { return Violation(.notExported, "in a backup \(formatError)", at: world.now) }
-        // A primary that was deposed may hold what its successor has forgotten.
+        // Skip deposed primaries, which may hold tasks that their successors have evicted.
         for node in world.nodes where node.isUp && !groundTruth.wasAffectedByFault(node.index, since: began) {
             for served in node.inspect({ $0.servedLedgers }) ?? []
             where newest.ledger(served.copy.id)?.term == served.term {
@@ -88,7 +90,7 @@ final class ExportChecker: @unchecked Sendable {
 
     private func isMissing(_ record: TaskRecord, _ state: LedgerState) -> Bool {
         guard !exported.contains(record.id) else { return false }
-        // A task that has ended may go from the backup together with its workflow.
+        // The backup may omit a finished step whose workflow has been evicted.
         if let root = record.spec.workflow?.workflow, state[root] == nil { return false }
         return committed.contains(record.id) || submissions[record.id]?.acceptedAt.map { $0 < began } ?? false
     }

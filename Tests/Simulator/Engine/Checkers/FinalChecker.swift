@@ -3,7 +3,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Judges whether the cluster is well again, long after everything was healed.
+/// Checks that the cluster has fully recovered, long after all faults were healed.
 struct FinalChecker {
     let world: World
     let groundTruth: GroundTruth
@@ -12,10 +12,10 @@ struct FinalChecker {
     let responseChecker: ResponseChecker
     let clients: Clients
     let hasRedisLostData: Bool
-    /// Faults may destroy what cannot be made up for.
+    /// Whether the plan allows faults that cause unrecoverable data loss.
     let allowsDataLoss: Bool
 
-    /// Why the nodes are not in one complete view; nil: they are.
+    /// The reason why the nodes do not share one complete view, or nil if they do.
     var viewDisagreement: String? {
         guard let view = groundTruth.view else { return "there is no view" }
         var living: Set<NodeID> = []
@@ -63,14 +63,14 @@ struct FinalChecker {
             return "\(ledger.id) is committed up to \(served.committed) of \(served.copy.last)"
         }
         let wanted = min(Int(view.settings.copies), view.members.count)
-        // A drained one is about to go.
+        // A drained ledger is about to be deleted, so it needs no more replicas.
         guard ledger.replicas.count >= wanted || served.copy.state.tasks.isEmpty else {
             return "\(ledger.id) has \(ledger.replicas.count) copies of \(wanted)"
         }
         return nil
     }
 
-    /// Open tasks, if there are any.
+    /// A description of the first ledger that has unfinished tasks, or nil if all tasks have finished.
     var openTasksDescription: String? {
         for node in world.nodes {
             let open =
@@ -92,11 +92,11 @@ struct FinalChecker {
         return nil
     }
 
-    /// Every task that was acknowledged has its outcome, and the one that it should have.
+    /// Checks that the cluster is healthy, and that every acknowledged task has the correct outcome.
     func firstViolation() -> Violation? {
         let now = world.now
         if let call = clients.findOverdueCall() { return Violation(.noResponse, call, at: now) }
-        // Every disk that knew of the cluster was destroyed: nothing is left to go on with.
+        // Every disk that knew the cluster was destroyed, so the cluster cannot recover.
         if allowsDataLoss,
             world.nodes.allSatisfy({ $0.inspect { $0.view } ?? nil == nil }) || groundTruth.hasLostAllMembers
         {
@@ -116,7 +116,7 @@ struct FinalChecker {
         for id in submissions.ids {
             guard let known = submissions[id], !inspector.isExempt(id, since: known.sentAt) else { continue }
             if let violation = checkFinalOutcome(id, known, records[id], registry[id]?.document) { return violation }
-            // Of two under one key: nothing has happened to either, and both are there.
+            // Two tasks under one idempotency key are a violation if both still exist and neither is exempt.
             guard known.task.spec.idempotency != nil, let first = submissions.id(of: known.serial), first != id,
                 !inspector.isKeyExempt(first, since: known.sentAt), records[id] != nil || registry[id] != nil,
                 records[first] != nil || registry[first] != nil
@@ -133,7 +133,7 @@ struct FinalChecker {
         return checkRegistryWrites()
     }
 
-    /// A task was told of those that it waited for what clients were told.
+    /// Checks that a task received the same outcomes for its dependencies as clients did.
     private func checkParents(of record: TaskRecord) -> Violation? {
         guard submissions.lastBulkRetry == nil else { return nil }
         for (parent, outcome) in zip(record.spec.dependencies.parents, record.parents) {
@@ -152,7 +152,8 @@ struct FinalChecker {
         return nil
     }
 
-    /// Only what was committed has ever been written to the registry, even if something else has replaced it since.
+    /// Checks that every outcome ever written to the registry was committed, including outcomes that were later
+    /// overwritten.
     private func checkRegistryWrites() -> Violation? {
         for (id, token) in world.redis?.writes ?? [] {
             guard let history = inspector.history(of: id),
@@ -172,7 +173,8 @@ struct FinalChecker {
         }
     }
 
-    /// What nobody has run may have ended just now.
+    /// Returns whether the task's last handler run ended more than 30 s ago. False for a task that never ran, which may
+    /// have finished just now.
     private func hasEndedLongAgo(_ id: TaskID) -> Bool {
         world.observations.runs(of: id).last?.ended.map { world.now - $0 > .seconds(30) } ?? false
     }
@@ -182,7 +184,7 @@ struct FinalChecker {
     ) -> Violation? {
         let now = world.now
         var stored = document.flatMap { ReportedOutcome(document: $0) }
-        // Whether a result may be gone is judged by `ResultChecker`.
+        // `ResultChecker` checks whether the loss of a result is allowed.
         if stored?.failure == "result_lost", record.map(isResultLost) ?? false { stored?.failure = nil }
         let recorded = record.flatMap { ReportedOutcome($0) }
         if let stored, let recorded, stored.contradicts(recorded) {
@@ -198,7 +200,7 @@ struct FinalChecker {
             if responseChecker.mayBePurged(id) || responseChecker.mayBeLostWithRegistry(id) { return nil }
             return Violation(.lost, "\(id) (\(known.serial)) was accepted, and is nowhere", at: now)
         }
-        // What the registry has of an earlier run stays there when a later one is purged.
+        // The registry keeps the outcome of an earlier run when a later run is purged.
         if let reported = known.runReportedAt, outcome.run < known.run,
             recorded != nil || !responseChecker.mayBePurged(id)
         {

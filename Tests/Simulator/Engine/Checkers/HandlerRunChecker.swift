@@ -3,37 +3,37 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Judges what handlers do: every start, at once.
+/// Checks every start of a handler as it happens.
 ///
-/// - No token starts twice; attempts of a task start in the order of their tokens (rule R3: a primary starts nothing that a
-///   deposed one could still start).
-/// - A task of at_most_once starts once.
-/// - A task that waits for others starts when enough of them have completed.
-/// - A node starts nothing while it has been cut off from the majority of its voters for longer than the fence.
-/// - Nothing of a ledger starts in one term while a primary of an earlier one may still start it, unless a firewall has spoken
-///   in its name.
-/// - A task runs again only after its attempt has failed, or for a cause: the attempt was cut off, its node was in trouble, or
-///   was taken for gone. Such duplicates are counted by cause.
-/// - In a node's own slots the best ready task starts first: of tasks of one priority only those of one queue and one fairness
-///   key are compared, since others take turns.
-/// - Nothing of a queue starts at a node that knows it to be paused.
-/// - A task of a worker that is heard of is given to nobody else.
-/// - Of the tasks that a node owns no more run of a type than may.
-/// - The owner hears that a task has begun elsewhere.
-/// - An attempt gets what an earlier one was told to have saved.
+/// - No fencing token starts twice, and the attempts of a task start in token order. A primary must not start a task
+///   that a deposed primary could still start (rule R3).
+/// - An `at_most_once` task starts only once.
+/// - A task with dependencies starts only when enough of them have completed.
+/// - A node starts no task once it has been cut off from a quorum for longer than the lifetime of a permit.
+/// - No task starts in one term while the primary of an earlier term may still start it, unless a firewall has made
+///   that primary appear to have exited.
+/// - A task runs again only after a failed attempt or for a valid cause: the attempt was interrupted, or its node had a
+///   fault or was declared dead. Such duplicates are counted by cause.
+/// - In a node's own slots, the best ready task starts first. Within one priority, only tasks with the same queue and
+///   fairness key are compared, because the others are scheduled round-robin.
+/// - A node starts no task of a queue that the node knows to be paused.
+/// - A task is not given to another executor while its worker stays in contact.
+/// - No more of a node's own tasks run at once than the concurrency limit of their type allows.
+/// - An owner learns that its task has started on another node.
+/// - An attempt receives the checkpoint that was confirmed to an earlier attempt.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class HandlerRunChecker: @unchecked Sendable {
     enum DuplicateCause: String, CaseIterable {
-        /// The process that ran it ended.
+        /// The earlier attempt was cancelled, or its process exited.
         case interrupted = "cut off"
-        /// Something was done to its node or to its links.
+        /// A fault affected the earlier attempt's node or its links.
         case fault = "trouble"
-        /// A view had removed its node, and nothing was wrong with it.
+        /// A view removed the earlier attempt's node although the node had no fault.
         case suspicion = "wrong suspicion"
-        /// Packets are lost anyway, or take so long that the lease of a worker ends.
+        /// The network loses packets even without a fault, or is so slow that a worker's lease expires.
         case unreliableNetwork = "noise"
-        /// Copies were destroyed.
+        /// Replicas of the task's ledger were destroyed.
         case destroyed = "copies destroyed"
     }
 
@@ -48,16 +48,17 @@ final class HandlerRunChecker: @unchecked Sendable {
     private(set) var priorityChecks = 0
     private(set) var startsDuringAnyPause = 0
 
-    /// Something that must not be, unless an inspection excuses it: what was destroyed, and which views were made, may not
-    /// have been seen yet.
+    /// A violation that is confirmed only after the next inspection, which may reveal a data loss or a view that
+    /// explains it.
     private struct SuspectedViolation {
-        /// The run that was repeated without a cause.
+        /// The earlier run that was repeated or overlapped without a known cause.
         var earlier: Observations.HandlerRun?
         var task: TaskID
         var violation: Violation
     }
     private var suspectedViolations: [SuspectedViolation] = []
-    /// Who the process was when a run began: it may go on under another generation. Never iterated.
+    /// The node's identity at the start of each attempt, because a process may later rejoin under a new generation.
+    /// Never iterated.
     private var identities: [AttemptKey: NodeID] = [:]
 
     private struct AttemptKey: Hashable {
@@ -65,9 +66,10 @@ final class HandlerRunChecker: @unchecked Sendable {
         var token: FencingToken
     }
     private var random: SeededGenerator
-    /// Found by an observer, which cannot stop the run.
+    /// The first violation that `handleStart` found. The simulation polls this property, because an observer cannot
+    /// stop the run.
     private(set) var firstViolation: Violation?
-    /// Something began that has to be looked at from outside.
+    /// A hook for starts that must be checked from outside the node's process.
     var onStart: (Int) -> Void = { _ in }
 
     init(
@@ -83,7 +85,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         random = SeededGenerator(seed: plan.seed, for: "what is checked")
     }
 
-    /// From within the process that runs it.
+    /// Records and checks a run that has just started. Called from inside the process that runs the handler.
     func handleStart(of index: Int) {
         let run = world.observations.runs[index]
         runCount += 1
@@ -131,11 +133,11 @@ final class HandlerRunChecker: @unchecked Sendable {
             return Violation(
                 .causelessDuplicate, "\(what) starts; a client was told before that it is \(reported)", at: now)
         }
-        // A new run is what a client has asked for.
+        // Only attempts of the same run are duplicates, because a new run is requested by a client.
         for other in earlier where other.token.run == run.token.run {
             if case .failed? = other.end { continue }
             if other.end == .suspended { continue }
-            // One whose time was up has failed, even if its handler goes on.
+            // An attempt that timed out has failed, even if its handler is still running.
             if let limit = known?.task.spec.timeout,
                 (other.ended ?? now) - other.began > .milliseconds(Int64(limit) * 97 / 100)
             {
@@ -157,7 +159,8 @@ final class HandlerRunChecker: @unchecked Sendable {
         return nil
     }
 
-    /// Each attempt that saves something adds 1 to what it has got.
+    /// Returns a problem if the run starts with the wrong checkpoint. Each attempt that saves a checkpoint stores the
+    /// value that it received plus 1.
     private func checkpointProblem(_ run: Observations.HandlerRun, after earlier: [Observations.HandlerRun]) -> String?
     {
         let before = earlier.filter { $0.token < run.token }
@@ -169,7 +172,8 @@ final class HandlerRunChecker: @unchecked Sendable {
         return "begins with the checkpoint \(run.checkpoint); \(saved) was saved, and \(sent) was to be"
     }
 
-    /// Why a task that waits for others must not start, as far as can be told from what handlers have done; nil: it may.
+    /// Returns why the observed handler runs show that a dependent task must not start yet, or nil if the task may
+    /// start.
     private func blockedReason(_ dependencies: TaskDependencies) -> String? {
         guard dependencies.onFailure != .run else { return nil }
         let completed = dependencies.parents.count { parent in
@@ -180,8 +184,8 @@ final class HandlerRunChecker: @unchecked Sendable {
         return "\(completed) of the \(dependencies.parents.count) tasks that it waits for have completed"
     }
 
-    /// Tasks with one ordering key run one at a time; and none starts in its first run after one has started that was submitted
-    /// when this one was accepted.
+    /// Checks that tasks with the same ordering key run one at a time. Also checks that a task's first run does not
+    /// start after a task that was submitted once this task had been accepted.
     private func checkOrderingKey(_ run: Observations.HandlerRun, _ known: Submissions.KnownTask, _ what: String) {
         guard let key = known.task.spec.orderingKey else { return }
         for id in submissions.ids(orderedBy: key) where id != run.task {
@@ -208,7 +212,8 @@ final class HandlerRunChecker: @unchecked Sendable {
         }
     }
 
-    /// The tasks of one schedule run one at a time. From outside: who it is has to be looked up.
+    /// Checks that the tasks of a schedule run one at a time. Must be called from outside any node's process, because
+    /// the caller has to look up the firing.
     func checkScheduleOverlap(_ run: Observations.HandlerRun, _ firing: Firing) {
         for id in submissions.schedules.tasks(of: firing.schedule).suffix(100) where id != run.task {
             guard let last = world.observations.runs(of: id).last, last.end == nil, last.began <= run.began,
@@ -225,7 +230,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         }
     }
 
-    /// After an inspection.
+    /// Returns the first suspected violation that the latest inspection does not explain, and clears the list.
     func resolveSuspectedViolations() -> Violation? {
         defer { suspectedViolations = [] }
         for suspect in suspectedViolations {
@@ -238,17 +243,17 @@ final class HandlerRunChecker: @unchecked Sendable {
         return nil
     }
 
-    /// What excuses that a run is done again.
+    /// Returns the cause that justifies repeating `run`, or nil if there is none.
     private func duplicateCause(_ run: Observations.HandlerRun, since: Instant) -> DuplicateCause? {
         if run.end == .interrupted { return .interrupted }
         if run.wasPaused { return .fault }
-        // A worker is heard of by way of any node, and its leases are kept by any.
+        // A fault on any node counts, because a worker may contact any node and any node may own its leases.
         if run.worker != nil, world.nodes.indices.contains(where: { groundTruth.wasAffectedByFault($0, since: since) })
         {
             return .fault
         }
         if groundTruth.wasAffectedByFault(run.node, since: since) { return .fault }
-        // Where a disk takes nothing its result may be kept by nobody: then it has failed.
+        // If a disk rejects writes, the result may not be stored anywhere, and the attempt then fails.
         if run.end == .completed, groundTruth.mayExitOnDiskFault(run.node, since: since) { return .fault }
         if let identity = identities[AttemptKey(task: run.task, token: run.token)],
             groundTruth.removedMembers.contains(identity)
@@ -260,7 +265,7 @@ final class HandlerRunChecker: @unchecked Sendable {
                 return .destroyed
             }
         }
-        // A cancelled handler has not completed, whatever it did.
+        // A cancelled handler does not count as completed, whatever work it did.
         if run.end == .cancelled { return .interrupted }
         return plan.options["loss"] > 0 || run.worker != nil && !groundTruth.isNetworkReliable
             ? .unreliableNetwork : nil
@@ -270,30 +275,32 @@ final class HandlerRunChecker: @unchecked Sendable {
         guard known.changesRequested == 0, run.token.run == 1 else {
             guard let notBefore = known.notBefore, run.token.run == 1,
                 !plan.faults.contains(where: { $0.kind == .clockJump }),
-                // Clocks differ by 2 % at most.
+                // Clocks differ by at most 2%.
                 world.now < notBefore - (notBefore - known.sentAt) * 3 / 100 - .milliseconds(50)
             else { return nil }
             return Violation(
                 .tooEarly, "\(run.task) starts at \(world.now); it was changed not to start before \(notBefore)",
                 at: world.now)
         }
-        // Both times are of one clock, and are moved together: what is over before it may begin never begins.
+        // The delay and the expiry use the same clock and shift together, so a task that expires within its delay never
+        // starts.
         if let expiry = known.task.spec.expiry, known.task.spec.delay > expiry {
             return Violation(
                 .tooLate,
                 "\(run.task) starts; it expires after \(expiry) of the \(known.task.spec.delay) ms of its delay",
                 at: world.now)
         }
-        // A clock that is set changes the age of what a restarted node reads; that is as good as it gets.
+        // A clock jump unavoidably changes the age of the entries that a restarted node reads.
         guard known.task.spec.delay > 0, !plan.faults.contains(where: { $0.kind == .clockJump }) else { return nil }
         let waited = world.now - known.sentAt
-        // Clocks differ by 2 % at most.
+        // Clocks differ by at most 2%.
         guard waited < .milliseconds(Int64(known.task.spec.delay) * 97 / 100 - 50) else { return nil }
         return Violation(
             .tooEarly, "\(run.task) starts after \(waited.milliseconds) of \(known.task.spec.delay) ms", at: world.now)
     }
 
-    /// Right after the start, from outside of the process: its view has to be looked up.
+    /// Checks that the node which has just started a run could have had a permit. Must be called from outside the
+    /// node's process, because the check reads the node's view.
     func checkPermit(of index: Int) -> Violation? {
         let run = world.observations.runs[index]
         guard let problem = connectivity.fencingReason(for: run.node) else { return nil }
@@ -301,11 +308,12 @@ final class HandlerRunChecker: @unchecked Sendable {
             .startedWhileCutOff, "node \(run.node) starts \(run.task) under \(run.token): \(problem)", at: world.now)
     }
 
-    /// From outside: whether somebody may still start what this one has begun.
+    /// Checks that no primary of an earlier term may still start the task that has just started. Must be called from
+    /// outside any node's process.
     func checkFencingDelay(of index: Int) -> Violation? {
         let run = world.observations.runs[index]
         guard plan.checksFence, !groundTruth.mayHaveFalseExitProof else { return nil }
-        // The clock of one that stands still may be behind; what it does when it goes on is looked at then.
+        // Skip paused nodes, whose clocks may be behind. Their starts are checked when they resume.
         for other in world.nodes where other.index != run.node && other.isUp && !other.isPaused {
             let found = other.inspect { core in
                 core.mayStart ? core.servedLedgers.first { $0.copy.state[run.task] != nil } : nil
@@ -321,10 +329,11 @@ final class HandlerRunChecker: @unchecked Sendable {
         return nil
     }
 
-    /// From outside: what the node that has started it goes by.
+    /// Checks that the task's queue is not paused in the view of the node that started the task. Must be called from
+    /// outside any node's process.
     ///
-    /// A handler is called a moment after the node has decided to start it, and may be held up: a pause that came in between
-    /// is none of its business.
+    /// A handler is called shortly after the node decides to start it, and may be delayed. A pause that arrives in
+    /// between is not a violation.
     func checkPause(of index: Int) -> Violation? {
         let run = world.observations.runs[index]
         guard let view = world.nodes[run.node].inspect({ $0.view }) ?? nil,
@@ -342,8 +351,9 @@ final class HandlerRunChecker: @unchecked Sendable {
                 + "node has had for \((world.now - since).milliseconds) ms", at: world.now)
     }
 
-    /// From outside: whether the owner lets more tasks of its type run than it may. Those that it had given out before its view do not
-    /// count: they may wait for a slot elsewhere, and begin later.
+    /// Checks that the owner runs no more tasks of the started type than the type's limit allows. Leases granted before
+    /// the owner's current view are excluded, because they may wait for a slot elsewhere and start later. Must be
+    /// called from outside any node's process.
     func checkTypeLimit(of index: Int) -> Violation? {
         let run = world.observations.runs[index]
         for node in world.nodes where node.isUp && !node.isPaused {
@@ -378,9 +388,9 @@ final class HandlerRunChecker: @unchecked Sendable {
         return nil
     }
 
-    // MARK: Looks from outside
+    // MARK: Start reports and priorities
 
-    /// When a run has ended whose owner has had time to hear of its beginning.
+    /// Checks, when a run has ended, that its owner learned of the start if there was enough time.
     func checkOwnerKnowsStart(of run: Observations.HandlerRun) -> Violation? {
         guard run.worker == nil, world.now - run.began > .seconds(3), groundTruth.isFaultFree(since: run.began),
             let (record, owner, isServed) = inspector.record(of: run.task), isServed, let lease = record.lease,
@@ -392,11 +402,11 @@ final class HandlerRunChecker: @unchecked Sendable {
             at: world.now)
     }
 
-    /// Now and then: whether something better was passed over.
+    /// Randomly selects one start in eight for the priority check.
     func shouldCheckPriority() -> Bool { random.next() & 7 == 0 }
 
-    /// Whether another task of its priority, whose turn it was not, brought it forward: that one may have come since the list
-    /// was made, with an old age.
+    /// Returns whether an older task of the same priority may have moved this task forward, while fair scheduling
+    /// passed over the older task itself. The older task may have arrived after the snapshot of ready tasks was taken.
     private func wasPromotedByOlderTask(
         _ record: TaskRecord, before key: Instant, since: Instant, _ served: [ServedLedger]
     ) -> Bool {
@@ -407,15 +417,16 @@ final class HandlerRunChecker: @unchecked Sendable {
                     ReadyList.sortKey(other) <= key
                 else { return false }
                 let last = world.observations.runs(of: other.id).last
-                // Leased, and its start waits for the commit, or it is on its way to the node that is to run it.
+                // The task is leased but has not started: it is waiting for the commit, or is in transit to its
+                // executor.
                 if other.status == .processing, last?.token != other.lease?.token { return true }
                 return other.status == .pending || last.map { $0.began >= since } ?? false
             }
         }
     }
 
-    /// Whether a client has given the task another priority: what stands for it in the old one stays there, with its age, until
-    /// its turn comes.
+    /// Returns whether a client has moved the task out of `priority`. The task's stale entry, with its age, stays in
+    /// the old priority's queue until it is dequeued.
     private func wasReprioritized(_ task: TaskRecord, from priority: Priority, _ key: Instant) -> Bool {
         guard task.changes > 0, task.enqueuedAt - Limits.agingWeight * Int(priority.rawValue - 1) <= key else {
             return false
@@ -436,7 +447,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         else { return nil }
         return node.inspect { [self] core in
             let served = core.servedLedgers
-            // The start may have waited for its commit. Before that view there may have been other settings.
+            // The start may have waited for its commit, and the settings may have differed before this view.
             let machine = groundTruth.machines[run.node]
             guard let view = core.view, machine.installedView?.number == view.number, machine.installedAt < list.at
             else {
@@ -458,7 +469,7 @@ final class HandlerRunChecker: @unchecked Sendable {
                 else { continue }
                 guard let other = served.lazy.compactMap({ $0.copy.state[item.id] }).first, other.status == .pending,
                     other.attempts == item.attempts,
-                    // Its limit, or its breaker, may hold it back.
+                    // A concurrency limit or circuit breaker of its type may hold the other task back.
                     view.settings.type(other.spec.type) == TypeSettings(name: other.spec.type)
                 else { continue }
                 if item.priority != record.spec.priority,

@@ -1,21 +1,22 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// One ledger as its primaries have committed it, put together from what is seen of them: entry by entry, of all primaries. An
-/// independent fold of the same events checks what the owner's machine decides.
+/// The committed entries of one ledger, collected from inspections of all its primaries. The history replays the events
+/// independently of the product's code, to check the owner's decisions.
 ///
-/// - One entry at a place: what one primary has committed no other replaces.
-/// - One node commits in a term.
-/// - A task is accepted once, and each of its runs ends once; no token is granted twice, and tokens name the term in
-///   which they are granted.
-/// - A failure, a retry and an interruption are of the attempt that has the lease.
-/// - A task that is to be cancelled is not leased again.
-/// - A task that waits for others is not leased before enough of them are recorded to have ended as its policy wants.
-/// - A new run follows the run before, which has ended; nothing of another run is granted. What runs is not changed.
+/// - Each log position has one entry: no primary replaces an entry that another primary committed.
+/// - Only one node commits entries in a term.
+/// - A task is accepted once, and each of its runs ends once. No fencing token is granted twice, and a token contains
+///   the term in which it was granted.
+/// - A failure, a retry or an interruption belongs to the attempt that holds the lease.
+/// - A task with a pending cancellation is not leased again.
+/// - A task with dependencies is not leased until enough of them are recorded as finished, as its policy requires.
+/// - A new run begins only after the previous run has ended, and no lease is granted for another run. A running task is
+///   not changed.
+/// - The steps of a workflow have distinct refs. A workflow ends when all its tasks have ended, and accepts no steps
+///   afterwards.
 ///
-/// - The steps of a workflow have different names. It ends when all its tasks have, and takes none after that.
-///
-/// Entries are compared without their times, which each node has on its own clock.
+/// Entries are compared without their local times, which each node measures on its own clock.
 struct LedgerHistory {
     private struct Entry {
         var place: LogPosition
@@ -24,34 +25,34 @@ struct LedgerHistory {
 
     struct History {
         var lease: FencingToken?
-        /// Tokens of the leases, ascending by time.
+        /// The tokens of all leases, oldest first.
         var leases: [FencingToken] = []
-        /// Of the present run.
+        /// The outcome of the current run. Nil while the run is unfinished.
         var end: (token: FencingToken?, kind: String)?
         var run: UInt32 = 1
-        /// Under which the runs before have ended.
+        /// The token under which each earlier run ended, by run number.
         var earlierEnds: [UInt32: FencingToken] = [:]
         var isEvicted = false
         var isCancelRequested = false
         var dependencies = TaskDependencies.none
         var isFailing = false
         var isScenarioTask = false
-        /// The ref of a step that another step has added: the retry of its workflow may remove it.
+        /// The ref of this step if another step added it. A retry of the workflow may remove such a step.
         var removableRef: String?
         var isWorkflow = false
-        /// A client or the owner may fail it, without a lease.
+        /// Whether a client or the owner may fail the task although no attempt holds a lease.
         var canFailWithoutLease = false
-        /// What its last attempt has ended by waiting for, and it was not told of.
+        /// The tasks that the last attempt suspended itself to wait for, and whose outcomes are not yet recorded.
         var awaited: Set<TaskID> = []
-        /// Runs that have completed, and were followed by another one.
+        /// The number of completed runs that were followed by another run.
         var undoneRuns = 0
-        /// The run that somebody was told the end of; 0: none.
+        /// The latest run for which a callback was created, or 0 if there is none.
         var calledBackRun: UInt32 = 0
-        /// That it is a part of.
+        /// The workflow that the task belongs to.
         var workflow: TaskID?
-        /// Those whose end is not recorded.
+        /// The dependencies whose outcomes are not yet recorded.
         var openParents: [TaskID] = []
-        /// Never iterated.
+        /// The recorded outcome of each dependency. Never iterated.
         var parentEnds: [TaskID: ParentOutcome.End] = [:]
 
         mutating func recordSpec(_ spec: TaskSpec) {
@@ -61,7 +62,7 @@ struct LedgerHistory {
             canFailWithoutLease = spec.isExternalWait || spec.join?.group != nil
         }
 
-        /// Why it must not start; nil: it may.
+        /// The reason why the task's dependencies forbid a start, or nil if the task may start.
         var blockedReason: String? {
             let completed = dependencies.parents.count { parentEnds[$0] == .completed }
             if completed >= min(Int(dependencies.needed ?? .max), dependencies.parents.count) { return nil }
@@ -73,44 +74,46 @@ struct LedgerHistory {
 
     struct ScenarioEntry {
         var event: LedgerEvent
-        /// How the present run of its task has ended, by this entry or before.
+        /// The outcome of the task's current run after this entry. Nil if the run is unfinished.
         var end: String?
     }
 
     let id: LedgerID
-    /// The entries about errands, for `ErrandChecker`.
+    /// The entries of scenario tasks, which `ScenarioChecker` checks.
     private(set) var scenarioEntries: [ScenarioEntry] = []
-    /// The first entry that Apus 1.1 cannot read.
+    /// The position of the first entry that Apus 1.1 cannot read.
     private(set) var firstExtendedEntry: LogPosition?
-    /// By sequence number, from `first` on.
+    /// The committed entries in order, starting at `firstSequence`.
     private var entries: [Entry] = []
     private var firstSequence: UInt64 = 1
-    /// Who commits in a term. Never iterated.
+    /// The index of the node that committed entries in each term. Never iterated.
     private var committers: [Term: Int] = [:]
     private(set) var tasks: [TaskID: History] = [:]
-    /// The tasks of a workflow. Never iterated, but to name one.
+    /// The refs and unfinished tasks of a workflow. The sets are read only for membership and for their minimum.
     private struct WorkflowMembers {
         var refs: Set<String> = []
         var open: Set<TaskID> = []
     }
 
     private var workflowMembers: [TaskID: WorkflowMembers] = [:]
-    /// Tasks that were there when the history began anew: nobody knows which of their entries are committed.
+    /// Tasks that already existed when the history was reset. Which of their entries were committed is unknown.
     private var preexisting: Set<TaskID> = []
-    /// Tasks that were taken in from a ledger that is none any more: they were leased there, if at all.
+    /// Tasks adopted from a ledger that no longer exists. Any earlier lease was granted in that ledger.
     private var adopted: Set<TaskID> = []
     private(set) var entryCount = 0
-    /// No entry was missed: a primary that starts from a snapshot may not have those that it committed last.
+    /// Whether the history has every committed entry. A primary that starts from a snapshot may no longer have its
+    /// latest entries.
     private(set) var isComplete = true
 
     init(id: LedgerID) { self.id = id }
 
-    /// The newest place that is known to be committed.
+    /// The latest log position that is known to be committed.
     var last: LogPosition { entries.last?.place ?? .start }
-    /// The end of what its primary had when it was looked at last, committed or not.
+    /// The primary's last log position at the latest inspection, whether committed or not.
     private(set) var newest = LogPosition.start
 
-    /// Where the history is not whole: begins anew with what is there. For ledgers whose every copy was destroyed.
+    /// Discards the history, so that the next inspection restarts it from the ledger's current state. Used when entries
+    /// were missed, or all replicas were destroyed.
     mutating func reset() {
         isComplete = false
         entries = []
@@ -121,8 +124,8 @@ struct LedgerHistory {
         adopted = []
     }
 
-    /// Takes what a node says is committed.
-    /// - Returns: what must not be.
+    /// Appends and checks the entries that a primary has committed since the last inspection.
+    /// - Returns: The violated invariant and a description, or nil if the entries are valid.
     mutating func appendCommittedEntries(_ served: ServedLedger, at node: Int) -> (Invariant, String)? {
         let copy = served.copy
         newest = copy.last
@@ -142,7 +145,7 @@ struct LedgerHistory {
         if let conflict = findConflict(copy, upTo: min(known, served.committed), at: node) { return conflict }
         guard served.committed > known else { return nil }
         guard let new = copy.entries(after: known) else {
-            // It was trimmed before it was seen. The state goes on from what the copy says.
+            // The entries were trimmed before they were seen, so restart from the replica's current state.
             reset()
             return appendCommittedEntries(served, at: node)
         }
@@ -166,7 +169,8 @@ struct LedgerHistory {
         return nil
     }
 
-    /// The last entries that both know.
+    /// Compares up to eight of the latest entries that both the history and the replica have, and returns the first
+    /// conflict.
     private func findConflict(_ copy: LedgerCopy, upTo end: UInt64, at node: Int) -> (Invariant, String)? {
         guard end >= firstSequence, let held = copy.recentEntries.first?.position.sequence, held <= end else {
             return nil
@@ -184,7 +188,7 @@ struct LedgerHistory {
         return nil
     }
 
-    // MARK: Folding
+    // MARK: Replaying events
 
     private mutating func apply(_ entry: LedgerEntry) -> (Invariant, String)? {
         if case .acceptedTogether(let acceptances) = entry.event {
@@ -226,7 +230,7 @@ struct LedgerHistory {
             history.openParents = acceptance.spec.dependencies.parents
             if let part = acceptance.spec.workflow, part.workflow != id { return addToWorkflow(part, &history, id) }
         case .leased(_, let lease):
-            // An end that was there when the history began anew may never have been committed.
+            // An outcome that existed when the history was reset may never have been committed.
             if history.end?.kind == "earlier" { history.end = nil }
             guard history.end == nil else { return (.tokenTwice, "\(id) is leased though it has ended") }
             guard !history.isCancelRequested else {
@@ -293,7 +297,7 @@ struct LedgerHistory {
                 workflowMembers[workflow]?.refs.remove(ref)
             }
         case .changed:
-            // What was there when the history began anew may not have been committed, nor what has ended it.
+            // If the task existed when the history was reset, its outcome may never have been committed.
             guard history.lease == nil, history.end == nil || preexisting.contains(id) else {
                 return (.impossibleChange, "\(id) is changed, and \(Self.describe(history.lease)) has the lease")
             }
@@ -329,7 +333,8 @@ struct LedgerHistory {
         return nil
     }
 
-    /// Somebody is told of the end of a task.
+    /// Records that a callback was created for the task's current run, and checks that the run has ended and has no
+    /// other callback.
     private mutating func recordCallback(_ id: TaskID) -> (Invariant, String)? {
         guard let history = tasks[id], !preexisting.contains(id) else { return nil }
         guard history.end != nil else { return (.falseCallback, "\(id) is called back, and has not ended") }
@@ -340,7 +345,7 @@ struct LedgerHistory {
         return nil
     }
 
-    /// A task that another one waits for has ended. By that the waiting one may end.
+    /// Records the outcome of a dependency, which may in turn fail or cancel the dependent task.
     private mutating func recordParentEnd(
         _ history: inout History, _ id: TaskID, _ parent: TaskID, _ end: ParentOutcome.End
     ) -> (Invariant, String)? {
@@ -365,7 +370,7 @@ struct LedgerHistory {
     private mutating func recordEnd(
         _ history: inout History, _ id: TaskID, _ token: FencingToken?, _ kind: String
     ) -> (Invariant, String)? {
-        // What was there when the history began anew may never have been committed.
+        // An outcome that existed when the history was reset may never have been committed.
         if let before = history.end, before.kind != "earlier" {
             return (.twoOutcomes, "\(id) is recorded as \(kind), after \(before.kind)")
         }
@@ -375,7 +380,7 @@ struct LedgerHistory {
         return nil
     }
 
-    /// A task of a workflow is accepted.
+    /// Adds an accepted task to its workflow, and checks that the workflow is unfinished and that the ref is unique.
     private mutating func addToWorkflow(_ part: WorkflowPart, _ history: inout History, _ id: TaskID) -> (
         Invariant, String
     )? {
@@ -403,14 +408,16 @@ struct LedgerHistory {
 
     private static func describe(_ token: FencingToken?) -> String { token.map { "\($0)" } ?? "nobody" }
 
-    /// Its lease was there when the history began anew, and may be another one; or it was granted in another ledger.
+    /// Returns whether the task's current lease is unknown, because the lease predates a reset of the history or was
+    /// granted in another ledger.
     private func isLeaseUnknown(_ id: TaskID, _ history: History) -> Bool {
         (preexisting.contains(id) || adopted.contains(id)) && history.leases.isEmpty
     }
 
-    // MARK: Comparing
+    // MARK: Comparing entries
 
-    /// Whether a copy holds what is known to be committed; nil if it cannot be told.
+    /// Returns whether the replica holds all entries that are known to be committed, or nil if that cannot be
+    /// determined.
     func isContained(in copy: LedgerCopy) -> Bool? {
         guard let last = entries.last else { return true }
         if copy.last.sequence < last.place.sequence { return false }
@@ -419,7 +426,7 @@ struct LedgerHistory {
         return copy.recentEntries[Int(last.place.sequence - held)].position == last.place
     }
 
-    /// What an entry says, without its times.
+    /// Returns a hash of the event that excludes node-local times.
     private static func digest(_ event: LedgerEvent) -> UInt64 {
         var hash: UInt64 = 0xcbf2_9ce4_8422_2325
         func mix(_ word: UInt64) {

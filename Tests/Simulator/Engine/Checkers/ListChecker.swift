@@ -2,10 +2,10 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Judges a list of all tasks of a customer.
+/// Checks a listing of all tasks of a customer.
 ///
-/// Unless it names somebody whose tasks are missing, it has each that was acknowledged before and is open, and each once. That
-/// holds while ledgers change owners, too.
+/// Unless the response reports missing nodes, the listing must contain every unfinished task that was acknowledged
+/// before the request. No task may appear twice. Both rules also hold during a failover.
 struct ListChecker {
     let customer: String
     let requestedAt: Instant

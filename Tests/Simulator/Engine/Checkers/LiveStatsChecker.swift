@@ -1,12 +1,13 @@
 import ApusPrimitives
 import ApusService
 
-/// Judges what those are told who watch the cluster.
+/// Checks the live statistics that monitoring clients receive.
 ///
-/// - What a node has counted never falls while its process lives: a page makes its rates of the differences.
-/// - The parts are the whole: slots, ledgers and queues.
-/// - A takeover that was told stays as it was, and its first start stays the first.
-/// - The past has each second once, and no more in it than was counted.
+/// - A node's counters never decrease while its process runs, because the dashboard computes rates from their
+///   differences.
+/// - The counts by slot, ledger and queue are consistent with the node's totals.
+/// - A reported failover never changes, and neither does the time of its first task start.
+/// - The history lists each second once, and contains no more completions than the node's counter.
 struct LiveStatsChecker {
     private struct LastResponse {
         var stats: NodeLiveStats
@@ -19,14 +20,15 @@ struct LiveStatsChecker {
         var to: NodeID
     }
 
-    /// The last answer of each process.
+    /// The latest statistics received from each process.
     private var lastResponses: [NodeID: LastResponse] = [:]
     private var failovers: [FailoverKey: Failover] = [:]
     private(set) var checkCount = 0
 
+    /// Returns the first inconsistency in the cluster's statistics, or nil if there is none.
     /// - Parameters:
-    ///   - past: asked for before the pulse.
-    ///   - asked: when the pulse was.
+    ///   - history: The per-second history, which was requested before the statistics.
+    ///   - requestedAt: The time at which the statistics were requested.
     mutating func clusterStatsProblem(
         of stats: ClusterLiveStats, history: ClusterSamples, requestedAt: Instant, at now: Instant
     ) -> String? {
@@ -43,7 +45,7 @@ struct LiveStatsChecker {
     }
 
     private mutating func nodeStatsProblem(of node: NodeLiveStats, requestedAt: Instant) -> String? {
-        // Answers may overtake each other.
+        // Responses can be reordered, so compare only with a response that arrived before this request.
         if let before = lastResponses[node.node], before.at <= requestedAt {
             let counts: [(String, KeyPath<NodeLiveStats, UInt64>)] = [
                 ("accepted", \.accepted), ("completed", \.completed), ("failed", \.failed),
@@ -56,7 +58,7 @@ struct LiveStatsChecker {
         if running > node.slots { return "runs \(running) tasks in \(node.slots) slots" }
         let open = node.ledgers.reduce(0) { $0 + $1.unfinished }
         if open != node.load.unfinished { return "has \(node.load.unfinished) open tasks, and \(open) in its ledgers" }
-        // Also those count as ready there that their queue holds back.
+        // A queue's ready count includes tasks that the queue's limits hold back.
         let shown = node.queues.reduce(0) { $0 + $1.ready + $1.running }
         if shown > node.load.unfinished { return "has \(node.load.unfinished) open tasks, and \(shown) in its queues" }
         for failover in node.failovers {
@@ -78,7 +80,7 @@ struct LiveStatsChecker {
             return "tells of second \(later.second) after \(earlier.second)"
         }
         let completed = history.reduce(0) { $0 + UInt64($1.completed) }
-        // Who is gone and comes back has counted anew.
+        // A restarted node counts from zero again.
         guard completed > node.completed else { return nil }
         return "has completed \(completed) tasks in the last minutes, and \(node.completed) in all"
     }

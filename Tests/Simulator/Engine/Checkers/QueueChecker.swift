@@ -3,21 +3,22 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Judges what the settings of queues promise of the whole cluster: pauses by what clients were told, the others as long as all
-/// nodes go by the same ones:
+/// Checks the cluster-wide guarantees of queue settings. Pauses are checked against the responses to clients. Rate and
+/// concurrency limits are checked only while all nodes have the same settings.
 ///
-/// - **Pause.** Once it was answered that a queue is paused nothing of it is leased, at any node, until somebody asks for its
-///   end. What was leased before that may still begin.
-/// - **Rate.** In no window of `window` more tasks of a queue start than its rate allows in that time and the life of a credit,
-///   and a burst; another burst for every view in that time, since a new home may lend what an old one had lent as well.
-/// - **Concurrency.** Of the runs whose leases were given since the limit holds no more go on at the same time than it says: one
-///   that was given before may wait for its slot for long. Runs of nodes that were in trouble since, or were removed, do not
-///   count: nobody reaches them; nor handlers that do not end when they are told to.
+/// - **Pause.** After a pause is confirmed, no node leases a task of the queue until a client requests a resume. Tasks
+///   leased before the pause may still start.
+/// - **Rate.** In any `window`, no more tasks start than the rate allows for that window plus the lifetime of a credit,
+///   plus one burst. Each view in the window allows another burst, because a new home may lend the same credits as the
+///   old home.
+/// - **Concurrency.** Among attempts leased since the limit took effect, no more than the limit run at once. Earlier
+///   leases are excluded, because they may wait a long time for a slot. Attempts on nodes that had a fault or were
+///   removed are excluded because they are unreachable, and so are handlers that ignore cancellation.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class QueueChecker: @unchecked Sendable {
     private static let window = Duration.seconds(5)
-    /// Credits that were lent before a setting was known are used, or too old, after so long.
+    /// The time after which credits lent before a change of settings have been used or have expired.
     fileprivate static let settlingTime = Limits.creditLifetime + .milliseconds(200)
 
     private struct Leased: Hashable {
@@ -28,15 +29,17 @@ final class QueueChecker: @unchecked Sendable {
     private struct ActiveLimits {
         var rate: UInt32?
         var concurrency: UInt32?
-        /// In each view it begins anew: the settings may have been others in one that nobody has looked at.
+        /// The view that these limits were seen in. Each view starts a new period, because a view that was never
+        /// inspected may have had other settings.
         var view: UInt64
         var since: Instant
-        /// Since when this limit on concurrency holds, through all views: no new home may forget what runs.
+        /// The time since which the concurrency limit has applied. This period spans views, because a new home must
+        /// still count the running tasks.
         var limitedSince: Instant
-        /// The changes of settings that the view knows of: as long as they are the same, views that nobody has looked at had
+        /// The settings changes that the view has applied. If these are unchanged, views that were never inspected had
         /// the same settings.
         var changes: [AppliedChange]
-        /// Leases that there were when the limit had settled; nil: it has not.
+        /// The leases that existed when the limit had taken full effect. Nil until then.
         var olderLeases: Set<Leased>?
 
         var settled: Instant { limitedSince + QueueChecker.settlingTime }
@@ -47,17 +50,18 @@ final class QueueChecker: @unchecked Sendable {
     private let groundTruth: GroundTruth
     private let inspector: ClusterInspector
     private let submissions: Submissions
-    /// What all nodes that are up go by. Iterated only in sorted order.
+    /// The limits that all running nodes agree on, by queue. Iterated only in sorted order.
     private var activeLimits: [String: ActiveLimits] = [:]
-    /// The last that all went by, whether or not they still do. Never iterated.
+    /// The latest limits that all nodes agreed on, even if the nodes no longer agree. Never iterated.
     private var lastLimits: [String: ActiveLimits] = [:]
     private var starts: [String: [Instant]] = [:]
     private var views: [Instant] = []
     private var viewNumber: UInt64 = 0
-    /// When a pause was answered, and the leases that there were; nil: not all of them can be known. Never iterated.
+    /// For each paused queue, the time of the confirmation and the leases that existed then. `leases` is nil if some
+    /// leases could not be seen. Never iterated.
     private var leasedBefore: [String: (since: Instant, leases: Set<Leased>?)] = [:]
     private(set) var limitedStarts = 0
-    /// Of paused queues.
+    /// The number of starts that were checked while their queue was paused.
     private(set) var pausedStarts = 0
     private(set) var confirmedPauses = 0
 
@@ -70,7 +74,7 @@ final class QueueChecker: @unchecked Sendable {
         world = groundTruth.world
     }
 
-    /// Now and then, and before anything is judged.
+    /// Updates `activeLimits` from the nodes' views. Called periodically and before each check.
     func refreshLimits() {
         let installed = world.nodes.filter(\.isUp).map { $0.inspect { $0.view } ?? nil }
         let settings = installed.map { $0?.settings }
@@ -117,8 +121,8 @@ final class QueueChecker: @unchecked Sendable {
         lastLimits[queue]?.olderLeases = olderLeases
     }
 
-    /// What runs or is about to, by any ledger that is served; nil: one is served by nobody, and may come back with leases that
-    /// nobody sees.
+    /// Returns the queue's current leases in all served ledgers. Returns nil if a ledger has no primary, because that
+    /// ledger may return with unseen leases.
     private func leases(of queue: String) -> Set<Leased>? {
         var leases: Set<Leased> = []
         var served: Set<LedgerID> = []
@@ -137,14 +141,15 @@ final class QueueChecker: @unchecked Sendable {
         return leases
     }
 
-    /// It has just been answered.
+    /// Records the existing leases of a queue whose pause has just been confirmed.
     func handlePauseConfirmed(_ queue: String) {
         guard let since = submissions.pauses.pausedSince(queue) else { return }
         confirmedPauses += 1
         leasedBefore[queue] = (since, leases(of: queue))
     }
 
-    /// From outside, right after a start.
+    /// Checks a run against its queue's pause and limits just after the run has started. Must be called from outside
+    /// any node's process.
     func checkStart(of index: Int) -> Violation? {
         let run = world.observations.runs[index]
         guard let queue = submissions[run.task]?.task.spec.queue else { return nil }
@@ -157,14 +162,15 @@ final class QueueChecker: @unchecked Sendable {
             ?? checkConcurrency(queue, limits)
     }
 
-    /// A worker may hear of its lease at any time, so its start tells nothing of rates.
+    /// Checks a worker's run against its queue's pause only. A worker may receive its lease arbitrarily late, so the
+    /// start time cannot be checked against a rate.
     func checkWorkerStart(of index: Int) -> Violation? {
         let run = world.observations.runs[index]
         return submissions[run.task].flatMap { checkPause($0.task.spec.queue, run) }
     }
 
     private func checkPause(_ queue: String, _ run: Observations.HandlerRun) -> Violation? {
-        // With every copy of something the settings may have been lost as well.
+        // If all replicas of a ledger were lost, the settings may have been lost too.
         guard let since = submissions.pauses.pausedSince(queue), let before = leasedBefore[queue],
             before.since == since,
             let leases = before.leases, groundTruth.exemptUntil == nil
@@ -187,7 +193,7 @@ final class QueueChecker: @unchecked Sendable {
         guard begin < now else { return nil }
         let count = recent.count { $0 >= begin }
         let bursts = 1 + views.count { $0 >= begin - Self.settlingTime }
-        // Clocks differ by 2 % at most, and what was lent before is used within the life of a credit.
+        // Clocks differ by at most 2%, and credits lent earlier are used within their lifetime.
         let seconds = Double((now - begin + Limits.creditLifetime).nanoseconds) / 1e9 * 1.03
         let allowed = Double(rate) / 1000 * seconds + Double(bursts) * (Double(Limits.burst(of: rate)) + 1)
         guard Double(count) > allowed else { return nil }
@@ -198,7 +204,7 @@ final class QueueChecker: @unchecked Sendable {
     }
 
     private func checkConcurrency(_ queue: String, _ limits: ActiveLimits) -> Violation? {
-        // What is lost on the way may be done twice without anybody's fault.
+        // Under packet loss, a correct cluster may run a task twice.
         guard let limit = limits.concurrency, let olderLeases = limits.olderLeases, plan.options["loss"] == 0 else {
             return nil
         }
@@ -212,7 +218,7 @@ final class QueueChecker: @unchecked Sendable {
                 && !groundTruth.removedMembers.contains(identity)
         }
         guard running.count > Int(limit) else { return nil }
-        // What nobody serves, or has given up, is counted by nobody.
+        // A home cannot count attempts whose ledger has no primary, or whose lease was revoked.
         let tasks = Set(
             running.filter { [self] run in
                 guard let (record, _, isServed) = inspector.record(of: run.task), isServed else { return false }

@@ -4,25 +4,25 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Judges what clients are told, at once.
+/// Checks each response to a client as soon as the response arrives.
 ///
-/// - A receipt names nodes that hold the task (as far as they run).
-/// - What was acknowledged is never denied: not found before its time is up (404, 410).
-/// - An outcome, once told, stays; and whatever is told has been brought about.
+/// - Every running node that a submission's receipt names as a holder has the task.
+/// - No node reports an acknowledged task as unknown (404) or expired (410) before its retention ends.
+/// - A reported outcome never changes, and matches what handlers and clients did.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class ResponseChecker: @unchecked Sendable {
     private let world: World
     private let groundTruth: GroundTruth
     private let inspector: ClusterInspector
     private let submissions: Submissions
-    /// Redis has lost what it had, at some time.
+    /// Returns whether Redis has lost data at any time in this run.
     var hasRedisLostData: () -> Bool = { false }
     private(set) var liveStatsChecker = LiveStatsChecker()
     private(set) var receiptCount = 0
     private(set) var outcomeCount = 0
     private(set) var diagnosisCount = 0
-    /// States at an earlier time that were judged, and how many of them of a time in which nothing was wrong.
+    /// The number of earlier task states that were checked. The next counter covers those from periods without faults.
     private(set) var earlierStateCount = 0
     private(set) var faultFreeEarlierStateCount = 0
 
@@ -101,7 +101,8 @@ final class ResponseChecker: @unchecked Sendable {
         }
     }
 
-    /// Open tasks take a node's room, and nothing else: not what has ended and waits for the registry.
+    /// Checks that a node which rejected `count` tasks was really near its capacity. Only open tasks use capacity;
+    /// finished tasks that wait to be written to the registry do not.
     private func checkCapacityRejection(for count: Int, at node: Int) -> Violation? {
         let open = world.nodes[node].inspect { core in
             core.servedLedgers.reduce(0) { $0 + $1.copy.state.unfinishedCount }
@@ -139,7 +140,7 @@ final class ResponseChecker: @unchecked Sendable {
             .keyTwice, "\(first) was accepted under a key, and \(second) \(how) at node \(node)", at: world.now)
     }
 
-    // MARK: Wishes
+    // MARK: Task changes
 
     private func checkChange(
         _ change: TaskChange, _ id: TaskID, _ outcome: Result<TaskChangeOutcome, TaskLookupError>, from node: Int,
@@ -151,7 +152,7 @@ final class ResponseChecker: @unchecked Sendable {
                 submissions.recordConfirmedChange(
                     id, priority: priority, delay: delay, requestedAt: requestedAt, at: world.now)
             }
-            // It may have ended again meanwhile.
+            // The task may have finished again since the change.
             return checkSnapshot(id, snapshot, from: node, requestedAt, isAcknowledged: true)
         case .success(.rejected(_, let snapshot?)): return checkSnapshot(id, snapshot, from: node, requestedAt)
         case .failure(.unknown): return checkNotFound(id, "unknown", by: node, requestedAt)
@@ -162,17 +163,18 @@ final class ResponseChecker: @unchecked Sendable {
         }
     }
 
-    /// Whether a client has wanted the task to be forgotten: by its name, or since it has failed.
+    /// Returns whether a client has requested a purge that may include the task, either by ID or as a dead letter.
     func mayBePurged(_ id: TaskID) -> Bool {
         guard let known = submissions[id] else { return submissions.isBulkPurgeRequested(nil) }
         if known.isPurgeRequested { return true }
         guard submissions.isBulkPurgeRequested(known.task.spec.queue) else { return false }
-        // What waited for one that has failed so is called after it.
+        // Always include dependent tasks, which can fail through a parent without a failed handler run of their own.
         return known.task.style == .dependent
             || world.observations.runs(of: id).contains { if case .failed? = $0.end { true } else { false } }
     }
 
-    /// If nothing has changed owners meanwhile, nothing is left of the dead letters that were told to be there.
+    /// Records the reported dead letters that a complete bulk purge must have removed, provided that no ledger changed
+    /// its owner meanwhile.
     private func recordBulkPurge(
         _ bulkChange: DeadLetterChange, _ outcome: DeadLetterChangeOutcome, _ requestedAt: Instant
     ) -> Violation? {
@@ -190,7 +192,7 @@ final class ResponseChecker: @unchecked Sendable {
         return nil
     }
 
-    /// A workflow that was acknowledged is not denied, and stays as it has ended.
+    /// Checks that an acknowledged workflow is found, and that its final status never changes.
     private func checkWorkflowLookup(
         _ lookup: Result<WorkflowSnapshot, TaskLookupError>, _ id: TaskID, by node: Int, _ requestedAt: Instant
     )
@@ -210,7 +212,7 @@ final class ResponseChecker: @unchecked Sendable {
         }
     }
 
-    /// A history begins with the acceptance, its runs ascend, and no attempt is told twice.
+    /// Checks that a task's history begins with the acceptance, has ascending run numbers, and lists no attempt twice.
     private func checkDiagnosis(_ diagnosis: TaskDiagnosis, _ id: TaskID, from node: Int, _ requestedAt: Instant)
         -> Violation?
     {
@@ -237,7 +239,8 @@ final class ResponseChecker: @unchecked Sendable {
             requestedAt: requestedAt, at: world.now)
     }
 
-    /// An explanation names its blocker in `blockers` and in `detail`, and the blocker is related to the task.
+    /// Returns a problem unless the explanation names its blocker in both `blockers` and `detail`, and the blocker is
+    /// related to the task.
     private func blockerProblem(_ diagnosis: TaskDiagnosis) -> String? {
         let (task, explanation) = (diagnosis.task, diagnosis.explanation)
         switch explanation.reason {
@@ -281,11 +284,12 @@ final class ResponseChecker: @unchecked Sendable {
             }
     }
 
-    /// The first task of a batch stands for all: they are entries of one ledger, side by side.
+    /// Checks that the holders named in a receipt have the task. One task represents the whole batch, because the batch
+    /// consists of adjacent entries in one ledger.
     private func checkReceipt(_ tasks: [AcceptedTask]) -> Violation? {
         guard let task = tasks.last else { return nil }
         receiptCount += 1
-        // One that was stopped or cut off tells late what was true when it was committed.
+        // A paused or partitioned owner may respond late, with holders that were correct at commit time.
         let isLate =
             groundTruth.nodeIndex(named: task.owner).map { groundTruth.wasAffectedByFault($0, since: world.now) }
             ?? true
@@ -298,21 +302,23 @@ final class ResponseChecker: @unchecked Sendable {
                 core.servedLedgers.contains { $0.copy.state[task.id] != nil }
                     || core.copies.contains { $0.state[task.id] != nil }
             }
-            // Another view may have relieved it between the commit and the answer, and a disk may have been lost.
+            // A new view may have removed this replica between the commit and the response, or the disk may have been
+            // lost.
             guard hasTask == false, !isLate, !isExempt(task.id), groundTruth.damagedLedgers.isEmpty,
                 world.now - groundTruth.viewSince > .seconds(1), !groundTruth.hasRecentDataLoss(name)
             else { continue }
-            // A view that has relieved it may have come since anybody looked.
+            // A view that removes this replica may have been installed since the last inspection.
             if let violation = inspector.inspectAllNodes() { return violation }
             guard world.now - groundTruth.viewSince > .seconds(1) else { continue }
-            // A ledger that is to drain keeps nothing that the registry has.
+            // A draining ledger evicts every task that is stored in the registry.
             if inspector.history(of: task.id)?.isEvicted == true || world.redis?.results[task.id] != nil { continue }
             return Violation(.falseReceipt, "\(task.id) is said to be at node \(node.index), and is not", at: world.now)
         }
         return nil
     }
 
-    /// What was added is at every node that the newest view lists for the workflow's ledger. The last one stands for all.
+    /// Checks that steps added to a workflow are on every replica that the newest view lists for the workflow's ledger.
+    /// The last step represents all of them.
     private func checkAddition(_ addition: Observations.Addition) -> Violation? {
         guard let id = addition.ids.last, let ledger = inspector.ledger(of: addition.workflow),
             let assignment = groundTruth.view?.ledger(ledger), groundTruth.damagedLedgers.isEmpty,
@@ -326,7 +332,7 @@ final class ResponseChecker: @unchecked Sendable {
                 core.servedLedgers.contains { $0.copy.state[id] != nil } || core.copies.contains { $0.state[id] != nil }
             }
             guard hasTask == false, !groundTruth.wasAffectedByFault(index, since: world.now) else { continue }
-            // A view that has relieved it may have come since anybody looked.
+            // A view that removes this replica may have been installed since the last inspection.
             if let violation = inspector.inspectAllNodes() { return violation }
             guard world.now - groundTruth.viewSince > .seconds(1) else { return nil }
             if world.redis?.results[id] != nil || isOnlyInRegistry(id) { continue }
@@ -338,11 +344,13 @@ final class ResponseChecker: @unchecked Sendable {
         return nil
     }
 
-    /// - Parameter isAcknowledged: it answers a change. Otherwise an open run may not be committed yet (rule R5).
+    /// Checks a task snapshot against the submission and against earlier responses.
+    /// - Parameter isAcknowledged: Whether the snapshot confirms a change. Other responses may show an unfinished run
+    ///   that is not yet committed (rule R5).
     private func checkSnapshot(
         _ id: TaskID, _ snapshot: TaskSnapshot, from node: Int, _ requestedAt: Instant, isAcknowledged: Bool = false
     ) -> Violation? {
-        // Clients of a run know ids that nobody was told: of such a task one may hear that is not committed.
+        // Simulated clients also know IDs that no response has returned, so they may see a task that is not committed.
         if let violation = submissions.checkLedgerTask(id, snapshot.spec, at: world.now, isCommitted: false) {
             return violation
         }
@@ -380,7 +388,7 @@ final class ResponseChecker: @unchecked Sendable {
 
     private func isExempt(_ id: TaskID) -> Bool { inspector.isExempt(id, since: submissions[id]?.sentAt) }
 
-    /// An outcome has to come from what a handler did, or from what the task asked for.
+    /// Checks that an outcome follows from what the handlers did, or from the task's options.
     func checkOutcomeIsPossible(_ id: TaskID, _ outcome: ReportedOutcome) -> Violation? {
         guard let known = submissions[id], !isExempt(id) else { return nil }
         let runs = world.observations.runs(of: id).filter { $0.token.run == outcome.run }
@@ -396,13 +404,13 @@ final class ResponseChecker: @unchecked Sendable {
                     && (known.task.script.outcome == .failsPermanently || hasNoRetryLeft(known.task.spec, runs.count))
             case "timeout": isPossible = hasNoRetryLeft(known.task.spec, runs.count)
             case "interrupted": isPossible = known.task.spec.delivery == .atMostOnce
-            // As long as a disk takes nothing and no other node can be reached.
+            // This failure occurs while a disk rejects writes and no other node is reachable.
             case "result_not_kept":
                 isPossible =
                     runs.contains { $0.end == .completed } && hasNoRetryLeft(known.task.spec, runs.count)
                     && groundTruth.machines.contains { $0.activeDiskFaults > 0 || $0.lastDiskFaultEnd != nil }
             case "dependency_failed": isPossible = runs.isEmpty && known.task.spec.dependencies.onFailure == .fail
-            // A run that ends right before its process does counts as interrupted, and so does a start just before it.
+            // An attempt that ends or starts just before its process exits also counts as interrupted.
             case "poison": isPossible = runs.count >= 3
             default: isPossible = false
             }
@@ -420,8 +428,8 @@ final class ResponseChecker: @unchecked Sendable {
             at: world.now)
     }
 
-    /// Each failure that counts is one of another attempt that has begun.
-    /// The time of one may also be up whose lease a worker never got, and that nobody has missed.
+    /// Returns whether the task may have used all its retries. Each counted failure needs its own started attempt,
+    /// except for worker tasks: a lease can time out although the worker never received it.
     private func hasNoRetryLeft(_ spec: TaskSpec, _ runs: Int) -> Bool {
         spec.type == SimulatedWorkers.taskType || runs > (spec.delivery == .atMostOnce ? 0 : Int(spec.retry.maxRetries))
     }
@@ -431,7 +439,7 @@ final class ResponseChecker: @unchecked Sendable {
             return nil
         }
         if mayBePurged(id) { return nil }
-        // What the ledger had handed over to Redis went with it.
+        // An outcome that the ledger had handed over to Redis is lost when Redis loses its data.
         if mayBeLostWithRegistry(id) { return nil }
         return Violation(
             .denied,
@@ -439,9 +447,10 @@ final class ResponseChecker: @unchecked Sendable {
                 + (known.reportedOutcomes[known.run].map { ", and told to be \($0.outcome)" } ?? ""), at: world.now)
     }
 
-    /// What only Redis had, it may have lost. But ledgers keep what has ended, also when they change hands, unless they are many.
+    /// Returns whether the task may have been lost because only Redis stored it. Ledgers normally retain finished
+    /// tasks, even across a failover, unless there are too many.
     func mayBeLostWithRegistry(_ id: TaskID) -> Bool {
-        // Where a disk was full, outcomes with files had to go.
+        // A node with a full disk had to evict the outcomes that have result files.
         let hadDiskSpace = groundTruth.machines.allSatisfy { $0.activeDiskFaults == 0 && $0.lastDiskFaultEnd == nil }
         let isKept =
             hadDiskSpace && !world.settings.hasShortRetention
@@ -449,7 +458,7 @@ final class ResponseChecker: @unchecked Sendable {
         return hasRedisLostData() && !isKept && isOnlyInRegistry(id)
     }
 
-    /// Its ledger has forgotten it, or was retired, once the outcome was in Redis.
+    /// Returns whether the task's ledger has evicted the task, or was retired, after the outcome was written to Redis.
     func isOnlyInRegistry(_ id: TaskID) -> Bool {
         if inspector.history(of: id)?.isEvicted == true || inspector.isEvicted(id) { return true }
         return inspector.ledger(of: id).map { groundTruth.view?.ledger($0) == nil } ?? false
@@ -457,7 +466,8 @@ final class ResponseChecker: @unchecked Sendable {
 }
 
 extension ResponseChecker {
-    /// No node that has a permit may still have the token. With every copy of something the settings may have been lost as well.
+    /// Checks that no node with a permit still accepts a revoked API token. Skipped if all replicas of a ledger were
+    /// lost, because the settings may have been lost too.
     private func checkRevocation(of digest: [UInt8]) -> Violation? {
         let acceptingNode = world.nodes.firstIndex { node in
             node.inspect { $0.service.hasLatestSettings && $0.service.tokenRules?.token(withDigest: digest) != nil }

@@ -2,13 +2,15 @@ import ApusNodeCore
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Judges whether the large results of completed tasks are where their ledgers say, long after everything was healed.
+/// Checks, long after all faults were healed, that the large results of completed tasks are stored on the nodes that
+/// their ledgers name.
 struct ResultChecker {
     let world: World
     let groundTruth: GroundTruth
     let isExempt: (TaskID) -> Bool
 
-    /// - Parameter records: of all tasks that are in a ledger.
+    /// Returns a violation for the first result that is missing or has too few copies.
+    /// - Parameter records: The records of all tasks in all ledgers.
     func firstViolation(in records: [TaskID: TaskRecord]) -> Violation? {
         guard let view = groundTruth.view else { return nil }
         for id in records.keys.sorted() {
@@ -31,7 +33,7 @@ struct ResultChecker {
                 }
             }
             func isMember(_ holder: StoreHolder) -> Bool { view.members.contains { $0.replica == holder } }
-            // As long as one of them has it, the others get it again.
+            // While one member has an intact copy, the cluster must restore the other copies.
             guard intact.contains(where: isMember) else { continue }
             let wanted = min(Int(view.settings.copies), view.members.count)
             guard intact.count(where: isMember) >= wanted, !damaged.contains(where: isMember) else {
@@ -46,13 +48,13 @@ struct ResultChecker {
 }
 
 extension SimulatedNode {
-    /// Whether its disk has the result, undamaged.
+    /// Returns whether the node's disk has the result file with the correct checksum.
     func hasIntactResult(_ id: ResultID, _ result: DetachedResult) -> Bool {
         disk.contents(ResultFile.name(id, Int(result.byteCount))).map(ResultFile.checksum) == result.checksum
     }
 }
 
 extension World {
-    /// Files with large results, on all disks.
+    /// The number of result files on all disks.
     var largeResultCount: Int { nodes.reduce(0) { $0 + $1.disk.files.count { ResultFile.parse($0.name) != nil } } }
 }

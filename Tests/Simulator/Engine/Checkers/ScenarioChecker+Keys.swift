@@ -1,15 +1,17 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Unique keys, answers and signals.
+/// Checks unique keys, external completions and signals.
 ///
-/// - No task is accepted while another one of its key could take its request in.
-/// - No request goes into the task of an earlier window.
-/// - A payload that was acknowledged is in the task that the answer names, and in no other. One that was refused is in none.
-/// - A task that waits for a client ends with what one of them has sent. Only that one is told that it was recorded.
-/// - A signal has one task, unless that expires. No signal or file is forgotten before its lifetime is over.
+/// - No task is accepted while its request could be merged into another task with the same unique key.
+/// - No request is merged into the task of an earlier window.
+/// - An acknowledged payload is in the task that the response names, and in no other task. A rejected payload is in no
+///   task.
+/// - A task that waits for a client finishes with a value that a client sent. Only that client's response reports the
+///   value as recorded.
+/// - A signal has one task, unless that task expires. No signal or file is evicted before its lifetime ends.
 extension ScenarioChecker {
-    /// Less than a home remembers a request without an idempotency key.
+    /// A period shorter than the time for which a home node remembers a request that has no idempotency key.
     private static let repeatWindow = Duration.seconds(20)
 
     func checkUniqueKey(of acceptance: Acceptance, in ledger: LedgerID) throws(Violation) {
@@ -35,7 +37,7 @@ extension ScenarioChecker {
         }
     }
 
-    /// Whether these requests were all sent and answered in less time.
+    /// Returns whether the requests with these numbers were all sent and accepted within less than `milliseconds`.
     private func wereAcceptedWithin(_ milliseconds: UInt64, _ numbers: [Int]) -> Bool {
         let times = numbers.flatMap { [sent.requests[$0]?.sentAt, sent.requests[$0]?.acceptedAt] }.compactMap(\.self)
         guard times.count == 2 * numbers.count, let first = times.min(), let last = times.max() else { return false }
@@ -86,7 +88,8 @@ extension ScenarioChecker {
                 throw makeViolation(.falseSignal, "the \(name) is \(other), and \(id) as well")
             }
             let target: SubmittedScenarios.Target = name.map { .signal($0) } ?? .task(id)
-            // The answer to a step may be recorded in one run, and its client be told of the next.
+            // A step's completion may be recorded in one run of the workflow, while the client's response describes the
+            // next run.
             let possible = sent.completions.filter {
                 $0.target == target && ($0.isRecorded != false || state.ends.count > 1)
             }
@@ -109,7 +112,8 @@ extension ScenarioChecker {
         }
     }
 
-    /// The size of a value, or none for a failure; nil: no client has ended the task so.
+    /// Returns the size in bytes of the value with which a client completed the task, or `.some(nil)` if a client
+    /// failed the task. Returns `.none` for any other event.
     private static func completionSize(in event: LedgerEvent) -> Int?? {
         switch event {
         case .completed(_, _, let result, _, _): result.byteCount

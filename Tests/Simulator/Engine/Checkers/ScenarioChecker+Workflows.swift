@@ -1,27 +1,30 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Workflows with groups, and their mending, entry by entry.
+/// Checks workflows with groups, and workflow retries, one ledger entry at a time.
 ///
-/// - A step that joins a group is released when the gate has completed and the group has ended, or its patience is over.
-/// - No step is leased while one that it needs has not completed, or is undone.
-/// - Mending leaves no step that had ended without success, none that is undone, and none that came after such a one.
-/// - Each run of a workflow ends as its steps say, with compensations and callbacks of its own. One that pauses does not fail.
-/// - No task of an open workflow is forgotten.
-/// - An `apus.workflow` task starts at most one workflow, and completes only if that has.
+/// - A step that joins a group is released when the gate has completed and the group has finished, or when the join
+///   times out.
+/// - No step is leased while one of its dependencies is incomplete or has been compensated.
+/// - A retry reruns every step that was unsuccessful or compensated, and every step that depends on a compensated step.
+/// - Each run of a workflow ends with the status that its steps imply, and has its own compensations and callbacks. A
+///   workflow that pauses on failure never fails.
+/// - No task of an unfinished workflow is evicted.
+/// - An `apus.workflow` task starts at most one workflow, and completes only if that workflow has completed.
 extension ScenarioChecker {
     struct Workflow {
         var steps: [TaskID] = []
-        /// The compensations and callbacks of the present run.
+        /// The compensations and callbacks of the current run.
         var followUps: [WorkflowPart.Role] = []
-        /// By which entry each step was undone last. Never iterated.
+        /// For each step, the position of the entry that last compensated the step. Never iterated.
         var undone: [TaskID: Int] = [:]
         var retries = 0
-        /// By which entry the present run began.
+        /// The position of the entry that began the current run.
         var runStartPosition = 0
     }
 
-    /// - Parameter course: of the task, after the event.
+    /// Applies a ledger event to the state of the task's workflow, and checks the event.
+    /// - Parameter state: The state of the task after the event.
     mutating func applyWorkflowEvent(_ event: LedgerEvent, _ position: Int, _ id: TaskID, _ state: CommittedTask)
         throws(Violation)
     {
@@ -76,7 +79,7 @@ extension ScenarioChecker {
         }
     }
 
-    /// It has completed, and was not undone since.
+    /// Returns whether the step has completed and has not been compensated since.
     private func isCompletedAndNotUndone(_ step: TaskID, in workflow: Workflow) -> Bool {
         guard let end = committedTasks[step]?.end else { return false }
         return end.kind == "completed" && end.position > workflow.undone[step] ?? -1

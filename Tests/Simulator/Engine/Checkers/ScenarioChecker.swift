@@ -1,35 +1,39 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Judges the tasks of `ErrandClients` when all is over: what was committed, by what clients and handlers were told.
+/// Checks the tasks of `ScenarioClients` at the end of a run, by comparing the committed entries with what clients and
+/// handlers observed.
 ///
-/// It needs every entry. So it judges no run in which a copy was harmed or given up, or a history is not whole.
+/// The checker needs every entry, so it skips runs in which a replica was damaged or abandoned, or a ledger's history
+/// is incomplete.
 ///
-/// - What was acknowledged is committed.
-/// - An attempt gets the payload, the checkpoint and the ends that were committed before its lease.
-/// - A task that has paused goes on when all that it waits for has ended, or any if it said so; else not before its time.
-/// - A pause uses no retry.
-/// - A task is told of another one an end that this one has had, with its value.
+/// - Every acknowledged task is committed.
+/// - An attempt receives the payload, the checkpoint and the awaited outcomes that were committed before its lease.
+/// - A suspended task resumes when all awaited tasks have finished, or any of them if the task requested that.
+///   Otherwise, the task does not resume before its delay ends.
+/// - A suspension does not use a retry.
+/// - The outcome that a task receives for another task, including the value, is an outcome that the other task really
+///   had.
 ///
-/// The files beside this one add what holds of unique keys, of answers, and of workflows.
+/// The extensions check unique keys, external completions and workflows.
 struct ScenarioChecker {
-    /// What is committed of one task, up to some entry.
+    /// The committed state of one task, up to the entry being checked.
     struct CommittedTask {
         let spec: TaskSpec
         let ledger: LedgerID
-        /// The numbers of its errands now.
+        /// The numbers of the scenario tasks in the current payload.
         var payload: [Int]
-        /// Those of all errands that it ever had.
+        /// The numbers of all scenario tasks that the payload has ever contained.
         var allRequests: [Int]
         var wasLeased = false
-        /// Of the present run: how it has ended, and by which entry.
+        /// The outcome of the current run and the position of its entry. Nil while the run is unfinished.
         var end: (kind: String, position: Int)?
-        /// Of all runs.
+        /// The outcomes of all runs.
         var ends: [(kind: String, event: LedgerEvent)] = []
         var retries = 0
         var isReleased = false
         var pause: (token: FencingToken, suspension: Suspension)?
-        /// What has ended since the pause began.
+        /// The outcomes of the awaited tasks that have finished since the task was suspended.
         var endedSincePause: [TaskID: ParentOutcome] = [:]
     }
 
@@ -39,14 +43,14 @@ struct ScenarioChecker {
     let inspector: ClusterInspector
     let responseChecker: ResponseChecker
     let sent: SubmittedScenarios
-    /// Iterated only in the order of `ids`.
+    /// Iterated only in the order of `ids`, for determinism.
     private(set) var committedTasks: [TaskID: CommittedTask] = [:]
     private(set) var ids: [TaskID] = []
-    /// Never iterated.
+    /// Never iterated, because dictionary order is not deterministic.
     var workflows: [TaskID: Workflow] = [:]
     private var parentOutcomes: [(child: TaskID, parent: TaskID, outcome: ParentOutcome)] = []
 
-    /// Nil: the run cannot be judged.
+    /// Returns nil if the run cannot be checked, because entries may be missing.
     init?(_ clients: ScenarioClients, _ inspector: ClusterInspector, _ responseChecker: ResponseChecker) {
         groundTruth = clients.clients.groundTruth
         guard !clients.plan.allowsDataLoss, groundTruth.exemptLedgers.isEmpty, groundTruth.damagedLedgers.isEmpty,
@@ -86,12 +90,14 @@ struct ScenarioChecker {
         Violation(property, detail, at: world.now)
     }
 
-    /// A ledger may be deleted before anybody has looked at its last entries.
+    /// Returns whether all entries of the task's ledger were seen. A ledger may be deleted before its last entries are
+    /// inspected.
     func isLedgerFullyObserved(of id: TaskID) -> Bool {
         inspector.ledger(of: id).flatMap { groundTruth.view?.ledger($0) } != nil
     }
 
-    /// Whether less than so many milliseconds can have passed by any clock. One that is set may say anything.
+    /// Returns whether `time` is shorter than `milliseconds` on every node's clock. Always false if the plan contains a
+    /// clock jump.
     func isCertainlyShorter(_ time: Duration, than milliseconds: UInt64) -> Bool {
         !plan.faults.contains { $0.kind == .clockJump }
             && time + groundTruth.clockError * 2 < .milliseconds(Int64(milliseconds) * 97 / 100 - 50)

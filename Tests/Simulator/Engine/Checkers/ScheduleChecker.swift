@@ -5,18 +5,18 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Judges whether schedules fire, once the cluster is well again: in a stretch of time in which nothing changes, their homes
-/// decide about every time that their own clocks come to. (That no time has two tasks is judged when these are met:
-/// `SubmittedSchedules`.)
+/// Checks that schedules fire once the cluster has recovered. During a period without view changes or restarts, a
+/// schedule's home must process every firing time that its own clock reaches. `SubmittedSchedules` checks that no
+/// firing time has two tasks.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class ScheduleChecker: @unchecked Sendable {
-    /// How late a firing may be decided.
+    /// The maximum time by which a firing may be late.
     private static let maxDelayMilliseconds: Int64 = 3000
 
     private struct Baseline {
         var view: UInt64
-        /// Of each node.
+        /// The wall-clock time of each node, by node index.
         var clocks: [Timestamp]
         var starts: [Int]
     }
@@ -25,7 +25,7 @@ final class ScheduleChecker: @unchecked Sendable {
     private let plan: SimulationPlan
     private let groundTruth: GroundTruth
     private var baseline: Baseline?
-    /// Times that were judged.
+    /// The number of firing times that were checked.
     private(set) var checkCount = 0
 
     init(_ plan: SimulationPlan, _ groundTruth: GroundTruth) {
@@ -38,15 +38,15 @@ final class ScheduleChecker: @unchecked Sendable {
         world.nodes.map { Timestamp(milliseconds: Int64($0.clock.microsecondsSince1970 / 1000)) }
     }
 
-    /// The stretch begins.
+    /// Starts the observed period by recording the view and the clocks. Does nothing unless the cluster is healthy.
     func beginObservation(isHealthy: Bool) {
         guard isHealthy, let view = groundTruth.view else { return }
         baseline = Baseline(view: view.number, clocks: wallClockTimes(), starts: world.nodes.map(\.startCount))
     }
 
-    /// The stretch ends.
+    /// Ends the observed period, and checks every firing time in that period.
     func endObservation() -> Violation? {
-        // Where clocks were set, times have come before, or never come.
+        // A clock jump can repeat or skip firing times, and low capacity limits can delay firings.
         guard let baseline, let view = groundTruth.view, view.number == baseline.view,
             world.nodes.map(\.startCount) == baseline.starts,
             !plan.faults.contains(where: { $0.kind == .clockJump }), plan.options["room"] >= 1000,
@@ -59,7 +59,7 @@ final class ScheduleChecker: @unchecked Sendable {
                 groundTruth.exemptLedgers[ledger.id] == nil,
                 let home = groundTruth.nodeIndex(named: ledger.primary.name), home < baseline.clocks.count,
                 let timing = timing(of: schedule),
-                // A key that is on its way to another home is not bound meanwhile.
+                // A firing's key cannot be bound while its shard is moving to another home.
                 view.moves.allSatisfy({ $0.shard != shard })
             else { continue }
             var time = max(baseline.clocks[home], schedule.since)
@@ -77,7 +77,7 @@ final class ScheduleChecker: @unchecked Sendable {
                     } ?? true
                 guard !isBound else { continue }
                 let problem = world.nodes[home].inspect { $0.problem(ofSchedule: schedule.name) } ?? nil
-                // Those that wait in its queue may be as many as that takes: it fires when there is room.
+                // A schedule whose queue is full fires when the queue has capacity again.
                 if let problem, problem.hasSuffix("is full"), hasBoundedQueue(schedule, view) { break }
                 return Violation(
                     .notFired,
@@ -90,9 +90,9 @@ final class ScheduleChecker: @unchecked Sendable {
         return nil
     }
 
-    /// Whether the queue of its tasks takes only so many of them.
+    /// Returns whether the queue of the schedule's tasks has a limit on its length or bytes.
     private func hasBoundedQueue(_ schedule: ScheduleSettings, _ view: View) -> Bool {
-        // Dropped: no view has such a task.
+        // Dropped: a view never contains an undecodable task.
         guard let spec = try? TaskSpec(encoded: schedule.task) else { return false }
         let queue = view.settings.queue(spec.queue)
         return queue.maxLength != nil || queue.maxBytes != nil
@@ -103,8 +103,8 @@ final class ScheduleChecker: @unchecked Sendable {
         case .interval(let milliseconds):
             return .interval(milliseconds: Int64(milliseconds), from: schedule.since)
         case .cron(let text, _):
-            // All that clients of a run ask for are the same in any zone.
-            guard let expression = try? CronExpression(text) else { return nil }  // Dropped: no client asks for it.
+            // The cron expressions that the simulated clients use are independent of the time zone.
+            guard let expression = try? CronExpression(text) else { return nil }  // Dropped: clients send valid text.
             return .cron(CronTimes(expression, in: .utc))
         }
     }

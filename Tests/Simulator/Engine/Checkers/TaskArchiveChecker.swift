@@ -3,15 +3,16 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Judges the history and the register at the end of a run, by what the ledgers have committed.
+/// Checks the metrics history and the task archive at the end of a run against the committed ledger entries.
 ///
-/// - The history has no more tasks accepted, or completed, than there were: not after takeovers, restarts and copies.
-/// - A line of the register tells how that run of its task has ended, and no run has two lines.
+/// - The history counts no more accepted or completed tasks than really existed, even after failovers, restarts and
+///   replication.
+/// - Each line of the archive has the correct outcome for its run, and no run has two lines.
 struct TaskArchiveChecker: Sendable {
     private var sums = HistoryAggregate()
     private(set) var lines: [ArchiveEntry] = []
 
-    /// Asks as a client does, page by page.
+    /// Fetches the history and up to three pages of the archive, as a client would.
     init(querying service: any ClusterService, around time: Timestamp) async {
         let span = Duration.seconds(3600 * 900)
         sums = await service.metricsHistory(matching: HistoryQuery(from: time - span, until: time + span, step: .hour))
@@ -38,7 +39,7 @@ struct TaskArchiveChecker: Sendable {
             let (id, status) = (line.key.id, TaskStatus(rawValue: line.status)?.name ?? "nothing")
             guard seen.insert(.init(id, upTo: line.run)).inserted else { return "the register has \(id) twice" }
             let known = ledgers.compactMap { $0.tasks[id] }
-            // That it was run again may have been lost with the power.
+            // Accept any line of an earlier run, because a power loss may have discarded the record of the retry.
             guard known.contains(where: { $0.run > line.run || $0.run == line.run && $0.end?.kind == status }) else {
                 return
                     "the register tells that run \(line.run) of \(id) is \(status); it is \(known.first?.end?.kind ?? "open")"

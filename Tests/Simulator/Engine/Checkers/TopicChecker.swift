@@ -1,12 +1,12 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Judges what has become of messages, when all is over. (What they were made of is judged when clients are told:
-/// `SubmittedTopics`. That they end, and as their tasks say: `WorkflowChecker`.)
+/// Checks the tasks of published messages at the end of a run. `SubmittedTopics` checks each response to a publisher,
+/// and `WorkflowChecker` checks that a message finishes with the status that its tasks imply.
 ///
-/// - One that nobody was told of has all the tasks that it was to have, or is not there.
-/// - What was told to be its tasks are its tasks, in a ledger or in the registry, and no others.
-/// - None is stopped since another one fails: each has completed, or failed as often as it may.
+/// - An unacknowledged message either has all its tasks or does not exist.
+/// - An acknowledged message has exactly the tasks that the response listed, in a ledger or in the registry.
+/// - The failure of one task does not stop the other tasks: each has completed, or has used all its attempts.
 struct TopicChecker {
     private let world: World
     private let inspector: ClusterInspector

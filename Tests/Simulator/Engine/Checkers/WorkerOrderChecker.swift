@@ -3,22 +3,24 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Judges what workers are given: the best task of the cluster, whichever node owns it.
+/// Checks that workers receive the best task of the whole cluster, whichever node owns that task.
 ///
-/// Of two tasks of one priority, queue and fairness key nothing but time decides. So none is given away while an older one has been ready
-/// for `patience`, at any node. What may hold that one back, or may keep nodes from hearing of it, excuses it.
+/// Tasks with the same priority, queue and fairness key are ordered only by age. A worker must therefore not receive a
+/// task while an older such task has been ready on any node for `maxReadyTime`. The check is skipped if a limit may
+/// hold the older task back, or a fault may have hidden it from other nodes.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class WorkerOrderChecker: @unchecked Sendable {
-    /// What is given was chosen before its lease was committed, from what nodes had heard before that.
+    /// How long an older task may be passed over. A task is chosen before its lease is committed, from load information
+    /// that is older still.
     private static let maxReadyTime = Duration.seconds(5)
-    /// Of tasks that came in less time nobody knows which is older.
+    /// Tasks submitted within this interval of each other have no defined order.
     private static let tolerance = Duration.seconds(1)
 
     private let world: World
     private let groundTruth: GroundTruth
     private let submissions: Submissions
-    /// Starts that passed over nothing although other nodes had something.
+    /// The number of ready tasks that were compared with a started task.
     private(set) var checkCount = 0
 
     init(_ groundTruth: GroundTruth, _ submissions: Submissions) {
@@ -27,7 +29,7 @@ final class WorkerOrderChecker: @unchecked Sendable {
         world = groundTruth.world
     }
 
-    /// From outside, right after a worker has begun with a task.
+    /// Checks a worker's run just after it has started. Must be called from outside any node's process.
     func checkStart(of index: Int) -> Violation? {
         let run = world.observations.runs[index]
         let since = world.now - Self.maxReadyTime
@@ -46,7 +48,7 @@ final class WorkerOrderChecker: @unchecked Sendable {
                         isReadySinceAcceptance(other), let readyAt = other.acceptedAt
                     else { return false }
                     checkCount += 1
-                    // Each owner counts ages by its own clock.
+                    // Each owner measures the age of its tasks on its own clock.
                     let drift = (world.now - readyAt) * (2 * world.settings.drift)
                     return readyAt < since && readyAt + Self.tolerance + drift < known.sentAt
                 }?.id
@@ -60,7 +62,7 @@ final class WorkerOrderChecker: @unchecked Sendable {
         return nil
     }
 
-    /// It was ready as soon as it was accepted, and nobody has wished anything of it.
+    /// Returns whether the task was ready as soon as it was accepted, and no client has requested a change to it.
     private func isReadySinceAcceptance(_ known: Submissions.KnownTask) -> Bool {
         known.changesRequested == 0 && !known.isCancelRequested && !known.isRetryRequested && known.task.spec.delay == 0
             && known.task.spec.orderingKey == nil && known.task.spec.dependencies.parents.isEmpty

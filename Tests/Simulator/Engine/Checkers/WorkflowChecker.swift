@@ -1,15 +1,16 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Judges what has become of workflows, when all is over.
+/// Checks the final state of workflows at the end of a run.
 ///
-/// - One that was acknowledged is there, in a ledger or in the registry, with all its tasks; and it has ended.
-/// - It has completed exactly if all its steps have.
-/// - What was added to it while it ran is there, once, under the id that was told; and nothing else is. (That it does not end
-///   before that is judged as entries are committed: `LedgerHistory`.)
-/// - If it has not: each completed step that can be undone was undone once, and no other; the last first, one at a time.
-/// - The callbacks that fit its end were made, once each, and no other.
-/// - Under one key there is one.
+/// - An acknowledged workflow exists with all its tasks, in a ledger or in the registry, and has finished.
+/// - A workflow has completed if and only if all its steps have completed.
+/// - Each step added at run time exists once, under the ID that the response returned, and no other steps exist.
+///   `LedgerHistory` checks at commit time that the workflow does not finish before such steps.
+/// - If the workflow did not complete, exactly the completed steps that have a compensation were compensated: once
+///   each, one at a time, in reverse order.
+/// - Exactly the callbacks that match the workflow's outcome were created, once each.
+/// - An idempotency key has only one workflow.
 struct WorkflowChecker {
     private let world: World
     private let inspector: ClusterInspector
@@ -48,7 +49,7 @@ struct WorkflowChecker {
                 if isInRegistry(id) { continue }
                 return Violation(.lost, "the workflow \(id) was accepted, and is nowhere", at: world.now)
             }
-            // Dead letters that were run again, or are gone, say nothing of what was decided before.
+            // After a bulk retry or purge of dead letters, the steps no longer show why the workflow ended as it did.
             if submissions.lastBulkRetry != nil || submissions.isBulkPurgeRequested(nil) { continue }
             if let problem = workflowProblem(of: root, members[id] ?? [], known) {
                 return Violation(.falseWorkflow, "the workflow \(id), \(root.status.name), \(problem)", at: world.now)
@@ -57,7 +58,7 @@ struct WorkflowChecker {
         return nil
     }
 
-    /// Whether the registry has all of it, or had it before that was emptied.
+    /// Returns whether the registry stores the whole workflow, or did so before Redis lost its data.
     private func isInRegistry(_ id: TaskID) -> Bool {
         world.redis?.results[id] != nil || hasRedisLostData && responseChecker.isOnlyInRegistry(id)
     }
@@ -67,10 +68,11 @@ struct WorkflowChecker {
     ) -> String? {
         let steps = members.filter { $0.spec.workflow?.isStep == true }
         if let problem = unexpectedStepProblem(steps, known) { return problem }
-        // Any of them may be forgotten by now.
+        // With short retention, any step may have been evicted by now.
         if world.settings.hasShortRetention, isInRegistry(root.id) { return nil }
         if let missing = missingStepProblem(of: root.id, steps, known) {
-            // Its own ledger holds all of it until the registry has the whole; then the oldest go first.
+            // The ledger keeps all steps until the registry has the whole workflow, and then evicts the oldest steps
+            // first.
             return isInRegistry(root.id) ? nil : missing
         }
         let isComplete = steps.allSatisfy { $0.status == .completed }
@@ -82,9 +84,9 @@ struct WorkflowChecker {
             ?? orderProblem(steps)
     }
 
-    /// A step that nobody can have added, or that was added twice.
+    /// Returns a problem if a step was never submitted or added, or exists twice.
     private func unexpectedStepProblem(_ steps: [TaskRecord], _ known: SubmittedWorkflows.KnownWorkflow) -> String? {
-        // By what was submitted: a step that has added others may be forgotten before them.
+        // Derive the refs from the submission, because a step that added other steps may be evicted before them.
         let addable = known.addable.union(
             known.draft.steps.flatMap { Self.refs(from: $0.ref, HandlerScript($0.spec.payload)) })
         var refs: Set<String> = []
@@ -96,7 +98,7 @@ struct WorkflowChecker {
         return nil
     }
 
-    /// A step that was told to be there, or that a completed one has added.
+    /// Returns a problem if a step is missing that was acknowledged, or that a completed step has added.
     private func missingStepProblem(
         of root: TaskID, _ steps: [TaskRecord], _ known: SubmittedWorkflows.KnownWorkflow
     ) -> String? {
@@ -115,7 +117,7 @@ struct WorkflowChecker {
         return nil
     }
 
-    /// How a step is called, and all that it adds, and what these add.
+    /// Returns the step's ref, followed by the refs of all steps that it adds directly or indirectly.
     private static func refs(from ref: String, _ script: HandlerScript?) -> [String] {
         guard let script else { return [ref] }
         return [ref] + zip(script.childRefs(of: ref), script.childScripts).flatMap { refs(from: $0, $1) }
@@ -135,7 +137,7 @@ struct WorkflowChecker {
         for member in members {
             if case .compensation(let step)? = member.spec.workflow?.role { made.append((step, member)) }
         }
-        // In the order in which they were begun. Their ids are of several clocks.
+        // Sort compensations by start time, because their IDs may come from different clocks.
         func startTime(of record: TaskRecord) -> Instant {
             world.observations.runs(of: record.id).first?.began ?? .distantFuture
         }
@@ -149,7 +151,7 @@ struct WorkflowChecker {
             if let before, let first = runs.first, first.began < before {
                 return "has begun to undo by \(record.id) at \(first.began), and that before it ended at \(before)"
             }
-            // A run that was given up may go on.
+            // Use the first completion, because an abandoned attempt may keep running.
             before = runs.filter { $0.end == .completed }.compactMap(\.ended).min() ?? before
         }
         return nil
@@ -167,7 +169,7 @@ struct WorkflowChecker {
         return made.sorted() == wanted.sorted() ? nil : "has made the callbacks \(made), and not \(wanted)"
     }
 
-    /// No step has begun before those have completed on which it depends.
+    /// Returns a problem if a step started before its dependencies had completed.
     private func orderProblem(_ steps: [TaskRecord]) -> String? {
         for step in steps where step.spec.dependencies.onFailure == .cancel {
             guard let began = world.observations.runs(of: step.id).first?.began else { continue }

@@ -1,4 +1,4 @@
-/// What can go wrong.
+/// The kinds of faults that the simulator injects. The raw values are the option names on the command line.
 package enum FaultKind: String, CaseIterable, Sendable {
     // Processes and machines
     case crash
@@ -97,7 +97,7 @@ package enum FaultKind: String, CaseIterable, Sendable {
         }
     }
 
-    /// How likely among those that a run has.
+    /// The relative probability of this kind among the kinds that are enabled in a run.
     var weight: Int {
         switch self {
         case .crash: 24
@@ -108,7 +108,7 @@ package enum FaultKind: String, CaseIterable, Sendable {
         case .refusing: 6
         case .killAll, .blackout, .rollingRestart, .leave, .join, .diskLoss, .tornTail, .dropping, .reset, .foreignNode:
             5
-        // With a number of their own, so that the other faults of a seed are what they were without them.
+        // These kinds use a separate random generator, so that they do not change the other faults of a seed.
         case .machineReplacement, .redisFlushWithNewNode, .intruder: 0
         case .sleep, .bitFlip, .bitRot, .slowDisk, .fullDisk, .diskError, .flapping, .delaying: 4
         case .duplicating, .reordering, .clockJump, .clockDrift: 3
@@ -117,7 +117,7 @@ package enum FaultKind: String, CaseIterable, Sendable {
         }
     }
 
-    /// How long it lasts, in milliseconds.
+    /// The range of the fault's duration, in milliseconds.
     var durationRange: ClosedRange<Int> {
         switch self {
         case .crash, .powerLoss, .killAll, .blackout, .tornTail: 50...25_000
@@ -139,7 +139,7 @@ package enum FaultKind: String, CaseIterable, Sendable {
         }
     }
 
-    /// It strikes one node, so it may as well wait for one that something has just happened to.
+    /// Whether the fault affects a single node, and can therefore wait for a trigger on that node.
     var targetsOneNode: Bool {
         switch self {
         case .crash, .powerLoss, .pause, .sleep, .diskLoss, .tornTail, .isolate, .oneWay: true
@@ -163,20 +163,20 @@ package enum FaultKind: String, CaseIterable, Sendable {
         }
     }
 
-    /// It makes no sense where all nodes run on one machine.
+    /// Whether the fault requires each node to have its own machine.
     var needsSeparateMachines: Bool { self == .refusing }
 }
 
-/// One thing that goes wrong in a run, for a while. Each is whole in itself, so that any of them can be left out.
+/// One temporary fault in a run. Faults are independent of each other, so the shrinker can remove any of them.
 package struct Fault: Hashable, Sendable {
-    /// What it waits for before it strikes, at its time or later.
+    /// An event that a fault waits for, from its scheduled time on, before it is injected.
     package enum Trigger: String, CaseIterable, Sendable {
         case none
-        /// A node has told a client that its tasks are accepted.
+        /// A node has acknowledged a submission to a client.
         case accepted
-        /// A handler has begun.
+        /// A handler has started.
         case began
-        /// A handler has ended.
+        /// A handler has finished.
         case ended
         /// A node has installed a view.
         case installed
@@ -184,23 +184,23 @@ package struct Fault: Hashable, Sendable {
         case started
     }
 
-    /// Its position among those that were drawn: what `faults=` names.
+    /// The fault's position in the generated plan, which the `faults=` filter refers to.
     package var number: Int
     package var kind: FaultKind
-    /// Milliseconds after the first fault may come.
+    /// The scheduled time, in milliseconds since the start of the fault phase.
     package var at: Int
-    /// Milliseconds.
+    /// The duration in milliseconds.
     package var length: Int
     package var node: Int
     package var other: Int
-    /// One bit a node: which of them are on one side.
+    /// A bit mask of the nodes on one side of a partition.
     package var side: Int
-    /// What it means depends on the kind.
+    /// A parameter whose meaning depends on the kind, such as a delay or a loss rate.
     package var amount: Int
     package var trigger = Trigger.none
     /// Microseconds between the trigger and the fault.
     package var delay = 0
-    /// Strikes `node`, and not the one that the trigger happened to.
+    /// Whether a triggered fault affects `node` instead of the node on which the trigger occurred.
     package var targetsFixedNode = false
 
     package var description: String {
@@ -236,10 +236,10 @@ package struct Fault: Hashable, Sendable {
         return text
     }
 
-    /// Of a comeback: who is started again; nil: all others.
+    /// For `isolateThenRestartOthers`, the nodes to restart. Nil means all other nodes.
     var restartedNodes: [Int]? { amount.isMultiple(of: 2) ? nil : sideMembers.filter { $0 != node } }
 
-    /// The nodes on its side, ascending.
+    /// The indexes of the nodes in `side`, in ascending order.
     var sideMembers: [Int] { (0..<16).filter { side >> $0 & 1 == 1 } }
 
     static func formatSeconds(_ milliseconds: Int) -> String {

@@ -1,7 +1,7 @@
 import ApusNodeCore
 import ApusPrimitives
 
-/// Disks that are lost, damaged, slow or full, and what is done against that.
+/// Faults that lose, corrupt, slow down or fill disks, and the operator's journal repair.
 extension FaultInjector {
     func cutPower(_ victim: Int, _ fault: Fault) {
         let node = world.nodes[victim]
@@ -51,7 +51,8 @@ extension FaultInjector {
         }
     }
 
-    /// Only of a copy beside which there is another one.
+    /// Flips a bit in a random result file on the node's disk. Only files with an identical copy on another node are
+    /// chosen.
     func corruptResultFile(_ victim: Int) {
         let disk = world.nodes[victim].disk
         let others = world.nodes.filter { $0.index != victim }
@@ -82,13 +83,13 @@ extension FaultInjector {
             switch fault.kind {
             case .slowDisk: disk.settings.jitter = diskSettings.jitter
             case .fullDisk: disk.settings.capacity = diskSettings.capacity
-            // It may strike after that: what it hits has a reason to end all the same.
+            // The I/O error may occur after the fault's duration, so the node keeps its reason to exit.
             default: groundTruth.machines[victim].activeDiskFaults += 1
             }
         }
     }
 
-    /// As `apus journal repair`: the journal is set aside.
+    /// Removes the node's journal files, to simulate `apus journal repair`.
     func repairJournal(_ node: SimulatedNode) {
         eventLog.record(world.now, "the journal of node \(node.index) is set aside")
         do {
@@ -97,7 +98,7 @@ extension FaultInjector {
             }
             try node.disk.apply(.syncDirectory)
         } catch {
-            // The disk fails: the next round tries again.
+            // The disk has a fault. The next call of `restartStoppedNodes` tries again.
             return eventLog.record(world.now, "node \(node.index): \(error)")
         }
         groundTruth.machines[node.index].hasCorruptJournal = false

@@ -1,6 +1,6 @@
 import ApusPrimitives
 
-/// Faults of the registry.
+/// Faults that affect Redis.
 extension FaultInjector {
     func injectRedisFault(_ fault: Fault, _ victim: Int, for length: Duration) {
         guard let redis = world.redis else { return }
@@ -37,7 +37,8 @@ extension FaultInjector {
         isRedisEmptied = false
     }
 
-    /// All that run are well, and notice it before the new one may begin a cluster.
+    /// Flushes Redis and starts a new node at the same moment. Requires a fault-free cluster, so that the running nodes
+    /// notice the flush before the new node may found a cluster.
     func flushRedisAndAddNode() {
         trackNewNodes()
         guard let redis = world.redis, redis.isUp, redis.condition == .healthy, redis.latency == redisLatency,

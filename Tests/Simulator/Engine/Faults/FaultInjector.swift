@@ -1,12 +1,12 @@
 import ApusPrimitives
 
-/// Carries out the faults of a plan, and heals what they did.
+/// Injects the faults of a plan, and heals them afterwards.
 ///
-/// What lasts is counted, not switched: a node that two faults hold down comes back when both are over, a path is whole when
-/// no fault cuts it. Nothing that would destroy the last good copy of a ledger, or the majority of the voters, is done
-/// unless the plan says `beyond`.
+/// Overlapping faults are reference-counted: a node that two faults keep down restarts when both have ended, and a
+/// network path works when no fault cuts it. Unless the plan has the `beyond` option, no fault destroys the last intact
+/// replica of a ledger or the disks of a majority of the voters.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class FaultInjector: @unchecked Sendable {
     let world: World
     let groundTruth: GroundTruth
@@ -14,25 +14,26 @@ final class FaultInjector: @unchecked Sendable {
     let eventLog: EventLog
     var random: SeededGenerator
     private(set) var isHealed = false
-    /// Faults that have struck, and those that had to be left out or made milder, by kind.
+    /// The number of injected faults of each kind. `weakenedCounts` has the number of faults that were skipped or
+    /// weakened.
     private(set) var injectedCounts: [FaultKind: Int] = [:]
     var weakenedCounts: [FaultKind: Int] = [:]
     private var armed: [Fault] = []
-    /// How many faults hold a node down, or stopped.
+    /// For each node, the number of active faults that keep the node down. `pauseCounts` has the same for pauses.
     private var downCounts: [Int]
     private var pauseCounts: [Int]
     private var networkFaults: NetworkFaults
     let diskSettings: DiskSettings
     let redisLatency: Duration
-    /// By the machine that they use.
+    /// The nodes of other clusters, by the index of the machine that each runs on.
     private var foreignNodes: [Int: SimulatedNode] = [:]
     var redisOutages = 0
     var isRedisEmptied = false
-    /// No fault begins before that.
+    /// Faults that are due before this time are skipped.
     var quietUntil = Instant.zero
-    /// Everything is looked at before a process ends.
+    /// Called before a fault kills a process or damages a disk, so that the checkers can inspect the nodes first.
     var beforeCrash: () -> Void = {}
-    /// Who can reach whom is about to change.
+    /// Called before a fault changes which nodes can reach each other.
     var beforeConnectivityChange: () -> Void = {} {
         didSet { networkFaults.beforeChange = beforeConnectivityChange }
     }
@@ -50,7 +51,7 @@ final class FaultInjector: @unchecked Sendable {
         redisLatency = world.redis?.latency ?? .zero
     }
 
-    /// Whether a handler of this task takes its node down.
+    /// Whether a poison task still crashes the node that runs it.
     var killsPoisoned: Bool { !isHealed }
 
     func scheduleFaults() {
@@ -78,7 +79,8 @@ final class FaultInjector: @unchecked Sendable {
         }
     }
 
-    /// Only as long as a fault waits for a view: it costs a look after every event.
+    /// Installs or removes the hook that detects new views. The hook exists only while a fault waits for a view,
+    /// because it inspects all nodes after every event.
     private func watchViewInstalls() {
         guard armed.contains(where: { $0.trigger == .installed }) else {
             world.afterEvent = nil
@@ -95,15 +97,15 @@ final class FaultInjector: @unchecked Sendable {
         }
     }
 
-    // MARK: Striking
+    // MARK: Injection
 
     private func inject(_ fault: Fault, _ victim: Int) {
         guard world.now >= quietUntil else { return weakenedCounts[fault.kind, default: 0] += 1 }
         let node = world.nodes[victim]
         let length = Duration.milliseconds(Int64(fault.length))
-        // What was reached until now counts.
+        // Record the connectivity that held until now.
         beforeConnectivityChange()
-        // What is true now decides how far a fault may go.
+        // Update the ground truth first, because it determines how much damage the fault may do.
         if fault.kind.damagesDisks { beforeCrash() }
         injectedCounts[fault.kind, default: 0] += 1
         eventLog.record(world.now, "fault \(fault.description)" + (fault.trigger == .none ? "" : " (node \(victim))"))
@@ -156,7 +158,7 @@ final class FaultInjector: @unchecked Sendable {
         }
     }
 
-    /// Unless all is healed by then.
+    /// Runs `action` after `delay`, unless all faults have been healed by then.
     func scheduleUnlessHealed(after delay: Duration, _ action: @escaping @Sendable () -> Void) {
         world.after(delay) { [self] in if !isHealed { action() } }
     }
@@ -165,7 +167,7 @@ final class FaultInjector: @unchecked Sendable {
 
     func takeDown(_ node: Int, for length: Duration, _ fault: Fault, _ action: () -> Void) {
         trackNewNodes()
-        // What it knew to be committed is known to nobody else, perhaps.
+        // Inspect first, because this node may be the only one that knows which entries are committed.
         beforeCrash()
         downCounts[node] += 1
         groundTruth.recordFaultStart([node])
@@ -177,10 +179,11 @@ final class FaultInjector: @unchecked Sendable {
         }
     }
 
-    /// Somebody else's node uses the address of one that is down, under the name of any.
+    /// Kills a node, and starts a node of another cluster at its address. The foreign node has the name of a member of
+    /// this cluster.
     private func startForeignNode(_ victim: Int, for length: Duration, _ fault: Fault) {
         guard foreignNodes[victim] == nil else { return }
-        // A node that is in no cluster yet, and knows of none, would take it for one of its own.
+        // A node that has never seen a view would mistake the foreign node for a member of its own cluster.
         guard groundTruth.view != nil, groundTruth.allNodesKnowCluster else {
             return weakenedCounts[fault.kind, default: 0] += 1
         }
@@ -201,14 +204,15 @@ final class FaultInjector: @unchecked Sendable {
         start(node)
     }
 
-    /// Its place is taken by another machine, with its name; then it comes back. `stopped-itself` tells if the other one has to go.
+    /// Kills or pauses a node, starts a new machine with the same node name, and later brings the old node back. The
+    /// `stopped-itself` invariant detects if the wrong one of the two exits.
     private func replaceMachine(_ victim: Int, for length: Duration, _ fault: Fault) {
         trackNewNodes()
         let node = world.nodes[victim]
         guard mayDestroyDisk(victim), groundTruth.isClusterRegistered, groundTruth.hasNoActiveFault, node.isUp,
             !node.isPaused,
             !groundTruth.machines[victim].isOutOfService, world.nodes.count < 8, areAllTypesServed(without: victim),
-            // One that has never been a member comes back as a later start, and the name is its own.
+            // A node that has never been a member would return as the later start, and would keep the name.
             node.inspect({ $0.view != nil }) == true
         else { return weakenedCounts[fault.kind, default: 0] += 1 }
         groundTruth.recordFaultStart([victim])
@@ -226,10 +230,11 @@ final class FaultInjector: @unchecked Sendable {
         }
     }
 
-    /// With an empty disk, a Redis that was emptied, and nobody to talk to it could only begin a cluster of its own: the
-    /// operator waits for somebody who knows better.
+    /// Returns whether the node would found a second cluster if it started now, in which case the simulated operator
+    /// waits. This happens if the node's disk is empty, Redis has lost its data, and no member is reachable.
     ///
-    /// Nor does he start one without a registry that answers while somebody else's node is where it would look for its own cluster.
+    /// The operator also waits if the node has an empty disk and no reachable registry while a foreign node runs at
+    /// another member's address.
     private func wouldFoundSecondCluster(_ node: Int) -> Bool {
         let isNamed = world.redis.map { $0.isUp && $0.isReachable(from: node) } ?? false
         if !isNamed, world.nodes[node].disk.files.isEmpty, foreignNodes.keys.contains(where: { $0 != node }) {
@@ -259,8 +264,9 @@ final class FaultInjector: @unchecked Sendable {
         handleTrigger(.started, at: node)
     }
 
-    /// Without its disk a node knows its last generation only by its clock: one that was set back would have it come back as an
-    /// earlier start of itself, which the others refuse until the time has passed.
+    /// Moves a wall clock that is behind forward to the true time. A node with an empty disk derives its generation
+    /// from its clock. With a slow clock, the node would return as an earlier generation, which its peers reject until
+    /// that time has passed.
     private func correctClock(of node: SimulatedNode) {
         let wall = Int64(clamping: node.clock.microsecondsSince1970)
         let correct = VirtualClock.epoch + world.now.nanoseconds / 1000
@@ -274,7 +280,7 @@ final class FaultInjector: @unchecked Sendable {
         world.nodes[victim].pause(kind)
         scheduleUnlessHealed(after: length) { [self] in
             groundTruth.recordFaultEnd([victim])
-            // A process that was started in the meantime was never stopped.
+            // A restart in the meantime resets the count, because the new process was never paused.
             pauseCounts[victim] = max(0, pauseCounts[victim] - 1)
             guard pauseCounts[victim] == 0 else { return }
             eventLog.record(world.now, "node \(victim) goes on")
@@ -302,14 +308,15 @@ final class FaultInjector: @unchecked Sendable {
         }
     }
 
-    /// Without a registry the first seed founds the cluster, once most of the seeds are there.
+    /// Returns whether a cluster without a registry can still form without `victim`. The first seed founds the cluster
+    /// once a majority of the seeds is running.
     private func canFoundCluster(without victim: Int) -> Bool {
         let seeds = 0..<min(3, plan.nodes)
         let left = seeds.filter { $0 != victim && !groundTruth.machines[$0].isOutOfService }
         return left.contains(0) && left.count > seeds.count / 2
     }
 
-    /// Whether somebody is left who serves all types.
+    /// Returns whether a node other than `victim` remains that can run every task type.
     private func areAllTypesServed(without victim: Int) -> Bool {
         world.settings.nodeWithoutRareType == nil
             || world.nodes.contains { other in
@@ -319,7 +326,7 @@ final class FaultInjector: @unchecked Sendable {
     }
 
     private func addJoiningNode() {
-        // Who has left for good is of no use to it, as long as there are others.
+        // Prefer seeds that have not left the cluster permanently.
         let others = world.nodes.map(\.index).filter { !groundTruth.machines[$0].isOutOfService }
         guard plan.hasRedis ? groundTruth.isClusterRegistered : !others.isEmpty else { return }
         let away = world.nodes.map(\.index).filter { groundTruth.machines[$0].isOutOfService }
@@ -337,13 +344,14 @@ final class FaultInjector: @unchecked Sendable {
         networkFaults.setNodeCount(world.nodes.count)
     }
 
-    /// Before or after its start is on any disk; each time the same.
+    /// Returns the delay between the start of a poison task and the crash. The crash may come before or after the start
+    /// is on disk. The delay is the same for every attempt of the task.
     func poisonDelay(of id: TaskID) -> Duration {
         var random = SeededGenerator(seed: plan.seed, for: "poison \(id)")
         return .microseconds(Int64(random.logUniform(1...3000)))
     }
 
-    /// A handler that takes its process down.
+    /// Crashes the node that is running a poison task, and restarts the node after a random delay.
     func crashByPoisonTask(_ node: Int) {
         guard !isHealed else { return }
         let fault = Fault(number: -1, kind: .crash, at: 0, length: 0, node: node, other: 0, side: 0, amount: 0)
@@ -352,8 +360,9 @@ final class FaultInjector: @unchecked Sendable {
         takeDown(node, for: length, fault) { world.nodes[node].crash(.kill) }
     }
 
-    /// Starts again what has ended by itself. Every half a second.
-    /// - Returns: a violation if it had no reason to end.
+    /// Restarts nodes that exited by themselves, as a process supervisor would. Called every 500 ms.
+    /// - Returns: A violation if a node exited or failed to start without a cause, or mistook a member for a foreign
+    ///   node.
     func restartStoppedNodes() -> Violation? {
         trackNewNodes()
         if injectedCounts[.foreignNode] == nil, !plan.allowsDataLoss {
@@ -413,7 +422,8 @@ final class FaultInjector: @unchecked Sendable {
         }
     }
 
-    /// Whom it reaches first may know less of what has happened since than he did before.
+    /// Isolates a node, and restarts other nodes just before the isolation ends. The first peers that the node reaches
+    /// may then know less about recent events than they did before their restart.
     private func isolateThenRestartOthers(_ fault: Fault, _ victim: Int, after length: Duration) {
         injectNetworkFault(fault, victim, for: length)
         let last = Duration.milliseconds(Int64(min(fault.length, random.logUniform(100...2000))))
@@ -435,7 +445,7 @@ final class FaultInjector: @unchecked Sendable {
 
     // MARK: Healing
 
-    /// Every link is whole, every disk works, every process runs, except those that have left for good.
+    /// Ends all faults: restores the network, the disks and Redis, and runs every node that has not left permanently.
     func healAll() {
         trackNewNodes()
         isHealed = true
@@ -465,7 +475,7 @@ final class FaultInjector: @unchecked Sendable {
             node.disk.cancelPendingFailure()
             downCounts[index] = 0
             if node.isPaused { node.resume() }
-            // A node that has left and is still needed comes back: its operator would see to that.
+            // An operator would bring back a departed node that is still needed.
             let isCountedOn = groundTruth.view.map { view in
                 (view.ledgers.flatMap(\.replicas) + view.voters).contains { $0.name == node.name }
             }

@@ -3,12 +3,13 @@ import ApusPrimitives
 import ApusSecurity
 import ApusWire
 
-/// In a cluster with a key: somebody who has none sends datagrams, and an operator exchanges the key.
+/// Faults for a cluster with a key: an attacker without the key sends datagrams, while an operator rotates the key.
 ///
-/// The stranger plays back what he has recorded at any later time, whole, cut or changed, and makes up datagrams of a node that
-/// nobody has started. No node may ever hear of that one. Links are not sealed here: OpenSSL has random numbers of its own.
+/// The attacker replays recorded datagrams at any later time, either unchanged, truncated or corrupted. The attacker
+/// also forges datagrams from a node that does not exist, and no member may ever learn of that node. TCP links are not
+/// encrypted in the simulator, because OpenSSL uses its own random numbers.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class KeyFaults: @unchecked Sendable {
     private static let forger = "forger"
     private static let recordedDatagrams = 512
@@ -17,7 +18,7 @@ final class KeyFaults: @unchecked Sendable {
     private let eventLog: EventLog
     private var random: SeededGenerator
     private var recorded: [(bytes: [UInt8], from: Int, to: Int)] = []
-    /// Steps of an exchange that are still to come: a node, and what its file has then.
+    /// The remaining steps of the current key rotation. Each step is a node and the new contents of its key file.
     private var rotationSteps: [(node: SimulatedNode, keys: KeyRing)] = []
 
     init(_ world: World, eventLog: EventLog) {
@@ -25,7 +26,7 @@ final class KeyFaults: @unchecked Sendable {
         self.eventLog = eventLog
         random = world.makeGenerator("locksmith")
         world.network.tap = { [unowned self] bytes, from, to in
-            // Old ones stay, since they tell of generations that have ended.
+            // Replace recorded datagrams rarely, because old datagrams mention generations that have ended.
             if recorded.count < Self.recordedDatagrams {
                 if random.chance(10) { recorded.append((bytes, from, to)) }
             } else if random.chance(1) {
@@ -34,7 +35,8 @@ final class KeyFaults: @unchecked Sendable {
         }
     }
 
-    /// To be called some times a second.
+    /// Replays and forges one datagram each, sometimes advances the key rotation, and checks that no node has accepted
+    /// a forgery. Called several times per second.
     func injectAndCheck() -> Violation? {
         replayDatagram()
         forgeJoinMessage()
@@ -60,7 +62,7 @@ final class KeyFaults: @unchecked Sendable {
         world.network.inject(datagram.bytes, from: datagram.from, at: datagram.to)
     }
 
-    /// A join, as it is or behind the beginning of a sealed datagram.
+    /// Sends a forged join message, either as plain text or behind the header of a recorded encrypted datagram.
     private func forgeJoinMessage() {
         guard let template = recorded.randomElement(using: &random), let name = NodeName(Self.forger),
             let profile = world.nodes[template.from].inspect({ $0.profile })
@@ -73,11 +75,12 @@ final class KeyFaults: @unchecked Sendable {
         world.network.inject(bytes, from: template.from, at: template.to)
     }
 
-    /// As the manual says it: the new key is added to the file of each node, and then the old one removed.
+    /// Performs one step of the key rotation that the manual describes: add the new key to every node's file, then
+    /// remove the old key.
     private func advanceKeyRotation() {
         if rotationSteps.isEmpty, let old = world.keys?.first {
             let new = ClusterKey(secret: (0..<Secret.bytes).map { _ in .random(in: 0...255, using: &random) })
-            // Nodes that are made meanwhile get both, and keep both until the next exchange.
+            // Nodes created during the rotation get both keys, and keep both until the next rotation.
             world.keys = KeyRing(new, [old])
             rotationSteps = [KeyRing(old, [new]), KeyRing(new)].flatMap { keys in
                 world.nodes.shuffled(using: &random).map { ($0, keys) }

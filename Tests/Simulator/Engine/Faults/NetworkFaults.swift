@@ -1,20 +1,20 @@
 import ApusPrimitives
 
-/// What faults do to the network, added up: a path is cut as long as any effect cuts it.
+/// Combines the effects of all active network faults. A path is cut while any effect cuts it.
 struct NetworkFaults {
-    /// What one fault does.
+    /// The effect of one fault on the network.
     struct Effect {
-        /// Who may be taken for gone on account of it.
+        /// The nodes that may be declared dead because of this fault.
         let nodes: [Int]
         fileprivate var isOn = true
         private let cuts: (_ from: Int, _ to: Int) -> Bool
-        /// What it would cut it refuses.
+        /// Whether the affected paths reject packets instead of dropping them.
         private let refuses: Bool
         private let change: (inout PathSettings) -> Void
 
         init(_ fault: Fault, victim: Int, nodes count: Int) {
             let all = Array(0..<count)
-            // Of two each is alone without the other.
+            // In a two-node cluster, isolating one node also isolates the other.
             let one = count == 2 ? all : [victim]
             refuses = fault.kind == .refusing
             switch fault.kind {
@@ -64,7 +64,7 @@ struct NetworkFaults {
         self.nodes = nodes
     }
 
-    /// A node that came later is touched by what goes on as well.
+    /// Extends the active effects to nodes that were added later.
     mutating func setNodeCount(_ nodes: Int) {
         guard nodes > self.nodes else { return }
         self.nodes = nodes

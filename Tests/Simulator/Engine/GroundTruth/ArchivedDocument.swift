@@ -3,7 +3,8 @@ import ApusPrimitives
 import ApusTaskLedger
 import Foundation
 
-/// What of an archived task's document is an outcome. The result is left alone: as a JSON value it would be spelled anew.
+/// The outcome fields of a task's JSON document in the registry. The result is omitted, because decoding it as a JSON
+/// value would change its bytes.
 private struct ArchivedDocument: Decodable {
     struct Failure: Decodable {
         var type: String
@@ -21,9 +22,9 @@ private struct ArchivedDocument: Decodable {
 }
 
 extension ReportedOutcome {
-    /// The document of a task as the registry holds it; nil: it is none.
+    /// Parses a task's document from the registry. Returns nil if the document is invalid or the task is unfinished.
     init?(document: [UInt8]) {
-        // Dropped: the checker reports it.
+        // Dropped: the checker reports an invalid document as a violation.
         guard let task = try? JSONDecoder().decode(ArchivedDocument.self, from: Data(document)),
             let status = TaskStatus(name: task.status), status.isFinal
         else { return nil }

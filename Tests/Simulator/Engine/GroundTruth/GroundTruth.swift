@@ -3,40 +3,42 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// What is true of the cluster, as somebody sees it who sees everything: the newest view, which disks are whole, who has been
-/// in trouble. Faults ask it how far they may go, checkers whom to excuse.
+/// The true state of the cluster as an omniscient observer sees it: the newest view, the intact disks, and the nodes
+/// affected by faults. The fault injector uses this state to limit damage, and the checkers use it to decide what is
+/// exempt from checks.
 ///
-/// A listed replica is *good* if the node's disk still has the store that the view names, and lost nothing that may have been
-/// committed. A loss of power without syncs harms a copy until it is seen to hold all that is committed; if it takes over
-/// before that, nobody can know what it lacks.
+/// A listed replica is *intact* if the node's disk still has the store that the view names, and has lost nothing that
+/// may have been committed. A power loss without syncs damages a replica until the replica is seen to hold every
+/// committed entry. If a damaged replica becomes the primary before then, the lost entries are unknown, and the ledger
+/// becomes *exempt*.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class GroundTruth: @unchecked Sendable {
-    /// What is known of one machine.
+    /// The true state of one machine.
     struct Machine {
-        /// Of its last process; nil while the disk is empty.
+        /// The profile of the machine's latest process. Nil until the node is first inspected.
         var profile: MemberProfile?
         var identity: NodeID?
-        /// The view that it was in when it was looked at last.
+        /// The view that the node had at the last inspection.
         var installedView: View?
-        /// When it was first seen with that view.
+        /// The time at which `installedView` was first seen on the node.
         var installedAt = Instant.zero
-        /// Copies that may lack what was committed, since the power went.
+        /// The ledgers whose replicas on this machine may lack committed entries after a power loss.
         var damagedLedgers: Set<LedgerID> = []
-        /// When its disk lost something.
+        /// The time at which the disk last lost data.
         var lastLoss: Instant?
-        /// It was told to leave, and is not to be started again for now.
+        /// Whether the node has left or was replaced, and must not be restarted for now.
         var isOutOfService = false
-        /// Since when another machine has its name and its place.
+        /// The time at which another machine took this node's name. Nil if the node has not been replaced.
         var replacedAt: Instant?
         var isReplaced: Bool { replacedAt != nil }
-        /// Troubles that are under way, and when the last one ended.
+        /// The number of faults that currently affect the node or its links.
         var activeFaults = 0
         var lastFaultEnd: Instant?
-        /// Of its disk: a node may end on account of it.
+        /// The number of active disk faults, which may make the node exit.
         var activeDiskFaults = 0
         var lastDiskFaultEnd: Instant?
-        /// The start that has seen a bit flipped in what was durable.
+        /// Whether a bit was flipped in the durable part of the journal, which may prevent the node from starting.
         var hasCorruptJournal = false
     }
 
@@ -44,20 +46,21 @@ final class GroundTruth: @unchecked Sendable {
     var machines: [Machine] = []
     private(set) var view: View?
     private(set) var viewSince = Instant.zero
-    /// Contents by number.
+    /// The digest of each view, by view number.
     private var digests: [UInt64: UInt64] = [:]
-    /// Lives that a view has removed.
+    /// The node generations that a view has removed.
     private(set) var removedMembers: Set<NodeID> = []
     private(set) var viewCount = 0
     private var abandonedClusters: Set<ClusterID> = []
     private(set) var failoverCount = 0
-    /// Ledgers of which every listed copy was destroyed, and when: what was acknowledged before may be gone.
+    /// The ledgers that have lost all listed replicas, with the time of the loss. Tasks acknowledged before that time
+    /// may be lost.
     private(set) var exemptLedgers: [LedgerID: Instant] = [:]
-    /// Ledgers a copy of which was harmed by a loss of power, and when the last time.
+    /// The ledgers with a replica that was damaged by a power loss, with the time of the latest damage.
     private(set) var damagedLedgers: [LedgerID: Instant] = [:]
     private var names: [NodeName: Int] = [:]
 
-    /// Faults may destroy what cannot be made up for.
+    /// Whether the plan allows faults that cause unrecoverable data loss.
     private let allowsDataLoss: Bool
 
     init(_ world: World, allowsDataLoss: Bool) {
@@ -66,7 +69,7 @@ final class GroundTruth: @unchecked Sendable {
         trackNewNodes()
     }
 
-    /// Nodes that were added.
+    /// Adds an entry for each node that was added to the world since the last call.
     func trackNewNodes() {
         for node in world.nodes.dropFirst(machines.count) {
             names[node.name] = node.index
@@ -76,23 +79,24 @@ final class GroundTruth: @unchecked Sendable {
 
     func nodeIndex(named name: NodeName) -> Int? { names[name] }
 
-    /// Who serves the ledger of a task by the newest view.
+    /// Returns the index of the node that is the primary of the task's ledger in the newest view.
     func owner(of id: TaskID) -> Int? {
         (view?.ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag }?.primary.name).flatMap { names[$0] }
     }
 
-    // MARK: Names
+    // MARK: Node names
 
-    /// Another machine is to have its name.
+    /// Records that another machine takes over this node's name.
     func recordReplacement(of node: Int) {
         recordStoreLoss(of: node, votes: true)
         machines[node].isOutOfService = true
         machines[node].replacedAt = world.now
     }
 
-    /// A namesake of the node has its name now. That is right unless it took the name back from one that worked all the time.
+    /// Records that a previously replaced machine has taken the node's name back. The transfer is invalid if the node
+    /// that loses the name was working the whole time.
     ///
-    /// - Returns: whether it is right.
+    /// - Returns: Whether the transfer is valid.
     @discardableResult
     func transferName(of node: Int, to successor: Int? = nil) -> Bool {
         let name = world.nodes[node].name
@@ -100,7 +104,7 @@ final class GroundTruth: @unchecked Sendable {
         guard let successor = successor ?? namesake?.index, let since = machines[successor].replacedAt else {
             return false
         }
-        // With an empty disk it is a later start, and knows of no earlier one.
+        // A machine that returns with an empty disk counts as a later start, and knows nothing of its earlier start.
         let isLater = successor > node || machines[successor].lastLoss.map { $0 > since } ?? false
         let wasAbsent =
             machines[node].isOutOfService || machines[node].installedView == nil
@@ -125,11 +129,12 @@ final class GroundTruth: @unchecked Sendable {
 
     // MARK: Views
 
-    /// - Returns: a violation if this number had another content.
+    /// Records a view that a node has installed.
+    /// - Returns: A violation if another view had the same number, or the view has applied a settings change twice.
     func recordView(_ view: View, at node: Int) -> Violation? {
         guard !abandonedClusters.contains(view.cluster) else { return nil }
         if let old = self.view, old.cluster != view.cluster, allowsDataLoss {
-            // Every disk that knew of the old one was destroyed, or so it seemed to those that were left.
+            // A new cluster was founded, because every disk that knew the old cluster was destroyed or appeared to be.
             abandonedClusters.insert(old.cluster)
             for ledger in old.ledgers + view.ledgers { exemptFromChecks(ledger.id) }
             digests = [:]
@@ -142,8 +147,8 @@ final class GroundTruth: @unchecked Sendable {
         }
         digests[view.number] = view.digest
         if let newest = self.view, newest.number >= view.number + Limits.forcedJump {
-            // Those that a forced view left behind came back where they did not meet who had forced it, and went on: what both
-            // have committed since is merged when they meet (`ForcedViews`).
+            // Nodes that a forced view excluded have returned and continued without meeting the nodes of the forced
+            // view. The entries that both sides commit are merged when the sides meet (`ForcedViews`).
             for ledger in newest.ledgers + view.ledgers { exemptFromChecks(ledger.id) }
             isDivided = true
         }
@@ -152,7 +157,7 @@ final class GroundTruth: @unchecked Sendable {
         updateNames(in: view)
         if let old = self.view {
             for member in old.members where view.member(member.id) == nil { removedMembers.insert(member.id) }
-            // Taken over by a copy that lacked something, and drained, before anybody looked.
+            // Between two inspections, a damaged replica may have become the primary and drained the ledger.
             for ledger in old.ledgers where view.ledger(ledger.id) == nil {
                 if ledger.replicas.contains(where: { !isIntact($0, of: ledger.id) }) { exemptFromChecks(ledger.id) }
             }
@@ -160,14 +165,14 @@ final class GroundTruth: @unchecked Sendable {
                 guard let before = old.ledger(ledger.id), before.term != ledger.term else { continue }
                 failoverCount += 1
                 if !isIntact(ledger.primary, of: ledger.id) { exemptFromChecks(ledger.id) }
-                // Another one had it in between, before anybody looked.
+                // Another replica was the primary between two inspections, and may have been damaged.
                 if ledger.term.rawValue > before.term.rawValue + 1,
                     !before.replicas.allSatisfy({ isIntact($0, of: ledger.id) })
                 {
                     exemptFromChecks(ledger.id)
                 }
-                // A view that a minority has forced may follow an older one, and bring back copies that this one had released:
-                // what was committed without them is offered to them later, and adopted.
+                // A view forced by a minority may be based on an older view, and list replicas that the previous view
+                // had released. Entries committed without those replicas are offered to them later, and adopted.
                 let isForced = view.number - old.number >= Limits.forcedJump
                 if isForced, !ledger.replicas.allSatisfy(before.replicas.contains) { exemptFromChecks(ledger.id) }
             }
@@ -183,10 +188,10 @@ final class GroundTruth: @unchecked Sendable {
         return nil
     }
 
-    /// There is a forced view, and somebody goes on with those before it.
+    /// Whether some nodes still use views from before a forced view.
     private var isDivided = false
 
-    /// As long as some go on without the others, what both commit is not one history.
+    /// Exempts all ledgers while a forced view divides the cluster, because the two sides commit different histories.
     func exemptDivergedLedgers() {
         guard isDivided, let view else { return }
         let behind = world.nodes.compactMap { node in node.isUp ? machines[node.index].installedView : nil }
@@ -195,16 +200,16 @@ final class GroundTruth: @unchecked Sendable {
         isDivided = !behind.isEmpty
     }
 
-    // MARK: Copies
+    // MARK: Replicas
 
     func isIntact(_ replica: StoreHolder, of ledger: LedgerID) -> Bool {
         guard let index = names[replica.name] else { return false }
-        // One that was never looked at has lost nothing yet.
+        // A machine that was never inspected has not lost its store yet.
         if let profile = machines[index].profile, profile.store != replica.store { return false }
         return !machines[index].damagedLedgers.contains(ledger)
     }
 
-    /// Ledgers that would have no good copy left without this node's.
+    /// Returns the ledgers whose only intact replica is on this node.
     func ledgersWithLastIntactReplica(at node: Int) -> [LedgerID] {
         guard let view else { return [] }
         let name = world.nodes[node].name
@@ -214,53 +219,55 @@ final class GroundTruth: @unchecked Sendable {
         }.map(\.id)
     }
 
-    /// Whether the voters that are left are a majority without this node's vote.
+    /// Returns whether a majority of the voters would remain if this node lost its disk.
     func hasQuorumWithout(_ node: Int) -> Bool {
         guard let view else { return false }
         let name = world.nodes[node].name
-        // Those who have decided the newest view may be the only ones that know it, though others vote from then on.
+        // The voters that chose the newest view may be the only nodes that know it, even if the view names other
+        // voters.
         let informed = view.voters.count { voter in
             voter.name != name && names[voter.name].flatMap { machines[$0].installedView?.number } ?? 0 >= view.number
         }
         guard informed >= view.majority else { return false }
         guard view.voters.contains(where: { $0.name == name }) else { return true }
         if view.voters.count(where: { hasVote($0) && $0.name != name }) >= view.majority { return true }
-        // Of two either goes on alone if it sees the other end. One that comes back later to a wiped disk cannot know what was
-        // decided with the old one: that takes an operator.
+        // In a two-node cluster, a node continues alone if it sees its peer exit. A node that returns later and finds
+        // its peer's disk wiped cannot know what was decided with the old disk, so an operator must intervene.
         return false
     }
 
-    /// Whether, without a registry, most of the seeds would still know that there is a cluster. If not, they would begin
-    /// another one, as at the very first start; which of the two is meant only a person can say.
+    /// Returns whether, in a cluster without a registry, a majority of the seeds would still know the cluster if this
+    /// node lost its disk. Otherwise, the seeds would found a second cluster as on their first start, and only an
+    /// operator could choose between the two.
     func seedsKnowCluster(without node: Int) -> Bool {
         let seeds = min(3, world.settings.nodes)
         guard !world.settings.hasRedis, node < seeds else { return true }
         return (0..<seeds).count { $0 == node || machines[$0].installedView == nil } <= seeds / 2
     }
 
-    /// Whether the registry, if there is one, names the cluster to a node that looks for one. If it does not, and no member
-    /// comes to say so before somebody with an empty disk asks, there will be a second cluster of the same name: as above.
+    /// Whether the registry, if there is one, stores the cluster's ID. If it does not, a node with an empty disk founds
+    /// a second cluster of the same name, unless a member restores the ID first.
     var isClusterRegistered: Bool { view == nil || world.redis.map { $0.cluster != nil } ?? true }
 
-    /// Whether no node would begin a cluster if the registry forgot this one.
+    /// Whether every node has seen a view, so that none would found a new cluster if the registry lost its data.
     var allNodesKnowCluster: Bool { view == nil || machines.allSatisfy { $0.installedView != nil } }
 
     private func hasVote(_ voter: StoreHolder) -> Bool {
         names[voter.name].map { machines[$0].profile?.disk ?? voter.store == voter.store } ?? false
     }
 
-    /// Every member's disk is lost: a node that is no member may know the view, and cannot go on with it.
+    /// Whether every member has lost its disk. A non-member may still know the view, but cannot continue the cluster.
     var hasLostAllMembers: Bool {
         view?.members.allSatisfy { !hasVote(StoreHolder(name: $0.id.name, store: $0.profile.disk)) } ?? false
     }
 
-    /// Too many voters have lost their disks: no view can ever change again.
+    /// Whether so many voters have lost their disks that no new view can be chosen.
     var hasLostQuorum: Bool {
         guard let view else { return false }
         return view.voters.count(where: hasVote) < view.majority
     }
 
-    /// The node's store, and with `votes` its vote, is no more.
+    /// Records that the node has lost its ledger store. If `votes` is true, the node has lost its voter state too.
     func recordStoreLoss(of node: Int, votes: Bool) {
         machines[node].profile?.store = StoreID(0)
         if votes {
@@ -272,20 +279,20 @@ final class GroundTruth: @unchecked Sendable {
         exemptLostLedgers()
     }
 
-    /// What the node had not synced is gone, though it may have been told to be durable.
+    /// Records that the node has lost its unsynced writes, which it may already have reported as durable.
     func recordUnsyncedDataLoss(of node: Int) {
         guard let view else { return }
         let name = world.nodes[node].name
         machines[node].lastLoss = world.now
         for ledger in view.ledgers {
-            // What no view lists it for may be on its way into one: the node was a learner.
+            // Mark unlisted ledgers too, because the node may have been a learner that is about to be listed.
             machines[node].damagedLedgers.insert(ledger.id)
             if ledger.replicas.contains(where: { $0.name == name }) { damagedLedgers[ledger.id] = world.now }
         }
         exemptLostLedgers()
     }
 
-    /// Whether a machine of that name has lost something of its disk, or its place.
+    /// Returns whether a machine with this node name has lost data, or was replaced, in the last 30 s.
     func hasRecentDataLoss(_ name: NodeName) -> Bool {
         zip(world.nodes, machines).contains { node, machine in
             node.name == name && machine.lastLoss.map { world.now - $0 <= .seconds(30) } ?? false
@@ -301,40 +308,40 @@ final class GroundTruth: @unchecked Sendable {
         }
     }
 
-    /// An operator goes on with a view that others have followed, since who decided that has lost its disk: what was committed
-    /// in those later views is given up.
+    /// Records that an operator recovers from an older view, because the nodes that chose the later views have lost
+    /// their disks. Entries committed in the later views are abandoned.
     func recordRollback(to older: View) {
         guard let view, older.number < view.number else { return }
         for ledger in Set((view.ledgers + older.ledgers).map(\.id)).sorted() { exemptFromChecks(ledger) }
     }
 
-    /// An operator goes on without them. Their tasks are there again once a copy is, but not before.
+    /// Records that an operator gives up these ledgers. Their tasks are missing until one of their replicas returns.
     func recordAbandonedLedgers(_ ledgers: [LedgerID]) { for ledger in ledgers { exemptFromChecks(ledger) } }
 
-    /// Until when what was decided may have been lost.
+    /// The time up to which committed decisions may have been lost. Nil if no ledger is exempt.
     var exemptUntil: Instant? { exemptLedgers.values.max().map { $0 + .seconds(1) } }
 
     private func exemptFromChecks(_ ledger: LedgerID) {
         exemptLedgers[ledger] = world.now
-        // The next copy that serves it is what counts now.
+        // The next replica that serves the ledger defines its contents from now on.
         for index in machines.indices { machines[index].damagedLedgers.remove(ledger) }
     }
 
     // MARK: Clocks
 
-    /// Until when a firewall has refused in the name of living processes: that is taken for proof of their end, as long as only
-    /// starts of tasks that may start twice depend on it (rule R3).
+    /// The time until which a firewall rejects packets on behalf of live processes. Nodes treat such a rejection as
+    /// proof of an exit, which may only cause duplicate starts of tasks that allow them (rule R3).
     var firewallRejectsUntil: Instant?
 
-    /// Whether an earlier primary may be wrongly taken for ended.
+    /// Whether a firewall may have made a live primary appear to have exited.
     var mayHaveFalseExitProof: Bool { firewallRejectsUntil.map { world.now < $0 + .seconds(5) } ?? false }
 
-    /// How far any node's wall clock was ever seen to be from one that is right.
+    /// The greatest observed difference between any node's wall clock and the true time.
     private(set) var clockError = Duration.zero
 
     func updateClockError() { for node in world.nodes { clockError = max(clockError, node.clock.wallError) } }
 
-    // MARK: Troubles
+    // MARK: Active faults
 
     func recordFaultStart(_ nodes: [Int]) { for node in nodes { machines[node].activeFaults += 1 } }
 
@@ -345,16 +352,17 @@ final class GroundTruth: @unchecked Sendable {
         }
     }
 
-    /// No fault is under way, but for those of nodes that are down for good.
+    /// Whether no fault is active, apart from faults on nodes that are out of service.
     var hasNoActiveFault: Bool { machines.allSatisfy { $0.activeFaults == 0 || $0.isOutOfService } }
 
-    /// Without a fault the network loses nothing, and costs nobody a permit or a lease.
+    /// Whether the network, in the absence of faults, loses no packets and is fast enough that no permit or lease
+    /// expires.
     var isNetworkReliable: Bool {
         let path = world.settings.network.path
         return path.loss == 0 && path.jitter < .milliseconds(200)
     }
 
-    /// All nodes have been up, well, and in one view since then.
+    /// Returns whether all nodes have been running in the same view, without faults, since the given time.
     func isFaultFree(since: Instant) -> Bool {
         guard isNetworkReliable else { return false }
         return world.nodes.allSatisfy { node in
@@ -364,16 +372,16 @@ final class GroundTruth: @unchecked Sendable {
         }
     }
 
-    /// Whether anything has happened to the node, or to what connects it, since then, or shortly before.
+    /// Returns whether a fault has affected the node or its links since the given time, or in the 10 s before.
     func wasAffectedByFault(_ node: Int, since: Instant) -> Bool {
         let machine = machines[node]
         return machine.activeFaults > 0 || machine.lastFaultEnd.map { $0 + .seconds(10) > since } ?? false
     }
 
-    /// Whether its process may end by itself, or may have since then.
+    /// Returns whether a disk fault may make the node's process exit now, or may have done so since the given time.
     func mayExitOnDiskFault(_ node: Int, since: Instant? = nil) -> Bool {
         let machine = machines[node]
-        // A process that was stopped meanwhile hears of it when it goes on.
+        // Allow 40 s, because a paused process sees the disk error only when it resumes.
         return machine.activeDiskFaults > 0
             || machine.lastDiskFaultEnd.map { $0 + .seconds(40) > since ?? world.now } ?? false
     }

@@ -2,22 +2,22 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// What clients have sent, and what they were told about it: the truth that the cluster is held to.
+/// The record of all client requests and responses, against which the checkers verify the cluster.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class Submissions: @unchecked Sendable {
-    /// A change of settings that was neither made nor refused when it was answered, if it was, may still be made for so long,
-    /// and so after the next one: the node that was asked goes on for 8 s, and a voter holds what it was told until the next view.
+    /// How long an unconfirmed settings change may still be applied, possibly after a later change. The contacted node
+    /// retries for 8 s, and a voter keeps a proposed change until the next view.
     static let unconfirmedChangeWindow = Duration.seconds(20)
 
-    /// What became of one task of one request.
+    /// The response that a client received for one task of a submission.
     enum Disposition {
-        /// No answer yet, or none ever: it may be there or not, under an id that nobody was told.
+        /// No response has arrived. The task may exist under an ID that no client knows.
         case unknown
         case accepted(TaskID)
-        /// It may be there or not.
+        /// The commit was not confirmed, so the task may or may not exist.
         case unconfirmed(TaskID)
-        /// It must not be there.
+        /// The task was rejected, and must not exist.
         case rejected
     }
 
@@ -27,34 +27,35 @@ final class Submissions: @unchecked Sendable {
         var disposition = Disposition.unknown
     }
 
-    /// What is known of a task whose id is known.
+    /// The requests and responses for a submitted task whose ID is known.
     struct KnownTask {
         let serial: String
         let task: PlannedTask
-        /// When the request was sent.
+        /// The time at which the submission was first sent.
         let sentAt: Instant
-        /// When the client was told that it is accepted.
+        /// The time at which the client received the acknowledgment. Nil if no acknowledgment has arrived.
         var acceptedAt: Instant?
         var isCancelRequested = false
-        /// Changes that clients have asked for.
+        /// The number of priority or time changes that clients have requested.
         var changesRequested = 0
         var firstChangeRequestedAt: Instant?
-        /// Not to be started before, as the only change that was ever asked for says.
+        /// The earliest allowed start time that a confirmed change has set. Nil unless exactly one change was
+        /// requested.
         var notBefore: Instant?
         var isRetryRequested = false
         var isPurgeRequested = false
-        /// When a client was told that it is forgotten.
+        /// The time at which a purge of the task was confirmed.
         var purgedAt: Instant?
-        /// What a client was told to have set, if that was the only change that was ever asked for, and when.
+        /// The priority that a confirmed change has set, and the time of the confirmation. Nil unless exactly one
+        /// change was requested.
         var priority: (value: Priority, at: Instant)?
-        /// The latest run that a client was told of, and when.
+        /// The highest run number that a response has reported. `runReportedAt` is the time of that response.
         var run: UInt32 = 1
         var runReportedAt: Instant?
-        /// The first outcome of each run that any client was told. Never iterated.
+        /// The first reported outcome of each run, by run number. Never iterated.
         var reportedOutcomes: [UInt32: (outcome: ReportedOutcome, at: Instant)] = [:]
     }
 
-    /// Those that clients have submitted.
     let workflows = SubmittedWorkflows()
 
     let schedules = SubmittedSchedules()
@@ -62,25 +63,26 @@ final class Submissions: @unchecked Sendable {
     let topics = SubmittedTopics()
     let pauses = SubmittedPauses()
 
-    /// Serial numbers that were used. Never iterated.
+    /// The submitted tasks, by serial number. Never iterated.
     private(set) var sent: [String: Sent] = [:]
     private var known: [TaskID: KnownTask] = [:]
-    /// Under which each was accepted first, by an answer or a run. Never iterated.
+    /// The first task ID of each serial number, learned from a response or a handler run. Never iterated.
     private var idBySerial: [String: TaskID] = [:]
-    /// Tasks with the same ordering key, in the order in which they became known.
+    /// The tasks of each ordering key, in the order in which their IDs became known.
     private var ordered: [String: [TaskID]] = [:]
-    /// In the order in which they became known.
+    /// All task IDs, in the order in which they became known.
     private(set) var ids: [TaskID] = []
     private(set) var accepted: [TaskID] = []
 
-    /// One that is sent again under its idempotency key is the same one.
+    /// Records a task that a client is about to send. Resending the task under its idempotency key keeps the first
+    /// record.
     func recordSent(_ serial: String, _ task: PlannedTask, at now: Instant) {
         if sent[serial] == nil { sent[serial] = Sent(task: task, at: now) }
     }
 
     func ids(orderedBy key: String) -> [TaskID] { ordered[key] ?? [] }
 
-    /// Under which a submission was accepted first.
+    /// Returns the ID under which the task with this serial number was first accepted.
     func id(of serial: String) -> TaskID? { idBySerial[serial] }
 
     func recordResponse(_ serial: String, _ disposition: Disposition, at now: Instant) {
@@ -104,13 +106,14 @@ final class Submissions: @unchecked Sendable {
         ids.append(id)
     }
 
-    /// A task that is in a ledger: `spec` tells which one it is.
-    /// - Returns: a violation if nobody can have submitted it.
+    /// Matches a task found in a ledger with its submission, using the serial number in `spec`.
+    /// - Returns: A violation if the task was never submitted, was rejected, is a duplicate, or differs from its
+    ///   submission.
     func checkLedgerTask(
         _ id: TaskID, _ spec: TaskSpec, at now: Instant, isCommitted: Bool = true,
         isExempt: (TaskID) -> Bool = { _ in false }
     ) -> Violation? {
-        // `ErrandChecker` judges these.
+        // `ScenarioChecker` checks scenario tasks.
         if spec.isScenarioTask { return nil }
         if let part = spec.workflow {
             topics.recordLedgerTask(id, spec, at: now)
@@ -119,7 +122,8 @@ final class Submissions: @unchecked Sendable {
         if let firing = spec.firing {
             return schedules.checkFiringTask(id, firing, at: now, isCommitted: isCommitted, isExempt: isExempt)
         }
-        // Of what it tells is judged in the end: the task that it tells of may become known later.
+        // `CallbackChecker` checks deliveries at the end, because the task that a delivery reports on may become known
+        // later.
         if spec.isDelivery { return nil }
         guard let serial = PlannedTask.serial(of: spec), let request = sent[serial] else {
             return Violation(.resurrected, "\(id) is in a ledger, and nobody has submitted it", at: now)
@@ -148,14 +152,14 @@ final class Submissions: @unchecked Sendable {
 
     subscript(id: TaskID) -> KnownTask? { known[id] }
 
-    /// When the request was sent first by which this came, be it a task, a workflow or a message.
+    /// Returns when the request that created this task, workflow or message was first sent.
     func sendTime(_ id: TaskID) -> Instant? {
         known[id]?.sentAt ?? workflows[id]?.sentAt ?? topics.sendTime(id)
     }
 
     func recordCancelRequest(_ id: TaskID) { known[id]?.isCancelRequested = true }
 
-    /// Customers all of whose tasks somebody has wanted to be cancelled.
+    /// The customers for which a client has requested a bulk cancellation.
     private var bulkCancelledCustomers: Set<String> = []
 
     func recordCancelRequest(allOf customer: String, at now: Instant) {
@@ -167,13 +171,13 @@ final class Submissions: @unchecked Sendable {
         task.isCancelRequested || bulkCancelledCustomers.contains(PlannedTask.customer(of: task.serial))
     }
 
-    // MARK: Wishes
+    // MARK: Task changes
 
-    /// When clients have last asked for dead letters to be run again, all of them.
+    /// The time of the latest request to retry dead letters in bulk.
     private(set) var lastBulkRetry: Instant?
-    /// When a client has last asked for any change.
+    /// The time of the latest request for any change to tasks.
     private(set) var lastChangeRequest: Instant?
-    /// Tasks that somebody was told have ended without success, in the order in which that became known.
+    /// The tasks that were reported as unsuccessful, in the order of the reports.
     private(set) var deadLetters: [TaskID] = []
 
     func recordChangeRequest(_ change: TaskChange, for id: TaskID, at now: Instant) {
@@ -190,7 +194,7 @@ final class Submissions: @unchecked Sendable {
         }
     }
 
-    /// Of which queues somebody has asked to run all dead letters again, or to forget them; nil: of all.
+    /// The queues whose dead letters a client has requested to retry or purge in bulk. A nil element means all queues.
     private var bulkChangedQueues: (retried: Set<String?>, purged: Set<String?>) = ([], [])
 
     func recordBulkChangeRequest(_ bulkChange: DeadLetterChange, at now: Instant) {
@@ -203,18 +207,18 @@ final class Submissions: @unchecked Sendable {
         }
     }
 
-    /// Whether a client has wanted the dead letters of this queue to be run again.
+    /// Returns whether a client has requested a bulk retry that covers this queue.
     private func isBulkRetryRequested(_ queue: String) -> Bool {
         bulkChangedQueues.retried.contains(nil) || bulkChangedQueues.retried.contains(queue)
     }
 
-    /// Whether a client has wanted those of this queue to be forgotten; nil: those of any.
+    /// Returns whether a client has requested a bulk purge that covers this queue, or any queue if `queue` is nil.
     func isBulkPurgeRequested(_ queue: String?) -> Bool {
         guard let queue else { return !bulkChangedQueues.purged.isEmpty }
         return bulkChangedQueues.purged.contains(nil) || bulkChangedQueues.purged.contains(queue)
     }
 
-    /// A client was told that its change was made.
+    /// Records a confirmed change of priority or start time, if it is the only change ever requested for the task.
     func recordConfirmedChange(_ id: TaskID, priority: Priority?, delay: UInt64?, requestedAt: Instant, at now: Instant)
     {
         guard known[id]?.changesRequested == 1 else { return }
@@ -222,12 +226,12 @@ final class Submissions: @unchecked Sendable {
         if let delay { known[id]?.notBefore = requestedAt + .milliseconds(Int64(delay)) }
     }
 
-    /// A client was told that a dead letter is forgotten.
+    /// Records that the purge of a dead letter was confirmed.
     func recordPurge(_ id: TaskID, at now: Instant) { known[id]?.purgedAt = now }
 
-    /// A node tells of the task, out of a ledger.
-    /// - Returns: a violation if it was purged before this was asked for, or its change is not seen, or a later run was told
-    ///   before, or nobody has wished for this one.
+    /// Checks the run number and priority that a node reports from its ledger, and records a new committed run.
+    /// - Returns: A violation if the task was purged before the request, a confirmed change is missing, a later run was
+    ///   reported earlier, or no client requested this run.
     func checkReportedState(
         _ id: TaskID, run: UInt32, isCommitted: Bool, priority: Priority, requestedAt: Instant, at now: Instant
     ) -> Violation? {
@@ -252,7 +256,8 @@ final class Submissions: @unchecked Sendable {
         return nil
     }
 
-    /// - Returns: a violation if another outcome of the same run was told before.
+    /// Records the outcome of a run that was reported to a client.
+    /// - Returns: A violation if a different outcome was reported for the same run before.
     func checkReportedOutcome(_ id: TaskID, _ outcome: ReportedOutcome, at now: Instant) -> Violation? {
         guard let before = known[id]?.reportedOutcomes[outcome.run]?.outcome else {
             known[id]?.reportedOutcomes[outcome.run] = (outcome, now)
@@ -264,16 +269,16 @@ final class Submissions: @unchecked Sendable {
     }
 }
 
-/// An outcome as a client sees it.
+/// The outcome of one run of a task, as a client sees it.
 struct ReportedOutcome: Sendable, CustomStringConvertible {
     let run: UInt32
     let status: TaskStatus
     let finishedAt: Int64?
     var failure: String?
-    /// Nil as well if it was not looked at.
+    /// The size of the result. Nil if the task has no result, or the size is unknown.
     let resultBytes: Int?
 
-    /// Each run has an outcome of its own.
+    /// Returns whether both outcomes belong to the same run and differ.
     func contradicts(_ other: ReportedOutcome) -> Bool {
         guard run == other.run else { return false }
         if let mine = resultBytes, let theirs = other.resultBytes, mine != theirs { return true }
@@ -288,7 +293,7 @@ struct ReportedOutcome: Sendable, CustomStringConvertible {
 }
 
 extension ReportedOutcome {
-    /// Nil: it has not ended.
+    /// Returns nil if the task has not finished.
     init?(_ snapshot: TaskSnapshot) {
         guard snapshot.status.isFinal else { return nil }
         self.init(

@@ -1,28 +1,30 @@
 import ApusPrimitives
 import ApusService
 
-/// What clients have asked of the pauses of queues, and what they were told: any of them may pause a queue, or resume it.
+/// The record of requests to pause and resume queues, and of the responses. Any client may pause or resume any queue.
 ///
-/// That a queue is paused is certain from when that was answered until somebody asks for its end, if every earlier wish for its
-/// end was answered before: what was not answered may still be done, for a while.
+/// A queue is certainly paused from the confirmation of a pause until the next request to resume it. This holds only if
+/// every earlier resume request had a response before the pause was requested, because an unconfirmed request may still
+/// be applied for a while.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class SubmittedPauses: @unchecked Sendable {
     private struct Request {
         let isPaused: Bool
         let requestedAt: Instant
         var respondedAt: Instant?
-        /// It has been made, or never will be.
+        /// Whether the request was either applied or definitely rejected.
         var isSettled = false
         var isDone = false
     }
 
-    /// By queue, in the order in which they were asked for.
+    /// The requests for each queue, in the order in which they were sent.
     private var requests: [String: [Request]] = [:]
-    /// Called when it is answered that a queue is paused.
+    /// Called with the queue's name when a response makes a pause certain.
     var observer: ((String) -> Void)?
 
-    /// - Returns: what to call the wish when it is answered.
+    /// Records a request to pause or resume a queue.
+    /// - Returns: The index to pass to `recordResponse`.
     func recordRequest(_ queue: String, isPaused: Bool, at now: Instant) -> Int {
         requests[queue, default: []].append(Request(isPaused: isPaused, requestedAt: now))
         return (requests[queue]?.count ?? 1) - 1
@@ -42,7 +44,7 @@ final class SubmittedPauses: @unchecked Sendable {
         }
     }
 
-    /// Since when it is certain that the queue is paused; nil: it is not, or is not certain.
+    /// Returns the time since which the queue has certainly been paused, or nil if the queue may be running.
     func pausedSince(_ queue: String) -> Instant? { confirmedPause(queue)?.respondedAt }
 
     private func confirmedPause(_ queue: String) -> Request? {

@@ -1,13 +1,13 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// What `ErrandClients` have sent, and what they were told.
+/// The record of the requests that `ScenarioClients` sent, and of the responses.
 struct SubmittedScenarios {
-    /// A request with a unique key.
+    /// A submission with a unique key.
     struct Request {
         let spec: TaskSpec
         let sentAt: Instant
-        /// The tasks that answers have named.
+        /// The task IDs that the responses to this request returned.
         var tasks: [TaskID] = []
         var acceptedAt: Instant?
         var isRejected = false
@@ -18,14 +18,15 @@ struct SubmittedScenarios {
         case signal(String)
     }
 
-    /// The answer to a task that waits for a client. Its size tells it from the others for the same target.
+    /// An external completion of a waiting task or signal. The value's size distinguishes completions that have the
+    /// same target.
     struct Completion {
         let target: Target
-        /// Nil: a failure.
+        /// The size of the value in bytes. Nil if the client fails the task.
         let bytes: Int?
-        /// How the task has ended, as the client was told.
+        /// The task and final status that the response reported.
         var reportedEnd: (task: TaskID, status: TaskStatus)?
-        /// Nil: the client was not told.
+        /// Whether the response reported this completion as recorded. Nil if there was no such response.
         var isRecorded: Bool?
     }
 
@@ -37,14 +38,14 @@ struct SubmittedScenarios {
 
     static let declined = "declined"
 
-    /// By the numbers of their errands; iterated only in sorted order.
+    /// The requests by the number of their scenario task. Iterated only in sorted order.
     var requests: [Int: Request] = [:]
     var completions: [Completion] = []
-    /// Tasks, workflows and steps that were acknowledged, in that order.
+    /// The acknowledged tasks, workflows and steps, in the order of their acknowledgment.
     var accepted: [TaskID] = []
-    /// Never iterated.
+    /// The requests made for each workflow. Never iterated.
     var workflows: [TaskID: Workflow] = [:]
-    /// When the workflow of this name was sent first. Never iterated.
+    /// The time at which each workflow was first sent, by workflow name. Never iterated.
     var sentAt: [String: Instant] = [:]
 
     static func makeValue(byteCount bytes: Int) -> [UInt8] { Array(repeating: UInt8(ascii: "7"), count: bytes) }

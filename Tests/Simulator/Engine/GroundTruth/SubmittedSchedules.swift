@@ -1,15 +1,15 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// The schedules that clients have asked for, and the tasks that their firings have.
+/// The record of the schedules that clients have requested, and of the tasks that their firings created.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class SubmittedSchedules: @unchecked Sendable {
-    /// Names that were ever asked for.
+    /// The names of all schedules that clients have ever requested.
     private var names: Set<String> = []
-    /// The task of each firing that was seen first, committed, and when. Never iterated.
+    /// The first committed task seen for each firing, and when the task was seen. Never iterated.
     private var firstTaskOfFiring: [Firing: (id: TaskID, at: Instant)] = [:]
-    /// In the order in which they became known.
+    /// The tasks of each schedule, in the order in which they became known.
     private var tasks: [String: [TaskID]] = [:]
     private var known: [TaskID: Instant] = [:]
     private(set) var firings = 0
@@ -20,7 +20,8 @@ final class SubmittedSchedules: @unchecked Sendable {
 
     func knownSince(_ id: TaskID) -> Instant? { known[id] }
 
-    /// A task of a firing that is in a ledger.
+    /// Records a schedule's task that was found in a ledger. Returns a violation if the schedule was never requested,
+    /// or the firing already has another task.
     func checkFiringTask(
         _ id: TaskID, _ firing: Firing, at now: Instant, isCommitted: Bool, isExempt: (TaskID) -> Bool
     ) -> Violation? {

@@ -3,30 +3,31 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// The subscriptions that clients have asked for and the messages that they have published, and what they were told.
+/// The record of subscription changes and published messages, and of the responses.
 ///
-/// One client looks after each subscription: it asks for the next change when the last one is answered. So what a
-/// subscription is at some time is known, unless a change of it is under way then, or it was never told what became of the
-/// last one, or of one shortly before that.
+/// One client manages each subscription, and requests the next change only after the previous response. The state of a
+/// subscription at a given time is therefore known, unless a change is pending then, or the latest change or one
+/// shortly before it was never confirmed.
 ///
-/// - A message has one task for each subscription that was there, and fits its topic, from when it was sent until it was
-///   answered; none for one that was not there in that time, or does not fit; for others it may have one.
-/// - Under one key there is one message, also if nobody has subscribed.
+/// - A message has one task for each matching subscription that existed from the request until the response. A message
+///   has no task for a subscription that does not match, or that did not exist in that period. For other subscriptions,
+///   a task is optional.
+/// - An idempotency key has one message, even if the topic has no subscribers.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class SubmittedTopics: @unchecked Sendable {
     struct Subscribed: Equatable {
         let pattern: TopicPattern
-        /// Unique in the run.
+        /// An identifier of this version of the subscription, unique within the run.
         let version: String
     }
 
     private struct Change {
         let requestedAt: Instant
         var respondedAt: Instant?
-        /// What it leads to; nil: there is no subscription.
+        /// The subscription after the change. Nil if the change deletes the subscription.
         let subscribed: Subscribed?
-        /// It has been made.
+        /// Whether the change was confirmed.
         var isCertain = false
     }
 
@@ -35,28 +36,29 @@ final class SubmittedTopics: @unchecked Sendable {
         let script: HandlerScript
         let sentAt: Instant
         var id: TaskID?
-        /// By subscription, as the first answer told it.
+        /// The message's task for each subscription name, as the response listed them. Nil until the message is
+        /// acknowledged.
         var tasks: [String: TaskID]?
     }
 
-    /// The metadata of a task that tell by which version of a subscription it came.
+    /// The metadata key that records which version of a subscription created a task.
     static let versionKey = "version"
 
-    /// By name; in the order in which they were asked for.
+    /// The changes of each subscription, by name, in the order of their requests.
     private var changes: [String: [Change]] = [:]
-    /// By topic: each has one of its own.
+    /// The messages by topic. Each message has a unique topic.
     private var messages: [String: Message] = [:]
-    /// In the order in which they were sent.
+    /// The topics of all messages, in the order in which they were sent.
     private(set) var topics: [String] = []
     private var topicOf: [TaskID: String] = [:]
-    /// When each message was first seen in a ledger, by the id of its workflow.
+    /// The time at which each message was first seen in a ledger, by the ID of its workflow.
     private var seen: [TaskID: Instant] = [:]
 
     var taskCount: Int { topics.reduce(0) { $0 + (messages[$1]?.tasks?.count ?? 0) } }
 
     subscript(topic: String) -> Message? { messages[topic] }
 
-    /// Of the message, or the task of a message, with this id.
+    /// Returns when the message was sent, given the ID of the message or of one of its tasks.
     func sendTime(_ id: TaskID) -> Instant? { topicOf[id].flatMap { messages[$0]?.sentAt } }
 
     func firstSeenTime(_ id: TaskID) -> Instant? { seen[id] }
@@ -88,7 +90,7 @@ final class SubmittedTopics: @unchecked Sendable {
         case uncertain
     }
 
-    /// What a subscription was, in all of that time.
+    /// Returns the state that a subscription had throughout the period, or `.uncertain` if the state may have changed.
     private func subscriptionState(_ name: String, from begin: Instant, to end: Instant) -> SubscriptionState {
         var state = SubscriptionState.known(nil)
         var uncertainUntil = Instant.zero
@@ -103,9 +105,9 @@ final class SubmittedTopics: @unchecked Sendable {
         return state
     }
 
-    /// Why a message cannot have tasks for just these versions of subscriptions; nil: it can.
+    /// Returns why a message cannot have tasks for exactly these subscription versions, or nil if the tasks are valid.
     ///
-    /// - Parameter excused: what was settled up to then may have been lost.
+    /// - Parameter exemptUntil: The time up to which confirmed changes may have been lost.
     func fanOutProblem(
         of topic: String, _ versions: [String: String?], from begin: Instant, to end: Instant, exemptUntil: Instant?
     ) -> String? {
@@ -134,27 +136,27 @@ final class SubmittedTopics: @unchecked Sendable {
 
     // MARK: Messages
 
-    /// The same one may be sent again, if it has a key.
+    /// Records a message that a client is about to send. Resending a message that has a key keeps the first record.
     func recordSent(_ topic: String, isKeyed: Bool, _ script: HandlerScript, at now: Instant) {
         guard messages[topic] == nil else { return }
         messages[topic] = Message(isKeyed: isKeyed, script: script, sentAt: now)
         topics.append(topic)
     }
 
-    /// A part of a workflow is in a ledger.
+    /// Associates a workflow or step that was found in a ledger with its message, if it belongs to one.
     func recordLedgerTask(_ id: TaskID, _ spec: TaskSpec, at now: Instant) {
         guard let topic = Self.topic(of: spec), messages[topic] != nil else { return }
         topicOf[id] = topic
         if spec.isWorkflow, seen[id] == nil { seen[id] = now }
     }
 
-    /// Of the message that the task, or the workflow, is of.
+    /// Returns the topic of the message that a task or workflow belongs to.
     static func topic(of spec: TaskSpec) -> String? {
         let key = spec.isWorkflow ? WorkflowDraft.nameLabel : TopicMessage.topicLabel
         return spec.metadata.first { $0.key == key }?.value
     }
 
-    /// A client was told what came of a message.
+    /// Records and checks the response to a publish request.
     func checkPublication(
         _ publication: PublishOutcome, _ topic: String, by node: Int, sent: Instant, at now: Instant,
         exemptUntil: Instant?,

@@ -2,9 +2,9 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// The workflows that clients have submitted, and what they were told about them.
+/// The record of the workflows that clients have submitted, and of the responses.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class SubmittedWorkflows: @unchecked Sendable {
     struct KnownWorkflow {
         let draft: WorkflowDraft
@@ -12,27 +12,28 @@ final class SubmittedWorkflows: @unchecked Sendable {
         var acceptedAt: Instant?
         var isCancelRequested = false
         var reportedStatus: TaskStatus?
-        /// Steps that clients want to add: how they are called.
+        /// The refs of the steps that clients have requested to add.
         var addable: Set<String> = []
     }
 
-    /// What was sent, by name. Never iterated.
+    /// The submitted workflows by name. `mayBe` is false after a definite rejection. Never iterated.
     private var sent: [String: (draft: WorkflowDraft, at: Instant, mayBe: Bool)] = [:]
     private var known: [TaskID: KnownWorkflow] = [:]
-    /// The first that was acknowledged, by name. Never iterated.
+    /// The first acknowledged ID of each workflow name. Never iterated.
     private var ids: [String: TaskID] = [:]
-    /// Those that were acknowledged, in that order.
+    /// The acknowledged workflows, in the order of their acknowledgment.
     private(set) var accepted: [TaskID] = []
 
     subscript(id: TaskID) -> KnownWorkflow? { known[id] }
 
-    /// The same one may be sent again, if it has a key.
+    /// Records a workflow that a client is about to send. Resending a workflow that has a key keeps the first send
+    /// time.
     func recordSent(_ draft: WorkflowDraft, at now: Instant) {
         let name = draft.name ?? ""
         sent[name] = (draft, sent[name]?.at ?? now, true)
     }
 
-    /// The workflow that was acknowledged under this name.
+    /// Returns the ID of the first acknowledged workflow with this name.
     func id(of name: String) -> TaskID? { ids[name] }
 
     func recordResponse(_ draft: WorkflowDraft, _ submission: WorkflowSubmissionOutcome?, at now: Instant) {
@@ -52,7 +53,7 @@ final class SubmittedWorkflows: @unchecked Sendable {
         if ids[draft.name ?? ""] == nil { ids[draft.name ?? ""] = id }
     }
 
-    /// What clients were told to have added, in that order.
+    /// The confirmed additions of steps by clients, in the order of their confirmation.
     private(set) var additions: [Observations.Addition] = []
 
     func recordAdditionRequest(_ refs: [String], to id: TaskID) { known[id]?.addable.formUnion(refs) }
@@ -61,10 +62,12 @@ final class SubmittedWorkflows: @unchecked Sendable {
 
     func recordCancelRequest(_ id: TaskID) { known[id]?.isCancelRequested = true }
 
-    /// Whether somebody has submitted what is in a ledger. Only the workflow itself has its name.
+    /// Always returns nil. A step in a ledger cannot be matched with a submission here, because only the workflow's
+    /// root has the name.
     func checkLedgerTask(_ id: TaskID, _ part: WorkflowPart, at now: Instant) -> Violation? { nil }
 
-    /// - Returns: a violation if another end was told before.
+    /// Records the final status of a workflow that was reported to a client.
+    /// - Returns: A violation if a different final status was reported before.
     func checkReportedStatus(_ id: TaskID, _ status: TaskStatus, at now: Instant) -> Violation? {
         guard let reportedStatus = known[id]?.reportedStatus else {
             known[id]?.reportedStatus = status

@@ -1,6 +1,6 @@
 import ApusPrimitives
 
-/// What is to come, the earliest first; of the same instant, what was pushed first.
+/// A min-heap of future events, ordered by time. Events with the same time keep their insertion order.
 struct EventHeap<Item> {
     private struct Key {
         let at: Instant
@@ -11,7 +11,7 @@ struct EventHeap<Item> {
     }
 
     private var keys: [Key] = []
-    /// The items stay where they are; the keys move.
+    /// Item storage. Heap operations move only the keys, so an item keeps its index.
     private var items: [Item] = []
     private var freeIndices: [Int] = []
     private var order: UInt64 = 0
@@ -35,7 +35,7 @@ struct EventHeap<Item> {
         keys[hole] = key
     }
 
-    /// There has to be something to come.
+    /// Removes and returns the earliest item. The heap must not be empty.
     mutating func pop() -> Item {
         let first = keys[0]
         let last = keys.removeLast()

@@ -1,55 +1,55 @@
 package import ApusMembership
 import ApusPrimitives
 
-/// Measures failure detection: membership machines alone, on a virtual clock and a virtual network.
+/// Measures failure detection by running only the membership state machines, on a virtual clock and network.
 ///
-/// - **False deaths**: members that live and are declared dead. With `slowness`, some members of each cluster do their
-///   input and output late, in bursts, as in the experiments of the Lifeguard paper (Dadgar, Phillips, Currey 2017,
-///   section V): in a burst what arrives waits, and so does what is to be sent; then all of it is done at once. Timers
-///   go on. What counts are deaths of the *healthy* members that a healthy member believes in.
-/// - **Crashes**: the time from a member's end until the first of the others, and until all of them, know of it.
+/// - **False deaths**: live members that are declared dead. With `slowness`, some members of each cluster delay their
+///   I/O in bursts, as in the experiments of the Lifeguard paper (Dadgar, Phillips, Currey 2017, section V). During a
+///   burst, inbound and outbound messages wait, and are then all processed at once. Timers keep firing. The main result
+///   counts *healthy* members that another healthy member considers dead.
+/// - **Crashes**: the time from a member's crash until the first peer, and until all peers, detect the crash.
 ///
-/// The network: a datagram is lost or delayed, each independently, so that order is not kept. The full states of a
-/// push-pull go by TCP: delayed, never lost. A killed process leaves a host behind: datagrams to it come back as an
-/// unreachable port, and its links end. TCP's part under loss is modelled after Linux: a lost FIN is sent again after
-/// 200 ms, and a dial whose first packet or its refusal is lost proves nothing any more, as `Peers` has it. An
-/// unplugged one is silent.
+/// The network loses or delays each datagram independently, so datagrams can be reordered. A push-pull exchanges the
+/// full state over TCP, which delays messages but never loses them. The host of a killed process stays up: datagrams to
+/// that host return as "port unreachable", and the process's links close. TCP under packet loss is modeled on Linux: a
+/// lost FIN is retransmitted after 200 ms. As in `Peers`, a connection attempt no longer proves an exit if its SYN or
+/// the RST reply is lost. An unplugged host sends nothing.
 ///
-/// One seed and one set of parameters give the same run, and the same `Report.trace`, in every build.
+/// The same seed and parameters produce the same run, and the same `Report.trace`, in every build.
 package enum MembershipExperiment {
-    /// How some members are slow.
+    /// The parameters of members whose I/O stalls in bursts.
     package struct Slowness: Hashable, Sendable {
-        /// One of so many members is slow, at least one.
+        /// One in this many members is slow. At least one member is slow.
         package var oneInEvery = 4
-        /// How long input and output wait in a burst.
+        /// The duration of a burst, during which I/O is delayed.
         package var burst: ClosedRange<Duration> = .milliseconds(500) ... .seconds(3)
-        /// How long all is well in between.
+        /// The duration of normal operation between two bursts.
         package var pause: ClosedRange<Duration> = .milliseconds(500) ... .seconds(5)
-        /// The whole process stops in a burst, its timers too, as if it had no processor.
+        /// Whether a burst stops the whole process, including its timers, as if the process got no CPU time.
         package var stopsTimers = false
 
         package init() {}
     }
 
     package enum Crash: Hashable, Sendable, CaseIterable {
-        /// `kill -9`: the others get proof.
+        /// `kill -9`: the peers get proof that the process has exited.
         case killed
-        /// A pulled cable, a lost machine: silence.
+        /// A disconnected cable or a failed machine: the member stops responding.
         case unplugged
     }
 
     package struct Parameters: Hashable, Sendable {
-        /// Each size in turn, for the same number of node-hours, or of crashes.
+        /// The cluster sizes to test. Each size gets an equal share of the node-hours or crashes.
         package var members: ClosedRange<Int> = 5...10
-        /// Virtual time, summed over the members.
+        /// Virtual hours to simulate, summed over all members.
         package var nodeHours = 1.0
-        /// Before anything is counted: joining costs more than living.
+        /// Initial period whose traffic is not counted, because joining causes more traffic than the steady state.
         package var warmUp = Duration.zero
         package var loss = 0.0
-        /// One way, uniform.
+        /// The range of the uniformly distributed one-way network delay.
         package var delay: ClosedRange<Duration> = .microseconds(50) ... .microseconds(500)
         package var slowness: Slowness?
-        /// Crashes instead of hours: so many, one after another.
+        /// The number of consecutive crashes to measure. If positive, `nodeHours` is ignored.
         package var crashes = 0
         package var crash = Crash.killed
         package var settings = GossipProtocol.Settings()
@@ -59,34 +59,36 @@ package enum MembershipExperiment {
 
     package struct Report: Hashable, Sendable {
         package var nodeHours = 0.0
-        /// Members that were neither slow nor gone, declared dead by whomever, and dead to a healthy member.
+        /// The number of healthy, running members that another healthy member considered dead, whoever declared the
+        /// death.
         package var falseDeaths = 0
-        /// The same, but dead to slow members alone.
+        /// The number of healthy, running members that only slow members considered dead.
         package var falseDeathsAtSlowMembers = 0
-        /// Slow members declared dead.
+        /// The number of slow members that were declared dead.
         package var deathsOfSlowMembers = 0
-        /// A member began to suspect a living, healthy one.
+        /// The number of times that a member began to suspect a healthy, running member.
         package var falseSuspicions = 0
         package var datagrams: UInt64 = 0
         package var datagramBytes: UInt64 = 0
         package var ticks: UInt64 = 0
         package var events: UInt64 = 0
-        /// From each crash until the first of the others held the member dead.
+        /// For each crash, the time until the first peer considered the member dead.
         package var firstDetectionTimes: [Duration] = []
-        /// From each crash until all of the others did.
+        /// For each crash, the time until all peers considered the member dead.
         package var fullDetectionTimes: [Duration] = []
-        /// From each crash until its exit was proven to all of the others.
+        /// For each kill, the time until all peers had proof that the process had exited.
         package var exitProofTimes: [Duration] = []
-        /// Crashes that somebody did not know of within a minute.
+        /// The number of crashes that some peer did not detect within a minute.
         package var undetected = 0
-        /// Kills that loss kept from everybody's links: nobody had proof. They are in none of the three.
+        /// The number of kills for which packet loss prevented every peer from getting proof. The three lists of times
+        /// omit these kills.
         package var unwitnessed = 0
-        /// A fingerprint of everything that happened.
+        /// A hash of all sent datagrams and membership changes.
         package var trace: UInt64 = 0xCBF2_9CE4_8422_2325
 
         package init() {}
 
-        /// The `share` of the durations that are at most so long; nil without any.
+        /// Returns the duration at the quantile `fraction` (0 to 1), or nil if `durations` is empty.
         package static func quantile(_ fraction: Double, of durations: [Duration]) -> Duration? {
             guard !durations.isEmpty else { return nil }
             return durations.sorted()[min(durations.count - 1, Int(Double(durations.count) * fraction))]
@@ -112,17 +114,17 @@ package enum MembershipExperiment {
     }
 }
 
-/// One cluster of the experiment.
+/// One simulated cluster of the experiment.
 private struct DetectionCluster {
     struct Node {
         var machine: GossipProtocol
         var generation: UInt64 = 1
-        /// Counts processes: what was meant for an earlier one does not reach a later one.
+        /// Incremented by each crash, so that an event addressed to an earlier process does not reach a later process.
         var processNumber = 0
         var isRunning = true
         var isPlugged = true
         let isSlow: Bool
-        /// The burst that goes on or comes next.
+        /// The current or next burst of delayed I/O.
         var burst: Range<Instant>
     }
 
@@ -135,20 +137,21 @@ private struct DetectionCluster {
     struct Arrival {
         let event: GossipProtocol.Event
         let to: Int
-        /// Of the process that it is meant for; nil: a datagram, for any process that is there.
+        /// The process that the event is addressed to. Nil for a datagram, which any process on the host receives.
         var processNumber: Int?
     }
 
     let parameters: MembershipExperiment.Parameters
     var report: MembershipExperiment.Report
     var nodes: [Node] = []
-    /// When each node wants its next tick.
+    /// The time of each node's next tick.
     var deadlines: [Instant]
-    /// What each (row) believes of each (column).
+    /// A matrix of what each observer (row) believes about each member (column).
     var beliefs: [Belief]
-    /// Raised by every change of a belief.
+    /// Incremented whenever a belief changes.
     var changes = 0
-    /// Generations of each node that were declared dead by mistake: not counted again.
+    /// For each node, the generations already counted as falsely dead, shifted left by one bit. The low bit is set if
+    /// only slow members considered the node dead.
     var countedDeaths: [Set<UInt64>]
     var now = Instant.zero
     var random: SeededGenerator
@@ -195,7 +198,7 @@ private struct DetectionCluster {
             myself: identity(index, generation), profile: profile, settings: parameters.settings, seed: random.next())
     }
 
-    // MARK: What is done to it
+    // MARK: Experiments
 
     mutating func runSteadyState(for duration: Duration) {
         let before = report
@@ -207,7 +210,7 @@ private struct DetectionCluster {
 
     mutating func crashAndRestart(_ times: Int) {
         for _ in 0..<times {
-            // Not with every event: each looks at all pairs.
+            // Poll instead of checking after every event, because each check visits all pairs of nodes.
             let limit = now + .seconds(60)
             while now < limit, !isConverged { advanceTime(by: .milliseconds(50)) }
             advanceTime(by: .milliseconds(Int64.random(in: 3000..<13_000, using: &random)))
@@ -246,7 +249,7 @@ private struct DetectionCluster {
         if isProven { report.exitProofTimes.append(now - start) }
     }
 
-    /// How many get proof.
+    /// Crashes a node, and returns the number of peers that will get proof of the exit.
     private mutating func crash(_ victim: Int) -> Int {
         nodes[victim].isRunning = false
         nodes[victim].isPlugged = parameters.crash == .killed
@@ -280,7 +283,7 @@ private struct DetectionCluster {
         for index in indices { handle(.join(seeds: seeds), by: index) }
     }
 
-    /// Whether each running node holds each other alive, and no other.
+    /// Whether every node considers the current generation of every other node alive.
     private var isConverged: Bool {
         nodes.indices.allSatisfy { observer in
             nodes.indices.allSatisfy { subject in
@@ -291,7 +294,7 @@ private struct DetectionCluster {
         }
     }
 
-    // MARK: The run
+    // MARK: Event processing
 
     private mutating func advanceTime(by duration: Duration) {
         let end = now + duration
@@ -299,7 +302,7 @@ private struct DetectionCluster {
         now = end
     }
 
-    /// Whether `condition` came true within `duration`; the clock stops when it does.
+    /// Runs until `condition` holds or `duration` has passed, and returns whether the condition held.
     @discardableResult
     private mutating func run(for duration: Duration, until condition: (DetectionCluster) -> Bool) -> Bool {
         let end = now + duration
@@ -350,7 +353,7 @@ private struct DetectionCluster {
         report.events += 1
         nodes[index].machine.handle(event, at: now, into: &effects)
         deadlines[index] = nodes[index].machine.nextDeadline
-        // Moved, not copied: that would take a tenth of the time.
+        // Pop the effects instead of iterating, because copying them would take a tenth of the run time.
         if effects.count > 1 { effects.reverse() }
         while let effect = effects.popLast() { apply(effect, of: index) }
     }
@@ -365,7 +368,7 @@ private struct DetectionCluster {
             addToTrace(UInt64(bitPattern: now.nanoseconds), UInt64(index << 32 | receiver << 16 | bytes))
             let delay = Int64.random(in: delay, using: &random)
             if drawPacketLoss() { return }
-            // What is sent in a burst leaves at its end.
+            // A datagram sent during a burst leaves when the burst ends.
             let departure = isBlocked(index) ? nodes[index].burst.upperBound : now
             let event = GossipProtocol.Event.received(message, from: Self.address(index))
             arrivals.push(
@@ -399,7 +402,7 @@ private struct DetectionCluster {
         countFalseDeath(subject, generation, by: observer)
     }
 
-    /// Somebody holds a living member dead.
+    /// Updates the report after `observer` has declared a running member dead. Counts each generation once.
     private mutating func countFalseDeath(_ subject: Int, _ generation: UInt64, by observer: Int) {
         let isKnown = countedDeaths[subject].contains(generation << 1)
         if nodes[subject].isSlow {
@@ -415,9 +418,9 @@ private struct DetectionCluster {
         }
     }
 
-    // MARK: The network
+    // MARK: Network
 
-    /// For the process that is there now.
+    /// Schedules an event for the node's current process. The event is dropped if that process crashes first.
     private mutating func schedule(_ event: GossipProtocol.Event, to index: Int, after delay: Duration) {
         arrivals.push(Arrival(event: event, to: index, processNumber: nodes[index].processNumber), at: now + delay)
     }

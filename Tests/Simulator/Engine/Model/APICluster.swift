@@ -18,7 +18,8 @@ package final class APICluster: @unchecked Sendable {
 
         package var text: String { String(decoding: body, as: UTF8.self) }
 
-        /// The value at a dotted path, without the quotes of a string.
+        /// The JSON value at a dot-separated path, without the quotes if the value is a string. Nil if the path does
+        /// not exist.
         package subscript(path: String) -> String? {
             JSONPullParser.value(at: path.split(separator: ".")[...], in: body).map {
                 String(decoding: $0.first == UInt8(ascii: "\"") ? $0.dropFirst().dropLast() : $0, as: UTF8.self)
@@ -26,7 +27,7 @@ package final class APICluster: @unchecked Sendable {
         }
     }
 
-    /// The task type that `lease` serves.
+    /// The task type that `lease` requests.
     package static let workType = "work"
 
     package private(set) var world: World
@@ -34,7 +35,7 @@ package final class APICluster: @unchecked Sendable {
 
     /// Starts all nodes, and returns when they accept tasks of `workType`.
     ///
-    /// - Parameter waitsForReplicas: false: returns as soon as the processes are started.
+    /// - Parameter waitsForReplicas: If false, returns as soon as the processes have started.
     package init(_ settings: WorldSettings, waitsForReplicas: Bool = true) throws {
         world = World(settings)
         if waitsForReplicas { try start() } else { for node in world.nodes { node.start() } }
@@ -56,7 +57,8 @@ package final class APICluster: @unchecked Sendable {
         }
     }
 
-    /// Waits until all running nodes have the same view, in which each ledger has a running primary and its backup.
+    /// Waits until all running nodes have the same view, in which each ledger has a running primary and a backup
+    /// replica.
     package func waitUntilReplicated() throws {
         try wait(for: "a replicated cluster") {
             let views = world.runningNodes.map { $0.inspect { $0.mayStart ? $0.view : nil } ?? nil }
@@ -72,7 +74,8 @@ package final class APICluster: @unchecked Sendable {
 
     private final class ResultBox<Value>: @unchecked Sendable { var value: Value? }
 
-    /// - Parameter index: of the node; nil: the running nodes take turns.
+    /// Calls a node's service, and runs the simulation until the response arrives.
+    /// - Parameter index: The node to call, or nil to use the running nodes in round-robin order.
     package func call<Value: Sendable>(
         at index: Int? = nil, _ body: @escaping @Sendable (any ClusterService) async -> Value
     ) throws -> Value {
@@ -88,7 +91,8 @@ package final class APICluster: @unchecked Sendable {
         index.map { world.nodes[$0] } ?? world.runningNodes[requests % world.runningNodes.count]
     }
 
-    /// - Parameter token: an API token to authenticate with; nil: the request has full access.
+    /// Sends a request to a node's HTTP API, and runs the simulation until the response arrives.
+    /// - Parameter token: An API token to authenticate with. If nil, the request has full access.
     package func request(
         _ method: String, _ path: String, _ body: String = "", at index: Int? = nil, token: String? = nil
     ) throws -> Response {
@@ -123,7 +127,7 @@ package final class APICluster: @unchecked Sendable {
         try waitUntilReplicated()
     }
 
-    /// All lines of a backup.
+    /// Exports all pages of a backup file, and returns their bytes.
     package func backup() throws -> [UInt8] {
         var (lines, cursor): ([UInt8], String?) = ([], nil)
         repeat {

@@ -7,8 +7,8 @@ final class ModelComparison {
     private let cluster: APICluster
     private let model: ReferenceModel
     /// The newest task or workflow of each name.
-    private(set) var ids: [String: TaskID] = [:]  // Bound: actions of a run.
-    var leases: [String: WorkerLease] = [:]  // Bound: `ids`.
+    private(set) var ids: [String: TaskID] = [:]  // Bound: the actions of one run.
+    var leases: [String: WorkerLease] = [:]  // Bound: one per entry of `ids`.
 
     init(_ cluster: APICluster, _ model: ReferenceModel) {
         self.cluster = cluster
@@ -27,7 +27,8 @@ final class ModelComparison {
         } catch {
             throw APICluster.Failure(difference ?? "\(error)")
         }
-        // Lets the ends reach Redis: until then the steps of an ended workflow cannot be retried alone.
+        // Let the outcomes reach Redis, because until then the steps of a finished workflow cannot be retried
+        // individually.
         cluster.world.run(for: .milliseconds(60))
         let expected = model.leasable.map(\.name)
         try cluster.wait(for: "leases of \(expected)", upTo: limit) {

@@ -41,8 +41,8 @@ struct ModelGenerator {
         }
     }
 
-    /// Nodes run automatic and nested steps on their own, which would race with a step that expires at the moment of a retry. So a
-    /// workflow has either those or one deadline.
+    /// Draws a workflow that has either automatic and nested steps or one deadline, but not both. Nodes run automatic
+    /// and nested steps on their own, which would race with a step that expires at the moment of a retry.
     mutating func drawWorkflow() -> ModelWorkflow {
         let workflow = ModelWorkflow(
             "w\(model.nextSequenceNumber())", random.pick([(.stop, 4), (.continue, 1), (.pause, 1)]))
@@ -74,7 +74,7 @@ struct ModelGenerator {
         return workflow
     }
 
-    /// The steps that a run of an adder adds. Each run uses the same refs with other payloads.
+    /// Draws the steps that an `adder` task adds in one run. Each run uses the same refs with different payloads.
     mutating func drawSteps(addedBy adder: ModelTask) -> [ModelTask] {
         (0..<Int.random(in: 1...2, using: &random)).map { number in
             let step = ModelTask("\(adder.name)-\(number)", .work, payload: model.nextSequenceNumber())
@@ -89,9 +89,9 @@ extension ModelTask {
 
     var queue: String { workflow == nil ? "singles" : "steps" }
 
-    /// The task as a client submits it.
+    /// Returns the JSON with which a client submits the task.
     ///
-    /// - Parameter reference: how `depends_on` names a parent.
+    /// - Parameter reference: Returns the string by which `depends_on` refers to a parent.
     func json(reference: (ModelTask) -> String = \.name) -> String {
         var fields = [#""queue": "\#(queue)", "metadata": {"name": "\#(name)"}"#, typeAndPayload]
         if workflow != nil { fields.append(#""ref": "\#(name)""#) }

@@ -29,7 +29,7 @@ package final class ModelRun {
     private let comparison: ModelComparison
     private var generator: ModelGenerator
     private var log: [String] = []
-    /// When the oldest short timer was started.
+    /// The time at which the oldest pending short timer started. Nil if there is no such timer.
     private var timersSince: Instant?
 
     /// The planted bugs that this test must find. Only the build of `scripts/simulate --mutants` has any.
@@ -37,7 +37,8 @@ package final class ModelRun {
 
     package static func plant(_ bug: String) {}
 
-    /// - Returns: the first difference from the model with the actions that led to it; nil if there is none.
+    /// Runs the test for one seed.
+    /// - Returns: The first difference from the model and the actions that led to it, or nil if there is no difference.
     package static func failure(seed: UInt64) -> String? {
         var run: ModelRun?
         do {
@@ -82,7 +83,7 @@ package final class ModelRun {
 
     private func id(_ name: String) -> String { comparison.ids[name]?.description ?? "unknown" }
 
-    /// Sends a request that must succeed, or be rejected with 409, as the model says.
+    /// Sends a request that must succeed, or must be rejected with 409 if `succeeds` is false.
     @discardableResult
     private func send(_ method: String, _ path: String, _ body: String = "", succeeds: Bool = true, _ note: String = "")
         throws -> APICluster.Response
@@ -95,7 +96,8 @@ package final class ModelRun {
         return response
     }
 
-    /// - Returns: false if the action does not apply now.
+    /// Applies an action to the cluster and the model. Returns false if the action is not possible in the current
+    /// state.
     private func perform(_ action: Action) throws -> Bool {
         switch action {
         case .submitTask:
@@ -141,7 +143,7 @@ package final class ModelRun {
             guard !model.hasTimers else { return false }
             log.append("kill and restart a node")
             try cluster.restart(Int.random(in: cluster.world.nodes.indices, using: &generator.random))
-            // Outlasts the time in which a new owner starts nothing.
+            // Wait out the new owner's fencing delay.
             cluster.world.run(for: .seconds(3))
         case .restore:
             // A task that loses its lease after its deadline may expire or be cancelled, whichever comes first.
@@ -149,7 +151,8 @@ package final class ModelRun {
                 return false
             }
             log.append("back up, and restore into a new cluster")
-            // With several nodes, restored tasks would hear of their parents only every `Limits.parentInterval`.
+            // With several nodes, restored tasks would learn their parents' outcomes only every
+            // `Limits.parentPollInterval`.
             try cluster.replaceByRestoredBackup(nodes: 1)
 
             model.loseLeases()
@@ -157,7 +160,8 @@ package final class ModelRun {
         return true
     }
 
-    /// The cancellation arrives before, during or after the attempt that submits the workflow.
+    /// Submits a nested workflow task and cancels it. The cancellation arrives before, during or after the attempt that
+    /// submits the workflow.
     private func submitNestedAndCancel() throws {
         let task = generator.drawNestedTask()
         let id = try send("POST", "/api/tasks", task.json())["id"] ?? ""
@@ -211,7 +215,8 @@ package final class ModelRun {
     private func retry(_ action: Action) throws -> Bool {
         switch action {
         case .retryTask:
-            // A step that runs alone in a cancelled nested workflow is left out: the workflow can then start over, or continue.
+            // Exclude steps of a cancelled nested workflow, because after such a retry the workflow may either restart
+            // or continue.
             let task = pickTask {
                 $0.status.isUnsuccessful && $0.kind != .compensation
                     && ($0.workflow?.startingTask == nil || $0.workflow?.status != .cancelled)

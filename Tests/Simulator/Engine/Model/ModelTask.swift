@@ -1,10 +1,10 @@
-/// A time in the reference model. Every short timer has the same length, and they only fire together, in `advanceTime`.
+/// A timer in the reference model. All short timers have the same length, and fire only together, in `advanceTime`.
 enum ModelTimer: Equatable {
     case none
-    /// A few seconds. The value orders the timers by their start.
+    /// A timer of a few seconds. The value orders the timers by their start.
     case short(Int)
     case elapsed
-    /// A day, which never passes.
+    /// A timer of one day, which never fires during a test.
     case long
 }
 
@@ -18,14 +18,14 @@ enum ModelStatus: String {
 /// A task in the reference model. Workflows own their steps, and the references back are unowned.
 final class ModelTask {
     enum Kind: Equatable {
-        /// The test's worker runs it.
+        /// A task that the test's worker runs.
         case work
-        /// The same, and the worker adds steps before it completes the task.
+        /// A worker task that adds steps to its workflow before it completes.
         case adder
-        /// A node completes it at once with the number of its run.
+        /// A task that a node completes immediately, with the run number as its result.
         case automatic
         case approval
-        /// It starts a chain of so many steps.
+        /// A task that starts a nested workflow with a chain of `steps` steps.
         case nested(steps: Int, hasCompensation: Bool)
         case compensation
     }
@@ -42,7 +42,7 @@ final class ModelTask {
     var hasUniqueKey = false
     var delay = ModelTimer.none
     var expiry = ModelTimer.none
-    /// For an approval: it expires a short time after its turn has come.
+    /// Whether this approval expires a short time after it becomes ready.
     var hasResponseWindow = false
     weak var workflow: ModelWorkflow?
     weak var addedBy: ModelTask?
@@ -53,11 +53,11 @@ final class ModelTask {
     var hasStarted = false
     var isCancelRequested = false
     var result: String?
-    /// Orders the ends of tasks.
+    /// The sequence number at which the task finished, which orders the outcomes of tasks.
     var endedAt = 0
     var isUndone = false
     var nestedWorkflow: ModelWorkflow?
-    /// This run has submitted or retried its nested workflow.
+    /// Whether the current run has submitted or retried its nested workflow.
     var hasStartedWorkflow = false
 
     init(_ name: String, _ kind: Kind, payload: Int) {
@@ -79,12 +79,12 @@ final class ModelWorkflow {
     let name: String
     let policy: Policy
     var steps: [ModelTask] = []
-    /// Those of the current run.
+    /// The compensation tasks of the current run.
     var compensations: [ModelTask] = []
     var status = ModelStatus.running
     var isFailing = false
     var isCancelRequested = false
-    /// For a nested workflow.
+    /// The task that started this workflow. Nil unless the workflow is nested.
     weak var startingTask: ModelTask?
     var isInOuterSaga = false
 

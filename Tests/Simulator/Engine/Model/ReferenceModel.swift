@@ -1,12 +1,12 @@
-/// The rules of tasks and workflows as the manual states them, without ledgers, nodes or real time. It shares no code with the
-/// product. After each action, `settle` applies all consequences.
+/// The rules of tasks and workflows as the manual states them, without ledgers, nodes or real time. The model shares no
+/// code with the product. Call `applyConsequences` after each action.
 final class ReferenceModel {
-    /// Tasks outside of workflows.
+    /// The tasks that belong to no workflow.
     var singles: [ModelTask] = []
     /// Workflows that a client has submitted.
     var roots: [ModelWorkflow] = []
-    var signals: [String: String] = [:]  // Bound: the names that the test uses.
-    /// Open tasks with the unique key, in the order in which they run.
+    var signals: [String: String] = [:]  // Bound: the signal names that the test uses.
+    /// The unfinished tasks that have the unique key, in the order in which they run.
     private var uniqueKeyTasks: [ModelTask] = []
     private var clock = 0
 
@@ -14,7 +14,7 @@ final class ReferenceModel {
         roots + (singles + roots.flatMap(\.steps)).compactMap(\.nestedWorkflow)
     }
     var tasks: [ModelTask] { singles + workflows.flatMap { $0.steps + $0.compensations } }
-    /// What a worker must be able to lease now.
+    /// The tasks that a worker must be able to lease now.
     var leasable: [ModelTask] { tasks.filter { $0.isLeasable && isReady($0) } }
     var hasTimers: Bool { tasks.contains { $0.delay.isShort || $0.expiry.isShort } }
 
@@ -36,7 +36,7 @@ final class ReferenceModel {
 
     // MARK: Actions
 
-    /// - Returns: whether the task is new, and not merged into one with the same unique key.
+    /// Submits a task. Returns false if the task was merged into an existing task with the same unique key.
     func submit(_ task: ModelTask) -> Bool {
         if task.hasUniqueKey, let last = uniqueKeyTasks.last, last.run == 1, !last.hasStarted {
             (last.payload, last.delay, last.expiry) = (task.payload, task.delay, task.expiry)
@@ -55,7 +55,7 @@ final class ReferenceModel {
         if let nested = task.nestedWorkflow, !nested.status.isFinal { nested.isCancelRequested = true }
     }
 
-    /// - Returns: whether the request succeeds.
+    /// Cancels a task, and returns whether the API request must succeed.
     @discardableResult
     func cancel(_ task: ModelTask) -> Bool {
         guard !task.status.isFinal else { return false }
@@ -67,7 +67,7 @@ final class ReferenceModel {
         for task in tasks where task.signal.map({ signals[$0] == nil }) == true { cancel(task) }
     }
 
-    /// - Returns: whether the request succeeds.
+    /// Retries a task, and returns whether the API request must succeed.
     @discardableResult
     func retry(_ task: ModelTask) -> Bool {
         guard task.status.isUnsuccessful else { return false }
@@ -86,13 +86,13 @@ final class ReferenceModel {
         return true
     }
 
-    /// - Returns: whether the request succeeds.
+    /// Retries a workflow, and returns whether the API request must succeed.
     func retry(_ workflow: ModelWorkflow) -> Bool {
         let isRetryableEnd = workflow.status == .failed || workflow.status == .cancelled && workflow.startingTask != nil
         guard isRetryableEnd || workflow.acceptsSteps && workflow.hasFailure && workflow.compensations.isEmpty else {
             return false
         }
-        // Steps come after their parents, their groups and the steps that added them.
+        // One pass suffices, because each step is listed after its parents, its group and the step that added it.
         var stale: [ModelTask] = []
         let isStale = { (step: ModelTask?) in stale.contains { $0 === step } }
         for step in workflow.steps
@@ -128,7 +128,7 @@ final class ReferenceModel {
         }
     }
 
-    /// A restored cluster has no leases.
+    /// Ends all running attempts, because a cluster restored from a backup has no leases.
     func loseLeases() {
         for task in tasks where task.status == .running {
             if task.isCancelRequested { finish(task, .cancelled) } else { task.status = .waiting }
@@ -141,7 +141,7 @@ final class ReferenceModel {
         while tasks.contains(where: advance) || workflows.contains(where: advance) {}
     }
 
-    /// - Returns: whether anything changed.
+    /// Applies one automatic transition to the task, and returns whether anything changed.
     private func advance(_ task: ModelTask) -> Bool {
         guard task.status == .waiting else { return false }
         if task.expiry == .elapsed {

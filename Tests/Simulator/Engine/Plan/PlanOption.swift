@@ -1,16 +1,17 @@
 import ApusPrimitives
 
-/// Something about a run that is drawn from its seed, and that can be forced: `nodes=3`, `crash=0`.
+/// A parameter of a run that is drawn from the seed unless it is forced on the command line, as in `nodes=3` or
+/// `crash=0`.
 ///
-/// Each option has a generator of its own, so forcing one leaves what is drawn for the others as it was.
+/// Each option has its own random generator, so forcing one option does not change the others.
 package struct PlanOption: Sendable {
     package let name: String
     package let meaning: String
-    /// What is drawn, with its weight.
+    /// The values that can be drawn, with their weights.
     package let values: [(value: Int, weight: Int)]
-    /// What may be forced.
+    /// The values that can be forced.
     package let range: ClosedRange<Int>
-    /// Names of the values from 0 on; none: they are numbers.
+    /// The names of the values 0, 1 and so on. Empty for a numeric option.
     package var names: [String] = []
 
     package static let all: [PlanOption] = scale + machines + network + work + faults
@@ -34,13 +35,13 @@ package struct PlanOption: Sendable {
 
     package func formatValue(_ value: Int) -> String { names.indices.contains(value) ? names[value] : String(value) }
 
-    /// Nil: not a value of this option.
+    /// Parses a name or a number. Returns nil if the text is not a valid value of this option.
     func parseValue(_ text: some StringProtocol) -> Int? {
         if let index = names.firstIndex(where: { $0 == text }) { return index }
         return Int(text).flatMap { range.contains($0) ? $0 : nil }
     }
 
-    // MARK: The options
+    // MARK: Options
 
     private static let scale = [
         PlanOption("nodes", "nodes at the beginning", [(2, 18), (3, 50), (4, 14), (5, 12), (6, 3), (7, 3)], in: 1...7),
@@ -165,19 +166,19 @@ package struct PlanOption: Sendable {
             PlanOption(style.rawValue, "weight of tasks: \(style.meaning)", style.weights, in: 0...1000)
         }
 
-    /// A run has about half of the kinds: together they would hide each other's effects (swarm testing: Groce et al.,
-    /// ISSTA 2012).
+    /// The weights of the fault kinds. A run enables about half of the kinds, because all kinds together would hide
+    /// each other's effects (swarm testing: Groce et al., ISSTA 2012).
     private static let faults = FaultKind.allCases.map { kind in
         PlanOption(
             kind.rawValue, "weight of a fault: \(kind.meaning)", [(0, 1), (kind.weight, 1)], in: 0...1000)
     }
 }
 
-/// A value for every option.
+/// The values of all options for one run.
 package struct PlanOptions: Sendable, Hashable {
     private var values: [Int]
 
-    /// - Parameter forced: values that are not drawn.
+    /// Draws a value from `seed` for every option that is not in `forced`.
     package init(seed: UInt64, forced: [String: Int] = [:]) {
         values = PlanOption.all.map { forced[$0.name] ?? $0.draw(seed: seed) }
     }
@@ -189,21 +190,21 @@ package struct PlanOptions: Sendable, Hashable {
         return values[index]
     }
 
-    /// `name=value`, in the order of `PlanOption.all`.
+    /// The options as `name=value` strings, in the order of `PlanOption.all`.
     package var lines: [String] {
         zip(PlanOption.all, values).map { "\($0.name)=\($0.formatValue($1))" }
     }
 }
 
 extension SeededGenerator {
-    /// Of its own for each label.
+    /// Creates a generator whose sequence is independent for each label.
     init(seed: UInt64, for label: String) {
         var hash: UInt64 = 0xcbf2_9ce4_8422_2325
         for byte in label.utf8 { hash = (hash ^ UInt64(byte)) &* 0x100_0000_01b3 }
         self.init(seed: seed &* 0x9E37_79B9_7F4A_7C15 ^ hash)
     }
 
-    /// At least one weight has to be above zero.
+    /// Returns a weighted random choice. At least one weight must be positive.
     mutating func pick<Value>(_ choices: [(value: Value, weight: Int)]) -> Value {
         let total = choices.reduce(0) { $0 + $1.weight }
         precondition(total > 0, "nothing to choose from")
@@ -217,7 +218,7 @@ extension SeededGenerator {
 
     mutating func chance(_ percent: Int) -> Bool { Int.random(in: 0..<100, using: &self) < percent }
 
-    /// Between the bounds, small ones as likely as great ones: each octave has the same chance.
+    /// Returns a random number in `range`, such that each doubling of the value is equally likely.
     mutating func logUniform(_ range: ClosedRange<Int>) -> Int {
         precondition(range.lowerBound > 0)
         var low = range.lowerBound

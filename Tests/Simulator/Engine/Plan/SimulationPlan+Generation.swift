@@ -16,7 +16,7 @@ extension SimulationPlan {
         let joins = min(8 - nodes, 3)
         var joined = 0
         var times = (0..<count).map { _ in Int.random(in: 0..<faultMilliseconds, using: &random) }
-        // Often one comes on top of another.
+        // Move a quarter of the faults close to the preceding fault, so that faults often overlap.
         for index in times.indices.dropFirst() where random.chance(25) {
             times[index] = min(faultMilliseconds - 1, times[index - 1] + random.logUniform(1...2000))
         }
@@ -32,7 +32,8 @@ extension SimulationPlan {
         drawRareFaults()
     }
 
-    /// Rare ones, in which somebody comes whom nobody expects: each in one of four runs, unless it is forced.
+    /// Adds the rare faults in which an unexpected node appears. Each kind occurs in one run in four, unless its option
+    /// is forced.
     private mutating func drawRareFaults() {
         var random = SeededGenerator(seed: seed, for: "newcomers of the run")
         for kind in [FaultKind.machineReplacement, .redisFlushWithNewNode, .intruder]
@@ -57,7 +58,7 @@ extension SimulationPlan {
             case .duplicating, .reordering: random.logUniform(20...600)
             case .redisSlow: random.logUniform(20...4000)
             case .slowDisk: random.logUniform(20...3000)
-            // 10,000 stands for none.
+            // The amount is offset by 10,000, which means no change.
             case .clockJump:
                 10_000 + random.logUniform(1...9000) * (random.chance(50) ? 1 : -1)
             case .clockDrift: Int.random(in: 0...20_000, using: &random)
@@ -80,7 +81,7 @@ extension SimulationPlan {
 
     mutating func drawOperations() {
         var random = SeededGenerator(seed: seed, for: "operations of the run")
-        // Some come in the healed time as well.
+        // Operations continue into the first quarter of the healed phase.
         let time = faultMilliseconds + healedMilliseconds / 4
         let wanted = options["load"] * time / 60_000
         let styles = TaskStyle.allCases.map { (value: $0, weight: $0 == .poison ? 0 : options[$0.rawValue]) }
@@ -101,7 +102,8 @@ extension SimulationPlan {
             work += Double(operation.count) * Self.meanSeconds(operation.style)
             operations.append(operation)
         }
-        // Each takes its node down several times. With one copy nobody else counts that, so it is always looked at.
+        // Each poison task crashes its node several times. With one replica, no other node can count those crashes, so
+        // that case is always tested.
         let poison = TaskStyle.poison.rawValue
         if options[poison] > 0 || copies == 1 && forced[poison] == nil {
             for _ in 0..<Int.random(in: 1...2, using: &random) {
@@ -128,12 +130,13 @@ extension SimulationPlan {
         operations.sort { ($0.at, $0.salt) < ($1.at, $1.salt) }
         for index in operations.indices { operations[index].number = index }
         drawScenarios(time)
-        // A third of what the cluster could do.
+        // Scale the work to a third of the cluster's capacity.
         let capacity = Double(nodes * options["slots"]) * Double(time) / 1000 / 3
         workPercent = min(100, max(1, Int(100 * capacity / max(work, 1))))
     }
 
-    /// More tasks, dead letters and keys at once than one record, or one message, has room for. Returns how many seconds they take.
+    /// Adds more tasks, dead letters and keys at once than fit in one record or message. Returns the run time of these
+    /// tasks in seconds.
     private mutating func drawLargeBatches() -> Double {
         guard options["step"] == Limits.tasksPerStep else { return 0 }
         var random = SeededGenerator(seed: seed, for: "crowds of the run")
@@ -153,7 +156,8 @@ extension SimulationPlan {
         return Double(count) * (2 * Self.meanSeconds(.failsPermanently) + Self.meanSeconds(.quick))
     }
 
-    /// With a generator of its own, so that runs are otherwise what they were without wishes.
+    /// Adds task changes and workflow submissions. Both use their own random generators, so that they do not change the
+    /// rest of the plan.
     private mutating func drawChangesAndWorkflows(_ time: Int) {
         var random = SeededGenerator(seed: seed, for: "wishes of the run")
         let kinds: [(value: Operation.Kind, weight: Int)] = [
@@ -168,7 +172,7 @@ extension SimulationPlan {
         }
     }
 
-    /// Few: what is cancelled tells little about what completes.
+    /// Adds bulk cancellations. There are few, because cancelled tasks do not exercise completion.
     private mutating func drawBulkCancels(_ time: Int) {
         var random = SeededGenerator(seed: seed, for: "recalls of the run")
         for _ in 0..<(options["wishes"] * time / 60_000 + 19) / 20 {
@@ -183,7 +187,7 @@ extension SimulationPlan {
         }
     }
 
-    /// Few, since each goes through all tasks.
+    /// Adds at most two backups, because each backup reads all tasks.
     private mutating func drawBackups(_ time: Int) {
         var random = SeededGenerator(seed: seed, for: "backups of the run")
         for _ in 0..<min(2, options["looks"]) { operations.append(drawOperation(.export, time, &random)) }
@@ -208,7 +212,7 @@ extension SimulationPlan {
             operation.queue = Int.random(in: 0..<options["queues"], using: &random)
             operations.append(operation)
             guard operation.kind == .limit, random.chance(40) else { continue }
-            // What it holds back: without that, a limit is seldom reached.
+            // Add a burst of long tasks, because the normal load rarely reaches the limit.
             var burst = drawOperation(.submit, faultMilliseconds, &random)
             burst.at = min(faultMilliseconds - 1, operation.at + random.logUniform(300...4000))
             burst.queue = operation.queue
@@ -218,7 +222,7 @@ extension SimulationPlan {
         }
     }
 
-    /// About one change of each in every minute.
+    /// Adds about one change per schedule per minute.
     private mutating func drawScheduleChanges() {
         var random = SeededGenerator(seed: seed, for: "schedules of the run")
         for _ in 0..<options["schedules"] * (1 + faultMilliseconds / 60_000) {
@@ -226,7 +230,8 @@ extension SimulationPlan {
         }
     }
 
-    /// After the others have their numbers, which name their tasks.
+    /// Adds the operations of `ScenarioClients`. Must be called after the other operations are numbered, because those
+    /// numbers identify their tasks.
     private mutating func drawScenarios(_ time: Int) {
         var random = SeededGenerator(seed: seed, for: "errands of the run")
         for _ in 0..<options["errands"] * time / 60_000 {
@@ -241,7 +246,8 @@ extension SimulationPlan {
         for _ in 0..<options["pasts"] * time / 60_000 { operations.append(drawOperation(.earlierState, time, &random)) }
     }
 
-    /// What a node has been asked that is then cut off: it goes by its permit for a while, and its requests wait longer.
+    /// Adds submissions to a node just after the node is isolated. The node's permit stays valid for a while, and its
+    /// pending requests outlast the permit.
     private mutating func drawRequestsToIsolatedNodes() {
         var random = SeededGenerator(seed: seed, for: "requests before comebacks")
         for fault in faults where fault.kind == .isolateThenRestartOthers {
@@ -255,7 +261,8 @@ extension SimulationPlan {
         }
     }
 
-    /// Some subscriptions are made at the beginning: most messages are for somebody.
+    /// Adds subscription changes and messages. Some subscriptions are created early, so that most messages have a
+    /// subscriber.
     private mutating func drawTopicOperations(_ time: Int) {
         guard options["topics"] > 0 else { return }
         var random = SeededGenerator(seed: seed, for: "topics of the run")
@@ -274,7 +281,7 @@ extension SimulationPlan {
             node: Int.random(in: 0..<nodes, using: &random), salt: random.next())
     }
 
-    /// About how long a task of a style keeps a slot.
+    /// Returns the approximate time for which a task of this style occupies a slot.
     private static func meanSeconds(_ style: TaskStyle) -> Double {
         switch style {
         case .long: 4
@@ -288,7 +295,7 @@ extension SimulationPlan {
 
     // MARK: Tasks
 
-    /// What an operation submits; each attempt at it has serial numbers of its own.
+    /// Returns the tasks that an operation submits. Each submission attempt gets its own serial numbers.
     func tasks(of operation: Operation, attempt: Int) -> [PlannedTask] {
         var random = SeededGenerator(seed: operation.salt)
         let styles = TaskStyle.allCases.map { (value: $0, weight: $0 == .poison ? 0 : options[$0.rawValue]) }
@@ -304,7 +311,7 @@ extension SimulationPlan {
             if own.chance(options["callbacks"]) { task.addCallbackURL() }
             if nodes > 1, style != .poison, own.chance(options["rare"]) { task.spec.type = SimulatedHandler.rareType }
             if options["workers"] > 0, style.canRunOnWorker {
-                // With a generator of its own, so that the tasks are otherwise what they were without workers.
+                // Use a separate random generator, so that enabling workers changes nothing else about the tasks.
                 var draw = SeededGenerator(seed: operation.salt &+ UInt64(index), for: "what workers run")
                 if draw.chance(25) { task.spec.type = SimulatedWorkers.taskType }
             }
@@ -317,7 +324,8 @@ extension SimulationPlan {
         }
     }
 
-    /// What comes under an idempotency key: the same however often it is sent.
+    /// Returns the task that an operation submits under an idempotency key. The task is identical on every attempt.
+    /// With `isConflicting`, the task has the same key and a different body.
     func keyedTask(of operation: Operation, isConflicting: Bool = false) -> PlannedTask {
         var random = SeededGenerator(seed: operation.salt)
         var task = PlannedTask(
@@ -326,14 +334,15 @@ extension SimulationPlan {
         let orderingKey = orderingKey(operation.style, of: operation, &random)
         if let orderingKey { task.setOrderingKey(orderingKey) }
         if random.chance(options["callbacks"]) { task.addCallbackURL() }
-        // Each looks like another one, and has other bytes.
+        // Keys come in pairs that are equal as Unicode strings but have different bytes.
         let accent = operation.number.isMultiple(of: 2) ? "\u{e9}" : "e\u{301}"
         task.setIdempotencyKey(
             "cl\(accent) \(operation.number / 2)", body: BodyDigest(high: operation.salt, low: isConflicting ? 1 : 0))
         return task
     }
 
-    /// Few keys, so that tasks wait for each other. Those before them have to end in time.
+    /// Returns a random ordering key, or nil. There are only six keys, so that tasks wait for each other. Only quick
+    /// tasks get a key, so that all tasks finish in time.
     private func orderingKey(
         _ style: TaskStyle, of operation: Operation, _ random: inout SeededGenerator
     ) -> String? {

@@ -1,11 +1,11 @@
 import ApusPrimitives
 
-/// All that a run does to its cluster, drawn beforehand from a seed: the same seed and the same forced options make the same
-/// plan, in every build.
+/// All faults and client operations of one run, drawn in advance from a seed. The same seed and forced options produce
+/// the same plan in every build.
 ///
-/// The time of faults is the first part of the run; faults and operations are timed from its beginning, which is when the
-/// cluster is formed (or at once, if `early`). Then everything is healed, and what is left of the run is for the cluster to
-/// show that it is well again.
+/// A run begins with the fault phase, which starts when the cluster has formed, or immediately with the `early` option.
+/// The times of faults and operations are relative to the start of that phase. All faults are then healed, and the
+/// cluster must recover during the healed phase.
 package struct SimulationPlan: Sendable {
     package let seed: UInt64
     package let forced: [String: Int]
@@ -13,18 +13,19 @@ package struct SimulationPlan: Sendable {
     package let options: PlanOptions
     package internal(set) var faults: [Fault] = []
     package internal(set) var operations: [Operation] = []
-    /// Nodes at the beginning.
+    /// The initial number of nodes.
     package internal(set) var nodes: Int
-    /// Milliseconds in which there are faults.
+    /// The duration of the fault phase.
     package internal(set) var faultMilliseconds: Int
-    /// Milliseconds after that.
+    /// The duration of the healed phase, which follows the fault phase.
     package internal(set) var healedMilliseconds: Int
-    /// Handlers take so many percent of what was drawn for them.
+    /// The percentage by which handler durations are scaled, so that the cluster can finish the work.
     var workPercent = 100
 
+    /// Generates the plan for a seed.
     /// - Parameters:
-    ///   - forced: options that are not drawn, by name.
-    ///   - filter: what to leave out of what was drawn.
+    ///   - forced: Option values to use instead of random values, by option name.
+    ///   - filter: The parts of the generated plan to keep.
     package init(seed: UInt64, forced: [String: Int] = [:], filter: PlanFilter = PlanFilter()) {
         self.seed = seed
         self.forced = forced
@@ -43,7 +44,7 @@ package struct SimulationPlan: Sendable {
     package var hasRedis: Bool { options["redis"] == 1 }
     package var allowsDataLoss: Bool { options["beyond"] == 1 }
 
-    /// What the whole run is made of, a line each.
+    /// The options, the faults and the number of operations, as lines of text.
     package var description: [String] {
         ["options: " + options.lines.joined(separator: " ")]
             + [
@@ -53,97 +54,100 @@ package struct SimulationPlan: Sendable {
             + ["\(operations.count) operations, \(operations.reduce(0) { $0 + $1.count }) tasks"]
     }
 
-    /// The arguments that make the same plan again.
+    /// The command-line arguments that reproduce this plan.
     package var arguments: [String] {
         ["--seed", String(seed)] + forced.sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" } + filter.arguments
     }
 }
 
-/// One thing that a client does.
+/// One planned action of a simulated client.
 package struct Operation: Hashable, Sendable {
     package enum Kind: String, CaseIterable, Sendable {
         case submit
-        /// Submits one task, and waits for its end.
+        /// Submits one task, and waits for its outcome.
         case submitAndWait
-        /// Submits one task under an idempotency key, at one node or two, until it is accepted, and perhaps once more.
+        /// Submits one task under an idempotency key to one or two nodes until it is accepted, and sometimes again
+        /// afterwards.
         case submitKeyed
         case lookup = "look"
-        /// A long poll.
+        /// Waits for a task with a long poll.
         case wait
         case cancel
         case status
-        /// Changes priority or time of a task.
+        /// Changes the priority or start time of a task.
         case change
-        /// Runs a task again.
+        /// Retries an unsuccessful task.
         case retry
         case purge
-        /// Runs dead letters again, all of a kind.
+        /// Retries or purges all dead letters that match a filter.
         case bulkChange = "sweep"
         /// Cancels all tasks of a customer.
         case bulkCancel = "recall"
         /// Lists all tasks of a customer.
         case list
-        /// Makes a backup.
+        /// Creates a backup file.
         case export
-        /// The history of a task, and why it does not run.
+        /// Requests a task's history and the reason why the task is waiting.
         case diagnosis = "story"
-        /// The state of a task at an earlier time.
+        /// Requests the state of a task at an earlier time.
         case earlierState = "past"
-        /// Submits a workflow, looks at it, and cancels some.
+        /// Submits a workflow, looks it up, and sometimes cancels it.
         case workflow
         /// Changes a setting of a queue.
         case set
         /// Pauses a queue, and resumes it after a while.
         case pause
-        /// Makes, changes or deletes a schedule.
+        /// Creates, changes or deletes a schedule.
         case schedule
-        /// Makes, changes or ends a subscription.
+        /// Creates, changes or deletes a subscription.
         case subscribe
         /// Publishes a message.
         case publish
-        /// Limits the rate, or the concurrency, of a queue for a while.
+        /// Temporarily limits a queue or a task type.
         case limit
-        /// Something of `ErrandClients`.
+        /// Runs one scenario of `ScenarioClients`.
         case scenario = "errand"
     }
 
-    /// Its position among those that were drawn: what `operations=` names.
+    /// The operation's position in the generated plan, which the `operations=` filter refers to.
     package var number: Int
     package var at: Int
     package var kind: Kind
-    /// Whom to ask first.
+    /// The index of the node to contact first.
     package var node: Int
-    /// Tasks.
+    /// The number of tasks to submit.
     package var count = 0
     package var style = TaskStyle.quick
-    /// The number of the queue that all of it is about; nil: each task has its own.
+    /// The number of the queue that the operation targets. Nil if each task gets a random queue.
     package var queue: Int?
-    /// Whether the tasks of a batch are of all styles.
+    /// Whether each task of a batch gets a random style instead of `style`.
     package var isMixed = false
     package var isPrioritized = false
-    /// Whether each task has an idempotency key of its own.
+    /// Whether each task has its own idempotency key.
     package var hasKeys = false
-    /// For all that is drawn when it is carried out.
+    /// The seed for all random choices made when the operation is performed.
     package var salt: UInt64
 }
 
-/// Leaves things out of what was drawn, so that a failure is shrunk without being drawn anew.
+/// Removes parts of a generated plan, so that a failing run can be minimized without generating a different plan.
 package struct PlanFilter: Hashable, Sendable {
-    /// Nil: all.
+    /// The numbers of the faults to keep, or nil to keep all. `operations` works the same way.
     package var faults: [Int]?
     package var operations: [Int]?
-    /// Only the first nodes, with what concerns them.
+    /// The number of nodes to keep. Faults on the removed nodes are dropped, and their operations move to the remaining
+    /// nodes.
     package var firstNodes: Int?
-    /// Milliseconds after which there are no more faults and operations.
+    /// The time at which to end the fault phase and drop later operations, in milliseconds.
     package var until: Int?
-    /// Milliseconds of the healed time.
+    /// The maximum duration of the healed phase, in milliseconds.
     package var healed: Int?
 
     package init() {}
 
     package static let names = ["faults", "operations", "first-nodes", "until", "healed"]
 
-    /// - Returns: false if `text` is not a value of `name`, or `name` is not one of `names`.
+    /// Sets the filter called `name` from a command-line value.
+    /// - Returns: False if `name` is not one of `names`, or `text` is not a valid value.
     package mutating func set(_ name: String, _ text: String) -> Bool {
         switch name {
         case "faults":
@@ -195,7 +199,7 @@ package struct PlanFilter: Hashable, Sendable {
         for index in plan.operations.indices { plan.operations[index].node %= firstNodes }
     }
 
-    /// `1,4-7`; `none` for an empty list.
+    /// Parses a list such as `1,4-7`, or `none` for an empty list. Returns nil if the text is invalid.
     private static func parseNumbers(_ text: String) -> [Int]? {
         if text == "none" { return [] }
         var all: [Int] = []
@@ -221,12 +225,12 @@ package struct PlanFilter: Hashable, Sendable {
     }
 }
 
-/// What the command line says after the flags: `name=value` each.
+/// The `name=value` arguments of the command line, parsed into forced options and a filter.
 package struct PlanSettings: Sendable {
     package private(set) var forced: [String: Int] = [:]
     package private(set) var filter = PlanFilter()
 
-    /// What is wrong, and what is known.
+    /// An invalid argument. The description also lists the valid choices.
     package struct ParseError: Error, CustomStringConvertible {
         package let description: String
     }

@@ -1,7 +1,7 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// What a simulated task is like.
+/// The behavior of a simulated task. The raw values are the option names on the command line.
 package enum TaskStyle: String, CaseIterable, Sendable {
     case quick = "brief"
     case flaky
@@ -33,7 +33,8 @@ package enum TaskStyle: String, CaseIterable, Sendable {
         }
     }
 
-    /// A worker does what the script says, but for what would take a node down or never end.
+    /// Whether a simulated worker can run tasks of this style. Workers follow the script, but do not run tasks that
+    /// hang or crash a node.
     var canRunOnWorker: Bool {
         switch self {
         case .quick, .flaky, .failing, .failsPermanently, .long, .once, .delayed: true
@@ -55,7 +56,7 @@ package enum TaskStyle: String, CaseIterable, Sendable {
     }
 }
 
-/// A task as a client of a run submits it.
+/// A task that a simulated client submits, with the script that its handler follows.
 struct PlannedTask {
     let style: TaskStyle
     let script: HandlerScript
@@ -71,11 +72,10 @@ struct PlannedTask {
 }
 
 extension PlannedTask {
-    /// The key under which the serial number of a submission is kept in the task's metadata: how a checker knows it again
-    /// wherever it turns up.
+    /// The metadata key of a submission's serial number, by which the checkers recognize the task wherever it appears.
     static let serialKey = "serial"
 
-    /// Whose tasks are cancelled all together.
+    /// The metadata key that groups tasks for listings and bulk cancellations.
     static let customerKey = "customer"
     static let customers = 8
 
@@ -83,7 +83,7 @@ extension PlannedTask {
         String(serial.utf8.reduce(0) { ($0 * 31 + Int($1)) % 65_521 } % customers)
     }
 
-    /// Waits for some of the tasks that were acknowledged before, the newest first: they may not have ended.
+    /// Makes the task depend on some acknowledged tasks. Prefers the newest tasks, which may still be unfinished.
     mutating func addRandomDependencies(on accepted: [TaskID], using random: inout SeededGenerator) {
         for _ in 0..<(random.chance(60) ? 1 : Int.random(in: 2...5, using: &random)) where !accepted.isEmpty {
             let back = Int.random(in: 0..<min(accepted.count, random.chance(80) ? 8 : 200), using: &random)
@@ -97,7 +97,7 @@ extension PlannedTask {
         }
     }
 
-    /// The queues of a run: the first is the default one.
+    /// Returns the name of the queue with this number. Queue 0 is the default queue.
     static func queueName(_ number: Int) -> String { number == 0 ? "default" : "queue-\(number)" }
 
     mutating func assignRandomQueue(among queues: Int, using random: inout SeededGenerator) {
@@ -108,9 +108,10 @@ extension PlannedTask {
 
     static func serial(of spec: TaskSpec) -> String? { spec.metadata.first { $0.key == serialKey }?.value }
 
+    /// Draws a random task of the given style.
     /// - Parameters:
-    ///   - serial: unique in the run.
-    ///   - percent: handlers take so much of what was drawn, so that the cluster can do the work.
+    ///   - serial: An identifier that is unique within the run.
+    ///   - percent: The percentage by which the handler's duration is scaled, so that the cluster can finish the work.
     init(
         _ style: TaskStyle, serial: String, percent: Int, isPrioritized: Bool, hasRedis: Bool,
         using random: inout SeededGenerator
@@ -121,7 +122,7 @@ extension PlannedTask {
             type: SimulatedHandler.taskType,
             priority: Priority(isPrioritized ? Int.random(in: 1...10, using: &random) : 5) ?? .normal,
             retry: RetryPolicy(maxRetries: 3, base: 200, maximum: 2000), timeout: 60_000,
-            // The longest run has to fit: an outcome whose time is up may be forgotten.
+            // Must exceed the longest simulation, because an expired outcome may be evicted.
             resultTTL: 86_400_000,
             metadata: [
                 TaskSpec.Label(key: Self.serialKey, value: serial),
@@ -155,7 +156,7 @@ extension PlannedTask {
             spec.retry.maxRetries = UInt16.random(in: 0...1, using: &random)
         case .poison: script.milliseconds = 20_000
         case .dependent:
-            // For which tasks it waits is known when it is submitted.
+            // The dependencies are chosen when the task is submitted.
             spec.dependencies.onFailure = random.pick([(value: .fail, weight: 1), (.run, 2), (.cancel, 1)])
             if random.chance(20) { spec.delay = UInt64(random.logUniform(10...10_000)) }
             if random.chance(10) { spec.expiry = spec.delay + UInt64(random.logUniform(5...20_000)) }

@@ -30,7 +30,8 @@ extension WorldSettings {
         yieldChance = Double(options["yield"]) / 1000
         usesSeparateMachines = options["apart"] == 1
         hasClusterKey = options["sealed"] == 1
-        // A few heavy tasks stand for thousands: where these are there, each takes next to no time.
+        // A few expensive tasks normally stand in for thousands. A run that really has thousands of tasks needs no
+        // extra cost.
         stepCost = options["step"] == Limits.tasksPerStep ? .zero : .microseconds(Int64(options["heft"]))
         nodeWithoutRareType = options["rare"] > 0 && nodes > 1 ? Int(seed % UInt64(nodes)) : nil
     }

@@ -1,6 +1,6 @@
 import ApusPrimitives
 
-/// How long clients could not submit.
+/// Measures the longest interval in which the cluster accepted no submission.
 struct AcceptanceGaps {
     private var lastAcceptance: Instant?
     private(set) var longestSeconds = 0.0

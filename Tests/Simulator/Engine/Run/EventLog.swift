@@ -1,16 +1,17 @@
 import ApusPrimitives
 import Glibc
 
-/// What has happened last, for people who have to understand a failure. Lines are made only when they are read, or traced.
+/// A ring buffer of the latest events of a run, which is printed to help debug a failure. A line is formatted only when
+/// it is read or traced.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class EventLog: @unchecked Sendable {
     static let capacity = 400
 
     private var entries: [(at: Instant, line: () -> String)] = []
     private var next = 0
     private let isTraced: Bool
-    /// For lines that come without a time.
+    /// Returns the current virtual time, for callers that do not know the time.
     var clock: () -> Instant = { .zero }
 
     init(isTraced: Bool) { self.isTraced = isTraced }
@@ -27,11 +28,10 @@ final class EventLog: @unchecked Sendable {
 
     var lines: [String] { (entries[next...] + entries[..<next]).map { Self.formatLine($0.at, $0.line()) } }
 
-    /// To the standard error output.
     private static func writeToStandardError(_ line: String) {
         var line = line + "\n"
         line.withUTF8 { bytes in
-            // A trace that nobody can read harms nobody.
+            // Ignore write errors, because the trace output does not affect the run.
             _ = write(2, bytes.baseAddress, bytes.count)
         }
     }

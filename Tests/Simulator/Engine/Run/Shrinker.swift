@@ -1,6 +1,6 @@
-/// Makes a failing run smaller, as long as it fails in the same way: first what comes after the failure goes, then faults, then
-/// operations, then nodes, then what the options make unusual. Every attempt is a whole run; what a run draws depends on all
-/// that happens in it, so a part may be needed only by accident.
+/// Minimizes a failing run while the run still violates the same invariant. The shrinker first removes the time after
+/// the failure, then faults, operations and nodes, and finally resets unusual options. Every attempt is a complete run.
+/// Random choices depend on all earlier events, so a remaining part may be needed only by coincidence.
 ///
 /// Lists are reduced by delta debugging (Zeller and Hildebrandt, 2002).
 package struct Shrinker {
@@ -11,13 +11,14 @@ package struct Shrinker {
     private let fixed: [String]
     private var filter: PlanFilter
     private var extra: [String] = []
-    /// Of the smallest run so far.
+    /// The report of the smallest failing run so far.
     private var best: SimulationReport
 
+    /// Creates a shrinker for a failing run.
     /// - Parameters:
-    ///   - failed: what `request` led to.
-    ///   - attempts: runs at most.
-    ///   - run: carries out a request.
+    ///   - failed: The report that `request` produced.
+    ///   - attempts: The maximum number of runs.
+    ///   - run: Runs one simulation.
     package init(
         _ request: SimulationRequest, _ failed: SimulationReport, attempts: Int,
         run: @escaping (SimulationRequest) -> SimulationReport
@@ -32,7 +33,7 @@ package struct Shrinker {
         fixed = request.settings.filter { argument in !PlanFilter.names.contains { argument.hasPrefix($0 + "=") } }
     }
 
-    /// - Returns: the settings that make the smallest run, and its report.
+    /// Returns the settings of the smallest failing run that was found, and that run's report.
     package mutating func minimize() throws -> (settings: [String], report: SimulationReport) {
         let settings = try PlanSettings(request.settings)
         let plan = SimulationPlan(seed: request.seed, forced: settings.forced, filter: filter)
@@ -67,7 +68,7 @@ package struct Shrinker {
         return true
     }
 
-    /// What comes after a failure has no part in it.
+    /// Tries to end the fault phase just after the failure, because later events cannot have caused it.
     private mutating func shrinkDuration(_ plan: SimulationPlan) {
         guard let failure = best.failure, let began = best.secondsToFaults else { return }
         let end = Int((failure.seconds - began) * 1000) + 1

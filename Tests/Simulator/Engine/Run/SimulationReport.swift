@@ -1,11 +1,11 @@
-/// What came of one run. Coded as JSON between the processes of the runner.
+/// The result of one run. The runner's processes exchange reports as JSON.
 package struct SimulationReport: Codable, Sendable {
     package struct Failure: Codable, Hashable, Sendable {
-        /// A `Property`.
+        /// The raw value of the violated `Invariant`.
         package var property: String
         package var meaning: String
         package var detail: String
-        /// Virtual seconds.
+        /// The virtual time of the violation, in seconds.
         package var seconds: Double
 
         package init(property: String, meaning: String, detail: String, seconds: Double) {
@@ -18,30 +18,31 @@ package struct SimulationReport: Codable, Sendable {
 
     package var seed: UInt64
     package var failure: Failure?
-    /// Options and faults, a line each; only of a run that failed.
+    /// The options and faults, as lines of text. Empty unless the run failed.
     package var plan: [String] = []
-    /// What has happened last; only of a run that failed.
+    /// The last lines of the event log. Empty unless the run failed.
     package var lastEvents: [String] = []
     package var traceHash: UInt64 = 0
-    /// Virtual seconds of the whole cluster.
+    /// The virtual duration of the run, in seconds.
     package var seconds = 0.0
     package var events: UInt64 = 0
-    /// Real seconds.
+    /// The real duration of the run, in seconds.
     package var elapsed = 0.0
     package var nodes = 0
-    /// By kind.
+    /// The number of injected faults of each kind.
     package var faults: [String: Int] = [:]
-    /// Those that would have destroyed more than the promise allows, and were made milder.
+    /// The number of faults of each kind that were skipped or weakened, because they would have destroyed more than
+    /// Apus guarantees to survive.
     package var spared: [String: Int] = [:]
-    /// What there was of everything.
+    /// Named counts of operations and checks, which show what the run exercised.
     package var counts: [String: Int] = [:]
-    /// Attempts that were made again though they had not failed, by cause.
+    /// The number of attempts that were repeated although they had not failed, by cause.
     package var duplicates: [String: Int] = [:]
-    /// Virtual seconds until faults began; nil if it did not come to that.
+    /// Virtual seconds until the fault phase began. Nil if the run failed earlier.
     package var secondsToFaults: Double?
-    /// Virtual seconds from healing until the cluster was well.
+    /// Virtual seconds from healing the faults until all nodes had one complete view. Nil if that never happened.
     package var secondsToHealth: Double?
-    /// The longest time in which no client could submit, though a majority of the nodes could talk, in virtual seconds.
+    /// The longest interval without an accepted submission during the fault phase, in virtual seconds.
     package var worstGap = 0.0
 
     package init(seed: UInt64) { self.seed = seed }

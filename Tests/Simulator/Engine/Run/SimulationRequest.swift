@@ -1,10 +1,10 @@
-/// What a process of the runner is asked to do: one line of JSON; the answer is a `SimulationReport`.
+/// A request to run one simulation, sent to a runner process as one line of JSON. The response is a `SimulationReport`.
 package struct SimulationRequest: Codable, Sendable {
     package var seed: UInt64
-    /// `name=value` each: see `PlanSettings`.
+    /// Arguments of the form `name=value`; see `PlanSettings`.
     package var settings: [String]
     package var isTraced = false
-    /// The name of a bug in `Tests/Simulator/planted-bugs.patch`.
+    /// The name of a bug from `Tests/Simulator/planted-bugs.patch` to enable. Nil enables no bug.
     package var bug: String?
 
     package init(seed: UInt64, settings: [String]) {
@@ -29,6 +29,6 @@ package struct SimulationRequest: Codable, Sendable {
         }
     }
 
-    /// All that this build has.
+    /// The names of the planted bugs in this build. Empty unless the patch is applied.
     package static var bugs: [String] { [] }
 }

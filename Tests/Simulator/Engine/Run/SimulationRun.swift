@@ -3,24 +3,25 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// One run: makes a world from a plan, lets it go through its phases, and has it watched.
+/// One simulation: builds a `World` from a plan, runs it through three phases, and connects the checkers to it.
 ///
-/// 1. Forming: nodes start one after the other, and have to become one cluster (unless faults begin at once).
-/// 2. Faults: clients do what the plan says, faults strike.
-/// 3. Healed: nothing is wrong any more, clients go on for a while. In the end the cluster has to be well: one complete view,
-///    every copy made, every task ended, every client answered.
+/// 1. Formation: the nodes start one after another and must form one cluster, unless faults begin immediately.
+/// 2. Faults: clients perform the planned operations while faults are injected.
+/// 3. Healed: all faults end, and clients continue for a while. The cluster must then recover: it has one complete
+///    view, every ledger is fully replicated, every task has finished, and every call has a response.
 ///
 /// The first violation ends the run.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 package final class SimulationRun: @unchecked Sendable {
     static let formationTimeout = Duration.seconds(60)
     static let inspectionInterval = Duration.milliseconds(200)
-    /// How long after healing a pair of voters that lacks one disk is left to itself.
+    /// How long after healing the operator waits before recovering a two-voter cluster in which one voter has lost its
+    /// disk.
     static let stuckPairTimeout = Duration.seconds(60)
-    /// What heals by itself has done so after that.
+    /// The time after healing within which the cluster must recover by itself.
     static let recoveryTimeout = Duration.seconds(180)
-    /// More, and something goes in circles.
+    /// The event budget per virtual second. Exceeding the budget indicates a livelock.
     static let maxEventsPerSecond: UInt64 = 400_000
 
     private let plan: SimulationPlan
@@ -44,16 +45,17 @@ package final class SimulationRun: @unchecked Sendable {
     private var faultsAt: Instant?
     private var healedAt: Instant?
     private var healthyAt: Instant?
-    /// Whether the nodes were in one complete view when that was looked at last.
+    /// Whether all nodes had one complete view at the last poll.
     private var hasCompleteView = false
     private var gaps = AcceptanceGaps()
     private var recoveries = 0
     private var giveUpCount = 0
     private var archiveChecker: TaskArchiveChecker?
-    /// A step may do several things: each goes through so many tasks as are meant.
+    /// The factor by which a step may exceed `tasksPerStep`, because one step can do several jobs of that size.
     private static let stepFactor = 8
 
-    /// - Parameter isTraced: every event is written to the standard error output.
+    /// Creates the world and the checkers for a plan.
+    /// - Parameter isTraced: Whether to write every event to standard error.
     package init(_ plan: SimulationPlan, isTraced: Bool = false) {
         self.plan = plan
         var settings = WorldSettings(seed: plan.seed, nodes: plan.nodes)
@@ -94,7 +96,7 @@ package final class SimulationRun: @unchecked Sendable {
         return report
     }
 
-    // MARK: Watching
+    // MARK: Observers
 
     private func connectObservers() {
         let clients = Clients(
@@ -125,7 +127,7 @@ package final class SimulationRun: @unchecked Sendable {
     }
 
     private func handleResponse(_ response: Clients.Response) {
-        // What it denies may have been destroyed, or handed over, since anybody looked.
+        // The task may have been destroyed, or handed over to Redis, since the last inspection.
         if response.isNotFound { recordViolation(inspector.inspectAllNodes()) }
         recordViolation(responseChecker.checkResponse(response))
         guard case .accepted(let tasks, let node) = response else { return }
@@ -133,7 +135,8 @@ package final class SimulationRun: @unchecked Sendable {
         injector.handleTrigger(.accepted, at: tasks.first.flatMap { groundTruth.nodeIndex(named: $0.owner) } ?? node)
     }
 
-    /// From within a process: what has to look or to strike does so when that is over.
+    /// Handles the start or end of a handler run. Called from inside a node's process, so inspections and faults are
+    /// deferred until the current event ends.
     private func handleRunStartOrEnd(_ index: Int) {
         let run = world.observations.runs[index]
         guard run.end == nil else {
@@ -147,7 +150,7 @@ package final class SimulationRun: @unchecked Sendable {
         }
         eventLog.record(world.now, "node \(run.node) starts \(run.task) \(run.token)")
         runChecker.handleStart(of: index)
-        // A worker has no permit, and no settings: its owner has looked at both when it gave the task away.
+        // A worker has no permit or settings. The owner checked both when it granted the lease.
         guard run.worker == nil else {
             return runAfterCurrentEvent { [self] in
                 recordViolation(orderChecker.checkStart(of: index))
@@ -169,7 +172,8 @@ package final class SimulationRun: @unchecked Sendable {
 
     private func runAfterCurrentEvent(_ action: @escaping @Sendable () -> Void) { world.after(.zero, action) }
 
-    /// A task whose client was never told its id is known by what its ledger says.
+    /// Identifies a started task from its ledger record if no client has received its ID. If the task is a poison task,
+    /// schedules the crash of its node.
     private func trackStartedTask(_ run: Observations.HandlerRun) {
         if submissions[run.task] == nil, let (record, _, _) = inspector.record(of: run.task) {
             recordViolation(
@@ -181,7 +185,7 @@ package final class SimulationRun: @unchecked Sendable {
         }
         guard submissions[run.task]?.task.style == .poison else { return }
         let crashCount = world.observations.runs(of: run.task).count { $0.end == .interrupted }
-        // What was cut off before its start was known anywhere is not counted against it.
+        // Allow two extra crashes, because a crash before the start is recorded anywhere is not blamed on the task.
         if crashCount > Int(Limits.poisonInterruptions) + 2 {
             recordViolation(Violation(.endlessPoison, "\(run.task) has taken \(crashCount) nodes down", at: world.now))
         }
@@ -237,7 +241,7 @@ package final class SimulationRun: @unchecked Sendable {
             at: world.now)
     }
 
-    /// Until it is well.
+    /// Updates `hasCompleteView` every 200 ms until the cluster has formed.
     private func pollUntilFormed() {
         world.after(.milliseconds(200)) { [self] in
             guard violation == nil else { return }
@@ -254,7 +258,7 @@ package final class SimulationRun: @unchecked Sendable {
         clients?.scheduleOperations()
         scenarioClients?.scheduleOperations()
         workers?.start()
-        // Now, since the end of a process ends its calls as well.
+        // Check during the run, because a process exit also ends the node's overdue calls.
         repeatEvery(.seconds(5)) { [self] in
             if let call = clients?.findOverdueCall() { recordViolation(Violation(.noResponse, call, at: world.now)) }
         }
@@ -280,19 +284,19 @@ package final class SimulationRun: @unchecked Sendable {
         }
         scheduleFiringCheck()
         advanceTime(until: { false }, atMost: .milliseconds(Int64(plan.healedMilliseconds)))
-        // With fewer nodes than at the beginning the same work takes longer.
+        // The same work takes longer if nodes have left, so keep running while tasks make progress.
         for _ in 0..<20 where violation == nil && finalChecker.openTasksDescription != nil {
             let before = runChecker.runCount
             advanceTime(until: { false }, atMost: .seconds(30))
             if runChecker.runCount == before { break }
         }
-        // A view may be on its way to the last member just now.
+        // A new view may not have reached the last member yet.
         advanceTime(until: { finalChecker.viewDisagreement == nil }, atMost: .seconds(2))
         recordViolation(inspector.inspectAllNodes())
-        // Large results get their copies one after the other, each in some round trips.
+        // Large results are re-replicated one at a time, and each takes several round trips.
         let recoveryTimeout = Self.recoveryTimeout * (groundTruth.isNetworkReliable ? 1 : 3)
         while violation == nil, let last = finalChecker.firstViolation() {
-            // What heals in time does so in a short run as well, but it has had less of it.
+            // A short run may end before the cluster has had time to recover, so extend the run up to the timeout.
             guard last.invariant.mayResolveWithTime, let healedAt, world.now - healedAt < recoveryTimeout else {
                 return recordViolation(last)
             }
@@ -309,7 +313,7 @@ package final class SimulationRun: @unchecked Sendable {
         checkedScenarioTasks = checker.ids.count
     }
 
-    /// Only where all that was committed is known.
+    /// Checks the metrics history and the task archive. Skipped unless every committed entry is known.
     private func checkTaskArchive() {
         guard violation == nil, !plan.allowsDataLoss, groundTruth.exemptLedgers.isEmpty,
             groundTruth.damagedLedgers.isEmpty,
@@ -323,7 +327,7 @@ package final class SimulationRun: @unchecked Sendable {
         advanceTime(until: { archiveChecker != nil }, atMost: .seconds(60))
         recordViolation(inspector.inspectAllNodes())
         let ledgers = inspector.histories.sorted { $0.key < $1.key }.map(\.value)
-        // A ledger may commit its last ends and be deleted between two inspections.
+        // A ledger may commit its last outcomes and be deleted between two inspections.
         func isIncomplete(_ ledger: LedgerHistory) -> Bool {
             groundTruth.view?.ledger(ledger.id) == nil && ledger.tasks.values.contains { $0.end == nil }
         }
@@ -333,7 +337,7 @@ package final class SimulationRun: @unchecked Sendable {
         }
     }
 
-    /// In the middle of the healed time schedules are watched for a while; then all of them end.
+    /// Schedules `ScheduleChecker` for a part of the healed phase, and deletes all schedules afterwards.
     private func scheduleFiringCheck() {
         guard plan.options["schedules"] > 0 else { return }
         world.after(.milliseconds(Int64(plan.healedMilliseconds) * 28 / 100)) { [self] in
@@ -343,17 +347,17 @@ package final class SimulationRun: @unchecked Sendable {
             recordViolation(inspector.inspectAllNodes())
             recordViolation(scheduleChecker.endObservation())
             clients?.deleteAllSchedules()
-            // On a slow network a change that was not confirmed may be made much later.
+            // Repeat the deletion, because on a slow network an unconfirmed change may be applied much later.
             repeatEvery(.seconds(20)) { [self] in
                 if groundTruth.view?.settings.schedules.isEmpty == false { clients?.deleteAllSchedules() }
             }
         }
     }
 
-    /// `apus recover`: with a majority of the voters' disks lost nothing else helps.
+    /// Simulates `apus recover`, which is the only remedy when a majority of the voters have lost their disks.
     private func recoverLostQuorum() {
-        // Of two voters the other one may have been lost with its disk while it was being listed: no fault that is drawn can
-        // know that.
+        // With two voters, one may lose its disk just as it becomes a voter. The fault injector cannot foresee that
+        // case.
         let isStuckPair =
             groundTruth.view?.voters.count == 2 && healedAt.map { world.now - $0 > Self.stuckPairTimeout } ?? false
         guard groundTruth.hasLostQuorum, plan.allowsDataLoss || isStuckPair else { return }
@@ -373,7 +377,8 @@ package final class SimulationRun: @unchecked Sendable {
         }
     }
 
-    /// `apus recover --give-up`, by an operator who does not wait for the nodes that have the only copies: they come back later.
+    /// Simulates `apus recover --give-up` by an operator who does not wait for the nodes with the only replicas of a
+    /// ledger. Those nodes return later.
     private func giveUpUnavailableLedgers() {
         guard plan.allowsDataLoss, let view = groundTruth.view else { return }
         func isRunning(_ replica: StoreHolder) -> Bool {
@@ -383,7 +388,8 @@ package final class SimulationRun: @unchecked Sendable {
             view.voters.count(where: isRunning) >= view.majority,
             let node = world.nodes.first(where: { $0.isUp && $0.inspect { $0.view } == view })
         else { return }
-        // It may not know yet who else is there.
+        // Assume that the node gives up every ledger it does not hold, because it may not know yet which peers are
+        // running.
         groundTruth.recordAbandonedLedgers(view.ledgers.filter { !$0.isHeld(by: node.name) }.map(\.id))
         node.call {
             await $0.forceRecovery(abandoningLedgers: true)
@@ -402,7 +408,8 @@ package final class SimulationRun: @unchecked Sendable {
             hasRedisLostData: responseChecker.hasRedisLostData(), allowsDataLoss: plan.allowsDataLoss)
     }
 
-    /// Until the condition holds, or something is wrong.
+    /// Runs the simulation until `condition` holds, a violation occurs or `limit` has passed. Returns whether the
+    /// condition held.
     @discardableResult
     private func advanceTime(until condition: () -> Bool, atMost limit: Duration) -> Bool {
         var holds = false
@@ -428,7 +435,7 @@ package final class SimulationRun: @unchecked Sendable {
         }
     }
 
-    // MARK: Summary
+    // MARK: Report
 
     private func makeReport() -> SimulationReport {
         var report = SimulationReport(seed: plan.seed)

@@ -4,17 +4,17 @@ package import ApusPrimitives
 ///
 /// | Rule of the protocol specification | Invariants |
 /// | --- | --- |
-/// | R1 | `twoContents` |
-/// | R2 | `lemma`, `twoPrimaries`, `conflictingCommits` |
-/// | R3, R4 | `startedWhileCutOff`, `startedTooSoon`, `lateStart` |
-/// | R5 | `lost`, `denied`, `registryDiffers` |
-/// | R6 | `tokenTwice`, `twoOutcomes`, `staleFailure`, `causelessDuplicate`, `checkpointLost` |
-/// | Crash attribution | `beginningUnknown`, `endlessPoison` |
+/// | R1 (view) | `conflictingViews` |
+/// | R2 (ledger) | `replicaIncomplete`, `twoPrimaries`, `conflictingCommits` |
+/// | R3 (fence), R4 (pause) | `startedWhileCutOff`, `startedTooSoon`, `lateStart` |
+/// | R5 (commit before effect) | `lost`, `denied`, `registryDiffers` |
+/// | R6 (fencing token) | `tokenTwice`, `twoOutcomes`, `staleFailure`, `causelessDuplicate`, `checkpointLost` |
+/// | Crash attribution | `startUnreported`, `endlessPoison` |
 /// | Keys and limits | `keyTwice`, `outOfOrder`, `overtaken`, `rateExceeded`, `concurrencyExceeded` |
 /// | Deduplication and waits | `uniqueTwice`, `payloadLost`, `falseSignal`, `tooEarly`, `retryUsed`, `startedBlocked`, `falseWorkflow` |
-/// | Backups, authentication, formats | `notExported`, `forgeryHeard`, `unreadable` |
+/// | Backups, authentication, formats | `notExported`, `forgeryAccepted`, `unreadable` |
 package enum Invariant: String, CaseIterable, Sendable {
-    // What clients see
+    // Responses to clients
     case lost
     case denied
     case rejectedButAccepted = "refused-but-accepted"
@@ -34,7 +34,7 @@ package enum Invariant: String, CaseIterable, Sendable {
     case firedTwice = "fired-twice"
     case notFired = "not-fired"
     case noResponse = "never-answered"
-    // What handlers see
+    // Handler runs and reported state
     case tokenTwice = "token-twice"
     case onceTwice = "once-twice"
     case lateStart = "late-start"
@@ -75,7 +75,7 @@ package enum Invariant: String, CaseIterable, Sendable {
     case registryDiffers = "registry-differs"
     case notArchived = "not-archived"
     case resultLost = "result-lost"
-    // The node
+    // Nodes
     case stoppedItself = "stopped-itself"
     case refusedToStart = "refused-to-start"
     case unbounded
@@ -84,16 +84,16 @@ package enum Invariant: String, CaseIterable, Sendable {
     case memberResurrected = "lives-again"
     case falseForeignNode = "false-stranger"
     case forgeryAccepted = "forgery-heard"
-    // In the end
+    // Liveness
     case notFormed = "not-formed"
     case disagreement
     case notDrained = "not-drained"
-    // Found from outside
+    // Failures of the simulation process
     case trapped
     case hung
     case notReproducible = "not-reproducible"
 
-    /// It is one only if it is still so long after everything was healed.
+    /// Whether the condition counts as a violation only if it persists long after all faults were healed.
     var mayResolveWithTime: Bool {
         switch self {
         case .disagreement, .notDrained, .notArchived, .resultLost: true

@@ -1,8 +1,9 @@
 import ApusPrimitives
 import ApusService
 
-/// A client that makes a backup. It tries the next node when it gets no page, and gives up after a while. Then it restores
-/// the backup into the same cluster, which must bring no task back: `LedgerHistory` rejects each `restored` entry.
+/// The client that creates backup files. The client tries the next node when a page request fails, and gives up after
+/// `backupTimeout`. It then restores the backup into the same cluster, which must not recreate any task:
+/// `LedgerHistory` rejects every `restored` entry.
 extension Clients {
     private static let backupTimeout = Duration.seconds(40)
 
@@ -14,7 +15,7 @@ extension Clients {
         guard world.now - checker.began < Self.backupTimeout else { return }
         guard isReachable(node) else { return retryBackupPage(after: cursor, failedAt: node, checker) }
         call("a page of a backup", at: node) { service -> BackupPage? in
-            // Dropped: whatever is wrong, the client asks the next node.
+            // Dropped: after any error, the client tries the next node.
             try? await service.exportBackup(after: cursor, onlySettings: false)
         } _: { [self] response in
             guard let page = response ?? nil else { return retryBackupPage(after: cursor, failedAt: node, checker) }
@@ -27,14 +28,14 @@ extension Clients {
     }
 
     private func restoreBackup(_ lines: [UInt8], at node: Int) {
-        // Tasks that were lost with their copies rightly come back.
+        // Skip the restore after data loss, because it would correctly recreate the lost tasks.
         guard !plan.allowsDataLoss, groundTruth.damagedLedgers.isEmpty, groundTruth.exemptLedgers.isEmpty,
             groundTruth.machines.allSatisfy(\.damagedLedgers.isEmpty)
         else { return }
         call("a restore", at: node) { service -> Bool in
             var options = RestoreOptions()
             options.keepsSettings = true
-            // Dropped: a restore that is cut off must do no harm either.
+            // Dropped: an interrupted restore must be harmless too.
             return (try? await service.restoreBackup(lines, options)) != nil
         } _: { _ in
         }

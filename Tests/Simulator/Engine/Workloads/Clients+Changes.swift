@@ -2,14 +2,15 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// What clients want of tasks that were submitted before: other priorities and times, new runs, and to be told why.
+/// Client operations on previously submitted tasks: changes, retries, purges, bulk cancellations, listings and history
+/// queries.
 extension Clients {
     func performTaskOperation(_ operation: Operation) {
         guard isReachable(operation.node), !submissions.ids.isEmpty else { return }
         var draw = SeededGenerator(seed: operation.salt)
         switch operation.kind {
         case .change:
-            // What came last may still wait.
+            // The newest tasks are the most likely to be still waiting.
             let id = pickRecentTask(submissions.ids, newest: 20, &draw)
             let priority = draw.chance(70) ? Priority(Int.random(in: 1...10, using: &draw)) : nil
             let delay: UInt64? =
@@ -31,7 +32,8 @@ extension Clients {
         ids[ids.count - 1 - Int.random(in: 0..<min(count, ids.count), using: &draw)]
     }
 
-    /// One that was told to have ended without success. What takes nodes down is not asked for again.
+    /// Returns a recent task that was reported as unsuccessful. Returns nil if there is none or the choice is a poison
+    /// task, which must not crash more nodes.
     private func pickDeadLetter(_ draw: inout SeededGenerator) -> TaskID? {
         guard !submissions.deadLetters.isEmpty else { return nil }
         let id = pickRecentTask(submissions.deadLetters, newest: 50, &draw)
@@ -51,7 +53,8 @@ extension Clients {
         }
     }
 
-    /// Not those that are called poison. Of one queue, if there are several: what happens to others is nobody's wish.
+    /// Retries or purges dead letters in bulk, except poison tasks. With several queues, the request usually targets
+    /// one queue, so that the checkers can verify that the others are unaffected.
     private func changeDeadLetters(_ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt)
         let node = operation.node
@@ -80,7 +83,7 @@ extension Clients {
         cancelCustomerTasks(customer, query, at: operation.node)
     }
 
-    /// Goes on until all were looked at.
+    /// Cancels the tasks of a customer, and repeats the request until all pages are processed.
     private func cancelCustomerTasks(_ customer: String, _ query: TaskQuery, at node: Int) {
         guard isReachable(node) else { return }
         counters.taskChanges += 1
@@ -92,7 +95,8 @@ extension Clients {
             guard let response else { return }
             if response.cancelled + response.requested > 0 { counters.taskChangesDone += 1 }
             guard let next = response.next else {
-                // Of several requests, the last one tells of the oldest tasks only.
+                // Check only single-request cancellations, because the last of several responses covers only the oldest
+                // tasks.
                 if query.before == nil { report(.bulkCancel(customer, response, by: node, requestedAt: requestedAt)) }
                 return
             }
@@ -128,7 +132,8 @@ extension Clients {
         }
     }
 
-    /// Half of the questions are for the time in which most has happened to the task: after it was sent.
+    /// Requests the state of a recent task at an earlier time. Half of the queries target the period just after the
+    /// submission, when the task changes most.
     func queryEarlierState(_ operation: Operation) {
         guard isReachable(operation.node), !submissions.ids.isEmpty else { return }
         var draw = SeededGenerator(seed: operation.salt)

@@ -2,9 +2,9 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Workflows that grow while they run: by their own steps (`SimulatedHandler`), and by clients.
+/// Workflows that gain steps while they run, either from their own steps (`SimulatedHandler`) or from clients.
 extension Clients {
-    /// Some steps add tasks; some of these fail after that, and do it again.
+    /// Makes some steps add child steps. Some of these steps then fail, and add the same children again on the retry.
     func makeStepsAddChildren(_ draft: inout WorkflowDraft, _ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "how a workflow grows")
         guard draw.chance(plan.options["growing"]) else { return }
@@ -16,7 +16,8 @@ extension Clients {
         }
     }
 
-    /// A client adds tasks, and asks again until it knows that they are there or cannot be.
+    /// Sometimes schedules a client that adds steps to the workflow. The client retries until the steps are added or
+    /// definitely rejected.
     func scheduleWorkflowExtension(_ id: TaskID, _ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "what clients add to a workflow")
         guard draw.chance(plan.options["growing"]), draw.chance(50) else { return }
@@ -51,7 +52,7 @@ extension Clients {
                     workflow: id, refs: more.steps.map(\.ref), ids: ids, task: id)
                 submissions.workflows.recordAddition(addition)
                 report(.added(addition))
-            // They are there already, or it has ended.
+            // The steps already exist, or the workflow has finished or is full.
             case .success(.refConflict), .success(.closed), .success(.tooLarge): break
             case .success(.rejected), .success(.unknownTaskTypes), .failure, nil: retry()
             }

@@ -2,8 +2,8 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Tasks under idempotency keys: sent at one node or at two at the same time, again after every answer that does not say
-/// that they are accepted and after none, and sometimes once more long after. All the answers have to name one task.
+/// Submissions with idempotency keys. A task is sent to one node or to two nodes at once, is resent after every
+/// rejection or missing response, and is sometimes sent again much later. All responses must name the same task.
 extension Clients {
     func submitWithIdempotencyKey(_ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "what is sent under a key")
@@ -71,7 +71,8 @@ extension Clients {
         }
     }
 
-    /// Whether a task that is known was sent under this key, byte for byte.
+    /// Returns whether the task `id` was submitted with the same key as `task`, byte for byte. Returns true if either
+    /// key is unknown.
     private func hasSameKey(_ id: TaskID, as task: PlannedTask) -> Bool {
         guard let known = submissions[id]?.task.spec.idempotency?.key, let key = task.spec.idempotency?.key else {
             return true
@@ -79,7 +80,7 @@ extension Clients {
         return known.utf8.elementsEqual(key.utf8)
     }
 
-    /// Another request under the key of one that was accepted.
+    /// Submits a different request under the key of an accepted task, which the cluster must reject.
     private func submitConflictingRequest(_ operation: Operation, at node: Int) {
         guard isReachable(node), let serial = PlannedTask.serial(of: plan.keyedTask(of: operation).spec),
             let first = submissions.id(of: serial), submissions[first]?.acceptedAt != nil
@@ -98,7 +99,7 @@ extension Clients {
 }
 
 extension SubmissionOutcome {
-    /// What the key stands for, as the answer says.
+    /// The task that the response names for the idempotency key, if any.
     fileprivate var boundTask: TaskID? {
         switch self {
         case .accepted(let task): task.id

@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Schedules, made, changed, paused and deleted by clients of any node.
+/// Clients that create, change, pause and delete schedules through any node.
 extension Clients {
     private static func scheduleName(_ number: Int) -> String { "schedule-\(number)" }
 
@@ -41,7 +41,7 @@ extension Clients {
         }
     }
 
-    /// Ends them all: a cluster whose schedules fire is never at rest.
+    /// Deletes all schedules, because the cluster never becomes idle while schedules fire.
     func deleteAllSchedules() {
         for number in 0..<plan.options["schedules"] {
             deleteSchedule(Self.scheduleName(number), at: number % world.nodes.count, retriesUntilDone: true)
@@ -61,7 +61,7 @@ extension Clients {
         } _: { [self] outcome in
             switch outcome {
             case .applied: eventLog.record(world.now, "node \(node) deletes \(name)")
-            // Of the view that this node has: perhaps not the newest one.
+            // Confirm against the newest view, because the responding node may have an older view.
             case .rejected(.unknownSchedule) where groundTruth.view?.settings.schedule(name) == nil: break
             case .rejected, .unavailable, .unconfirmed, nil: retry()
             }
@@ -70,7 +70,7 @@ extension Clients {
 
     private func makeScheduleDraft(_ name: String, _ draw: inout SeededGenerator) -> ScheduleDraft {
         let overlap = draw.pick([(value: OverlapPolicy.skip, weight: 2), (.queue, 2), (.replace, 1)])
-        // One that queues up must not be slower than its schedule.
+        // With the `queue` policy, a task must be shorter than the schedule's interval, or the backlog grows forever.
         let longest = overlap == .queue ? 300 : 4000
         let length = max(1, UInt32(draw.logUniform(2...longest)) * UInt32(plan.workPercent) / 100)
         var task = TaskSpec(

@@ -2,8 +2,8 @@ import ApusPrimitives
 import ApusService
 import ApusViews
 
-/// Settings of queues, changed by clients of any node. A client that has paused a queue, or limited it, ends that after a
-/// while, and goes on asking until it is done: a task of a paused queue never ends.
+/// Clients that change queue settings through any node. A client that pauses or limits a queue reverts the change after
+/// a while. The client retries until the revert succeeds, because the tasks of a paused queue would never finish.
 extension Clients {
     func changeSettings(_ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt)
@@ -27,7 +27,7 @@ extension Clients {
             let field: QueueField =
                 switch Int.random(in: 0..<5, using: &draw) {
                 case 0: .weight(draw.chance(30) ? nil : UInt16(draw.logUniform(1...20)))
-                // Nothing may be lost by it; clients are refused now and then.
+                // A size limit causes some rejections, but must not lose tasks.
                 case 1: .maxLength(draw.chance(60) ? nil : UInt32(draw.logUniform(20...500)))
                 case 2: .maxBytes(draw.chance(60) ? nil : UInt64(draw.logUniform(10_000...1_000_000)))
                 case 3: .timeout(draw.chance(50) ? nil : 5000)
@@ -37,7 +37,8 @@ extension Clients {
         }
     }
 
-    /// Adds a token, and revokes it at the next node. Once that is answered, no node with a permit may have it.
+    /// Adds an API token, and revokes it through the next node. Once the revocation is confirmed, no node with a permit
+    /// may accept the token.
     private func addAndRevokeToken(_ operation: Operation) {
         let (node, next) = (operation.node, (operation.node + 1) % world.nodes.count)
         let digest = (0..<Limits.tokenDigestBytes).map { UInt8(truncatingIfNeeded: operation.salt >> (2 * $0)) }
@@ -59,7 +60,7 @@ extension Clients {
         }
     }
 
-    /// A limit of a type of tasks, or a circuit breaker, for a while.
+    /// Temporarily sets a concurrency limit or a circuit breaker on a task type.
     private func limitTypeTemporarily(_ draw: inout SeededGenerator, at node: Int) {
         let types = [SimulatedHandler.taskType, SimulatedHandler.rareType, SimulatedWorkers.taskType]
         let type = types[Int.random(in: types.indices, using: &draw)]
@@ -80,7 +81,7 @@ extension Clients {
         }
     }
 
-    /// One node after the other.
+    /// Reverts a task type's setting, and tries one node after another until the change succeeds.
     private func revertTypeSetting(_ type: String, _ field: TypeField, at node: Int) {
         let next = (node + 1) % world.nodes.count
         let retry: @Sendable () -> Void = { [self] in
@@ -95,7 +96,8 @@ extension Clients {
         }
     }
 
-    /// What is asked for may be done as long as it is not answered: it is taken back some time after that.
+    /// Changes a queue setting, and reverts it `delay` after the call ends. The revert waits for the call, because a
+    /// pending change could still be applied.
     private func changeQueueTemporarily(
         _ queue: String, _ field: QueueField, revertingTo old: QueueField, after delay: Duration, at node: Int
     ) {
@@ -119,14 +121,15 @@ extension Clients {
         }
     }
 
-    /// - Returns: to be called with the answer.
+    /// Records a pause or resume request for the checkers. Does nothing for other settings.
+    /// - Returns: A closure that the caller must call with the response.
     private func recordPauseRequest(_ queue: String, _ field: QueueField) -> @Sendable (SettingsOutcome?) -> Void {
         guard case .isPaused(let isPaused) = field else { return { _ in } }
         let pauseRequest = submissions.pauses.recordRequest(queue, isPaused: isPaused, at: world.now)
         return { [self] in submissions.pauses.recordResponse(queue, pauseRequest, $0, at: world.now) }
     }
 
-    /// One node after the other.
+    /// Reverts a queue's setting, and tries one node after another until the change succeeds.
     private func revertQueueSetting(_ queue: String, _ field: QueueField, at node: Int) {
         let next = (node + 1) % world.nodes.count
         guard isReachable(node) else {
@@ -138,7 +141,7 @@ extension Clients {
             await $0.changeSettings(.queue(queue, [field]))
         } _: { [self] outcome in
             pauseRequest(outcome)
-            // What an earlier client was told may still be done may have come in the same view.
+            // Verify the result, because the same view may also have applied an earlier, unconfirmed change.
             if case .applied(let settings)? = outcome, settings.queue(queue).withField(field) == settings.queue(queue) {
                 return
             }

@@ -4,15 +4,15 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Clients that subscribe to topics, and clients that publish messages, at any node; half of these under an idempotency
-/// key, sent at two nodes at the same time, or again later.
+/// Clients that subscribe to topics and publish messages through any node. Half of the messages have an idempotency
+/// key, and may be sent to two nodes at once or again later.
 extension Clients {
     private static let subscriptionCount = 5
     private static let topicSegments = [["a", "b"], ["c", "d"]]
 
     // MARK: Subscriptions
 
-    /// The one client of a subscription waits for each answer.
+    /// Creates, changes or deletes a random subscription. Skipped while another change to that subscription is pending.
     func changeSubscription(_ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt)
         let name = "subscription-\(Int.random(in: 0..<Self.subscriptionCount, using: &draw))"
@@ -24,7 +24,7 @@ extension Clients {
         if !draw.chance(25), let pattern = TopicPattern(Self.drawTopicPattern(&draw)) {
             subscribed = SubmittedTopics.Subscribed(pattern: pattern, version: version)
             let task = makeSubscriptionTask(of: name, version, &draw)
-            // To views it is bytes: which, is a matter between those who subscribe and those who publish.
+            // The view stores the task as opaque bytes, whose format only subscribers and publishers need to agree on.
             change = .subscribe(Subscription(name: name, pattern: pattern, task: task.encoded))
         }
         submissions.topics.recordRequest(name, subscribed, at: world.now)
@@ -50,7 +50,7 @@ extension Clients {
         ])
     }
 
-    /// Some give up sooner than others, some begin later, and somebody is told of the ends of some.
+    /// Returns the task template of a subscription, with a random retry limit, delay, queue and callback URL.
     private func makeSubscriptionTask(of name: String, _ version: String, _ draw: inout SeededGenerator) -> TaskSpec {
         var spec = TaskSpec(
             type: SimulatedHandler.taskType,
@@ -78,7 +78,8 @@ extension Clients {
         }
     }
 
-    /// Under a key the same one is sent until it is accepted; without one each is another, on a topic of its own.
+    /// Publishes a message, and retries after a rejection. With a key, every attempt sends the same message. Without a
+    /// key, each attempt is a new message with its own topic.
     private func publish(_ operation: Operation, _ isKeyed: Bool, at node: Int, attempt: Int) {
         let node = node % world.nodes.count
         guard attempt < Self.maxAttempts else { return }
@@ -91,7 +92,7 @@ extension Clients {
         submissions.topics.recordSent(topic, isKeyed: isKeyed, script, at: world.now)
         let sent = world.now
         call("a message", at: node) {
-            // Dropped: the checker reports it.
+            // Dropped: the checker reports an undecodable subscription as a violation.
             await $0.publish(message) { subscription, _ in try? TaskSpec(encoded: subscription.task) }
         } _: { [self] publication in
             guard let publication else { return isKeyed ? retry() : () }
@@ -132,7 +133,7 @@ extension Clients {
         return (message, script)
     }
 
-    /// As a client whose message was published before is told what it was.
+    /// Sometimes schedules a lookup of the message's workflow, like the lookup that serves a repeated publication.
     private func scheduleMessageLookup(of id: TaskID, _ salt: UInt64) {
         var draw = SeededGenerator(seed: salt &+ 1)
         guard draw.chance(30) else { return }

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Clients that submit workflows: small graphs, most of whose steps can be undone.
+/// Clients that submit workflows. Each workflow is a small graph, and most steps have a compensation.
 extension Clients {
     func submitWorkflow(_ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "how a workflow is sent")
@@ -14,7 +14,8 @@ extension Clients {
         world.after(.milliseconds(Int64(later))) { [self] in submitWorkflow(operation, isKeyed, at: other, attempt: 0) }
     }
 
-    /// Under a key the same one is sent until it is accepted; without one each is another.
+    /// Submits a workflow, and retries after a rejection. With a key, every attempt sends the same workflow. Without a
+    /// key, each attempt is a new workflow.
     private func submitWorkflow(_ operation: Operation, _ isKeyed: Bool, at node: Int, attempt: Int) {
         let node = node % world.nodes.count
         guard attempt < Self.maxAttempts else { return }
@@ -60,7 +61,7 @@ extension Clients {
         scheduleWorkflowExtension(id, operation)
     }
 
-    /// Two looks from any nodes; one workflow in eight is cancelled.
+    /// Schedules two lookups of the workflow on random nodes, and cancels about one workflow in eight.
     private func scheduleWorkflowLookupsAndCancel(_ id: TaskID, _ salt: UInt64) {
         var draw = SeededGenerator(seed: salt &+ 1)
         for _ in 0..<2 {
@@ -87,7 +88,7 @@ extension Clients {
         }
     }
 
-    /// Of the end of a workflow, and of ends of its steps, somebody may be told.
+    /// Randomly adds callback URLs to the workflow and to some of its steps.
     private func addCallbackURLs(_ draft: inout WorkflowDraft, _ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "who is told of a workflow")
         guard draw.chance(plan.options["callbacks"]) else { return }

@@ -2,33 +2,33 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// The clients of a cluster: carry out the operations of a plan, and write down what they were told.
+/// The simulated clients, which perform the operations of a plan and record the responses.
 ///
-/// A client whose node cannot be reached, or says 503, asks another one. One that got no answer, or a 504, does not send its
-/// tasks again: they may have been accepted.
+/// A client tries another node if its node is unreachable or responds with 503. After a missing response or a 504, the
+/// client does not resend its tasks, because they may have been accepted.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class Clients: @unchecked Sendable {
     static let maxAttempts = 6
-    /// Between two attempts.
+    /// The delay between two attempts of a request.
     static let retryDelay = Duration.milliseconds(300)
-    /// How long a node may take beyond the time that it was given, when several others do not answer it.
+    /// How long a long poll may exceed its requested wait time, which happens when several peers do not respond to the
+    /// node.
     static let waitGracePeriod = Duration.seconds(40)
-    /// How long any call may take.
+    /// The maximum duration of any call.
     static let callTimeout = Duration.seconds(100)
 
     let world: World
     let plan: SimulationPlan
     let submissions: Submissions
     let eventLog: EventLog
-    /// What is true of the cluster.
     let groundTruth: GroundTruth
-    /// Answers are handed to the checkers as they come.
+    /// Passes each response to the checkers as it arrives.
     let report: (Response) -> Void
     private var random: SeededGenerator
     private var recheckRandom: SeededGenerator
     var counters = Counters()
-    /// Calls without an answer.
+    /// The calls that have no response yet, by call number.
     private var pendingCalls: [Int: Call] = [:]
     private var lastCall = 0
 
@@ -36,7 +36,7 @@ final class Clients: @unchecked Sendable {
         var what: String
         var node: Int
         var since: Instant
-        /// It has to be answered then, if the node is not stopped meanwhile.
+        /// The deadline for the response. The deadline is extended while the node is paused.
         var until: Instant
     }
 
@@ -57,48 +57,48 @@ final class Clients: @unchecked Sendable {
         var schedulesDone = 0
         var messages = 0
         var earlierStateQueries = 0
-        /// Those that name nobody as missing.
+        /// The number of listings that reported no missing nodes.
         var completeLists = 0
-        /// Those that have come to their last line.
+        /// The number of backups that reached their last page.
         var backups = 0
         var subscriptions = 0
     }
 
-    /// What a node has told a client.
+    /// A node's response to a client, in the form that `ResponseChecker` checks.
     enum Response {
         case accepted([AcceptedTask], by: Int)
         case task(TaskID, TaskLookup, by: Int, requestedAt: Instant)
-        /// A request under an idempotency key that was accepted as `first` before.
+        /// A repeated request returned a task ID. The same idempotency key was accepted earlier as `first`.
         case repeated(first: TaskID, TaskID, by: Int)
-        /// A request was answered with the task of another key.
+        /// A response named the task of a different idempotency key.
         case wrongTaskForKey(TaskID, by: Int)
-        /// So many tasks were refused since there is no room for them.
+        /// The node rejected this many tasks because it is at capacity.
         case full(Int, by: Int)
-        /// This node was said to have no room for another idempotency key.
+        /// A response reported that this home node has no capacity for another idempotency key.
         case keysFull(NodeName)
-        /// The key is bound to a task for another request.
+        /// A conflicting request was accepted although its key is bound to another task.
         case overwritten(bound: TaskID, TaskID, by: Int)
         case cancel(TaskID, Result<CancelOutcome, TaskLookupError>, by: Int, requestedAt: Instant)
         case change(TaskChange, TaskID, Result<TaskChangeOutcome, TaskLookupError>, by: Int, requestedAt: Instant)
         case bulkChange(DeadLetterChange, DeadLetterChangeOutcome, by: Int, requestedAt: Instant)
-        /// All tasks of this customer were cancelled.
+        /// The result of cancelling all tasks of this customer.
         case bulkCancel(String, CancelAllOutcome, by: Int, requestedAt: Instant)
-        /// All tasks of this customer.
+        /// A listing of all tasks of this customer.
         case list(String, TaskPage, by: Int, requestedAt: Instant)
-        /// The last page of a backup has come.
+        /// The last page of a backup has arrived.
         case backup(ExportChecker)
-        /// The revocation of the token with this digest was answered.
+        /// The revocation of the API token with this digest was confirmed.
         case revoked([UInt8])
         case diagnosis(TaskID, Result<TaskDiagnosis, TaskLookupError>, by: Int, requestedAt: Instant)
         case workflow(TaskID, Result<WorkflowSnapshot, TaskLookupError>, by: Int, requestedAt: Instant)
-        /// Tasks were added to a workflow.
+        /// Steps were added to a workflow.
         case added(Observations.Addition)
-        /// What a task was like at some time by a clock that is right.
+        /// The state of a task at the true time `at`.
         case earlierState(TaskID, at: Instant, Result<HistoricalLookup, TaskLookupError>, by: Int, requestedAt: Instant)
-        /// What those are told who watch. The past was asked for first.
+        /// The live statistics, and the per-second history that was requested just before them.
         case liveStats(ClusterLiveStats, history: ClusterSamples, requestedAt: Instant)
         case status(ClusterReport)
-        /// What came of a message of this topic, which was sent at that time.
+        /// The result of publishing a message to this topic at the time `sent`.
         case message(String, PublishOutcome, by: Int, sent: Instant)
 
         var isNotFound: Bool {
@@ -129,7 +129,8 @@ final class Clients: @unchecked Sendable {
         }
     }
 
-    /// Calls that have been waiting for longer than they may. To be asked every few seconds, since it also looks who is stopped.
+    /// Returns a description of the first call that has missed its deadline, or nil. Must be called every few seconds,
+    /// because this method also extends the deadlines of calls to paused nodes.
     func findOverdueCall() -> String? {
         for (key, call) in pendingCalls where world.nodes[call.node].isPaused {
             pendingCalls[key]?.until = max(call.until, world.now + Self.waitGracePeriod)
@@ -149,7 +150,7 @@ final class Clients: @unchecked Sendable {
         case .lookup, .wait, .cancel:
             guard !submissions.ids.isEmpty else { return }
             var draw = SeededGenerator(seed: operation.salt)
-            // The newest ones are where things happen.
+            // Prefer the newest tasks, whose state is still changing.
             let count = submissions.ids.count
             let back =
                 draw.chance(50)
@@ -159,7 +160,7 @@ final class Clients: @unchecked Sendable {
                 cancel(id, at: operation.node)
             } else {
                 let wait: Duration? = operation.kind == .wait ? .seconds(Int64.random(in: 1...20, using: &draw)) : nil
-                // Half of them at the owner, if it can be reached: it is there that others are waited for.
+                // Send half of the long polls to the owner, because the waiters are registered there.
                 let owner = wait != nil && draw.chance(50) ? groundTruth.owner(of: id) : nil
                 lookUpTask(id, wait: wait, at: owner ?? operation.node)
             }
@@ -194,7 +195,7 @@ final class Clients: @unchecked Sendable {
         }
     }
 
-    /// Whether a connection can be made.
+    /// Returns whether the node accepts client connections.
     func isReachable(_ node: Int) -> Bool {
         world.nodes[node].state == .up || world.nodes[node].state == .leaving
     }
@@ -221,7 +222,7 @@ final class Clients: @unchecked Sendable {
                 return
             }
             handleSubmissionOutcomes(outcomes, serials, operation, node, attempt)
-            // Those with keys are taken by the home of their key, and by no other node.
+            // Exclude tasks with a key, because only the key's home node can accept them.
             let full = zip(tasks, outcomes).count { task, outcome in
                 guard case .rejected(.full) = outcome else { return false }
                 return task.spec.homeShard == nil
@@ -289,7 +290,8 @@ final class Clients: @unchecked Sendable {
         }
     }
 
-    /// What has ended has ended for all nodes, also for one that was replaced just now and does not know it.
+    /// Sometimes looks up a finished task on all other nodes. Every node must report the outcome, even a primary that
+    /// does not yet know it was deposed.
     private func recheckAtOtherNodes(_ id: TaskID, after node: Int) {
         guard recheckRandom.chance(30) else { return }
         for other in world.nodes.indices where other != node {
@@ -299,7 +301,7 @@ final class Clients: @unchecked Sendable {
         }
     }
 
-    /// One in four: what is cancelled tells little about what completes.
+    /// Cancels the task with a probability of 25%, because cancelled tasks do not exercise completion.
     private func cancel(_ id: TaskID, at node: Int) {
         guard isReachable(node), random.chance(25) else { return }
         submissions.recordCancelRequest(id)

@@ -2,7 +2,8 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Workflows with a group and a step that joins it. Some come in two parts; most have steps that break, and are mended.
+/// Workflow scenarios, typically with a group and a step that joins the group. Some workflows are submitted in two
+/// parts. Most have steps that fail permanently, and are then retried.
 extension ScenarioClients {
     private static let group = "many"
 
@@ -38,9 +39,10 @@ extension ScenarioClients {
         }
     }
 
-    /// An `apus.workflow` task with a chain of two steps. Half of these tasks are cancelled, some of them at once.
+    /// Submits an `apus.workflow` task with a chain of two steps. Half of these tasks are cancelled, some of them
+    /// immediately.
     func submitNestedWorkflow(_ number: Int) {
-        // Its workflow needs an idempotency key, and would wait a day for the capacity.
+        // The nested workflow needs an idempotency key, and would wait a day for key capacity.
         guard plan.options["keyroom"] == 0 else { return }
         let steps = (0..<2).map { _ in
             let payload = String(
@@ -114,7 +116,7 @@ extension ScenarioClients {
             queue: ScenarioTask.queue)
     }
 
-    /// The second part, and then the answer that says that it was the last.
+    /// Adds the second part of a workflow, and then completes the gate step to signal that no more steps follow.
     private func extendWorkflow(_ root: TaskID, _ steps: [WorkflowDraft.Step], gate: TaskID) {
         call("more for \(root)", within: 3000) {
             await $0.result { try await $0.extendWorkflow(root, with: WorkflowDraft(steps: steps)) }
@@ -124,7 +126,8 @@ extension ScenarioClients {
         }
     }
 
-    /// Whether or not it has failed by then: one step at a time, and sometimes without a new payload.
+    /// Retries a workflow, whether or not it has failed yet. Each retry fixes the payload of one failing step, or
+    /// sometimes of none.
     private func retryWorkflow(_ root: TaskID, _ broken: [String], tries: Int) {
         guard tries > 0, !broken.isEmpty else { return }
         let refs = random.chance(80) ? Array(broken.shuffled(using: &random).prefix(1)) : []

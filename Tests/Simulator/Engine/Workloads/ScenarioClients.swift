@@ -3,9 +3,10 @@ import ApusService
 import ApusTaskExecution
 import ApusTaskLedger
 
-/// Clients whose tasks take requests in, wait, or are joined and mended. No other client touches these tasks.
+/// Simulated clients for multi-step scenarios: unique keys, external completions, signals, suspended attempts, groups
+/// and workflow retries. No other client touches their tasks.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class ScenarioClients: @unchecked Sendable {
     let clients: Clients
     let world: World
@@ -13,7 +14,7 @@ final class ScenarioClients: @unchecked Sendable {
     var random: SeededGenerator
     var sent = SubmittedScenarios()
     private var lastNumber = 0
-    /// Acknowledged tasks that attempts may wait for.
+    /// The acknowledged tasks that later tasks may wait for.
     private var awaitable: [TaskID] = []
 
     init(_ clients: Clients) {
@@ -44,7 +45,8 @@ final class ScenarioClients: @unchecked Sendable {
 
     // MARK: Calls
 
-    /// Asks any node that is up, after some of `delay` milliseconds. Nil: no answer came.
+    /// Calls a random running node after a random delay of less than `delay` milliseconds. `completion` receives nil if
+    /// there is no response.
     func call<Value: Sendable>(
         _ what: String, within delay: Int = 1, _ body: @escaping @Sendable (any ClusterService) async -> Value,
         _ completion: @escaping @Sendable (Value?) -> Void
@@ -71,7 +73,8 @@ final class ScenarioClients: @unchecked Sendable {
             queue: ScenarioTask.queue, retry: RetryPolicy(maxRetries: 2, base: 100, maximum: 500), timeout: 60_000)
     }
 
-    /// Once: without an answer it may be there or not.
+    /// Submits a task once, and calls `next` if the task is acknowledged. Without a response, the task may or may not
+    /// exist.
     func submit(_ spec: TaskSpec, within delay: Int = 1, then next: (@Sendable (TaskID) -> Void)? = nil) {
         call("an errand", within: delay) {
             await $0.submit([spec]).first
@@ -93,11 +96,11 @@ final class ScenarioClients: @unchecked Sendable {
         Uniqueness(key: "all", onRepeat: .append), Uniqueness(key: "three", onRepeat: .append, size: 3),
         Uniqueness(key: alignedKey, onRepeat: .append),
     ]
-    /// Its requests fall into tumbling windows of `alignment` milliseconds.
+    /// The unique key whose requests are grouped into tumbling windows of `alignment` milliseconds.
     private static let alignedKey = "aligned"
     private static let alignment: UInt64 = 2000
 
-    /// Some requests with one key, at several nodes.
+    /// Sends two to six requests with the same unique key to random nodes.
     private func sendUniqueKeyBurst() {
         let place = Int.random(in: Self.uniqueKeys.indices, using: &random)
         let unique = Self.uniqueKeys[place]
@@ -110,7 +113,7 @@ final class ScenarioClients: @unchecked Sendable {
             spec.delay = min(delay, unique.maxDelayMilliseconds ?? delay)
             spec.unique = unique
             if unique.key == Self.alignedKey {
-                // Each request reads its own clock, so one may arrive after a request of the next window.
+                // Each request reads its own clock, so a request may arrive after a request of the next window.
                 let time = UInt64(world.now.nanoseconds / 1_000_000) + UInt64.random(in: 0..<4000, using: &random)
                 let remainder = Self.alignment - time % Self.alignment
                 spec.delay = remainder
@@ -118,7 +121,8 @@ final class ScenarioClients: @unchecked Sendable {
             }
             spec.orderingKey = Uniqueness.orderingKey(for: BodyDigest(high: plan.seed, low: UInt64(place)))
             if unique.onRepeat == .append { spec.payload = Array("[".utf8) + spec.payload + "]".utf8 }
-            // Without one it leaves a mark, whose size a home only estimates.
+            // A request without an idempotency key leaves a marker whose size the home only estimates, so runs with a
+            // key limit always send a key.
             if random.chance(50) || plan.options["keyroom"] > 0 {
                 spec.idempotency = TaskSpec.Idempotency(
                     key: "errand \(scenarioTask.number)", body: BodyDigest(high: 1, low: 2))
@@ -128,7 +132,8 @@ final class ScenarioClients: @unchecked Sendable {
         }
     }
 
-    /// Under an idempotency key it is sent until it is accepted, and sometimes after that.
+    /// Sends a request with a unique key. A request that also has an idempotency key is resent until it is accepted,
+    /// and sometimes afterwards.
     private func sendUniqueKeyRequest(_ spec: TaskSpec, _ number: Int, attempt: Int) {
         guard attempt < Clients.maxAttempts else { return }
         call("the request \(number)", within: 4000) {
@@ -147,9 +152,9 @@ final class ScenarioClients: @unchecked Sendable {
         }
     }
 
-    // MARK: Answers and signals
+    // MARK: External completions and signals
 
-    /// Of a task that has to expire by itself, if nobody answers it.
+    /// The maximum expiry, in milliseconds, of an approval task that must expire if no client completes it.
     static let longestExpiry: UInt64 = 20_000
 
     func makeApprovalSpec() -> TaskSpec {
@@ -157,7 +162,8 @@ final class ScenarioClients: @unchecked Sendable {
         return TaskSpec(type: TaskSpec.waitType, queue: ScenarioTask.queue, expiry: expiry)
     }
 
-    /// A task that waits for a client, perhaps after another one; a task that depends on it; and up to three answers.
+    /// Submits a task that waits for a client, sometimes with a dependency. Then submits a dependent task, and sends up
+    /// to three external completions.
     private func submitApproval() {
         var spec = makeApprovalSpec()
         if random.chance(50), let last = awaitable.last {
@@ -171,7 +177,8 @@ final class ScenarioClients: @unchecked Sendable {
         }
     }
 
-    /// Small, larger than some ledgers hold themselves, or larger than any does.
+    /// Records a new external completion for `target`, and returns its index and value. The value is either small,
+    /// above the inline limit of some runs, or above the inline limit of every run.
     private func registerCompletion(for target: SubmittedScenarios.Target, isFailure: Bool = false) -> (
         place: Int, value: [UInt8]
     ) {
@@ -197,9 +204,10 @@ final class ScenarioClients: @unchecked Sendable {
         }
     }
 
-    /// The name of a signal that is sent up to twice, before or after somebody waits for it.
+    /// Returns the name of a signal to wait for. A new signal is sent up to twice, before or after a task waits for it.
     ///
-    /// Nil where keys have little room: a signal takes its room when its value comes, also beyond the bound.
+    /// Returns nil if key capacity is limited, because a signal uses capacity when its value arrives, even beyond the
+    /// limit.
     func scheduleSignal() -> String? {
         guard plan.options["keyroom"] == 0 else { return nil }
         if random.chance(25), case .signal(let name)? = sent.completions.randomElement(using: &random)?.target {
@@ -237,7 +245,7 @@ final class ScenarioClients: @unchecked Sendable {
         }
     }
 
-    // MARK: Attempts that wait
+    // MARK: Suspended attempts
 
     func drawPause() -> ScenarioTask.Pause {
         var pause = ScenarioTask.Pause(isAny: random.chance(30))
@@ -259,9 +267,9 @@ final class ScenarioClients: @unchecked Sendable {
         submit(makeSpec(scenarioTask))
     }
 
-    // MARK: The end
+    // MARK: Cleanup
 
-    /// Ends what waits for a person, and for nothing else: all else has to end by itself.
+    /// Completes or cancels the tasks that wait only for a client's action. All other tasks must finish by themselves.
     func finishWaitingTasks() {
         let records = world.nodes.flatMap { node in
             StepMeter.withoutCounting {

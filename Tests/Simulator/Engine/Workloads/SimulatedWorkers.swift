@@ -2,20 +2,20 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Programs beside the cluster that ask any node for tasks, run them, and say how they ended. They are killed and stopped, answers
-/// to them are lost, and half of them do not say what they have.
+/// Simulated external workers, which lease tasks from any node, run them and report the outcomes. Workers are killed
+/// and paused, and some responses to them are lost. About 30% of the workers do not report which leases they hold.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class SimulatedWorkers: @unchecked Sendable {
     static let taskType = "outside"
-    /// A request that takes longer than it was to is given up.
+    /// How long a worker waits for a response beyond the requested wait time before it tries the next node.
     private static let requestTimeout = Duration.seconds(10)
     private static let longestTask = Duration.seconds(60)
 
     private struct HeldTask {
         let run: Int
         let script: HandlerScript
-        /// It has ended, and its owner may not know it yet.
+        /// Whether the attempt has finished. The task's owner may not know the outcome yet.
         var isFinished = false
     }
 
@@ -24,9 +24,10 @@ final class SimulatedWorkers: @unchecked Sendable {
         var node: Int
         let slots: Int
         var leaseDuration: Duration
-        /// Whether it says what it has. One that does not has to be given enough time for a task: nothing else keeps its leases.
+        /// Whether the worker lists its leases in each request. A worker that does not needs a lease duration that
+        /// covers a whole task, because nothing renews its leases.
         var reportsHeldLeases = true
-        /// Of the request that it waits for; others are given up.
+        /// The number of the current lease request. Responses to earlier requests are ignored.
         var requestNumber = 0
         var isDown = false
         var held: [WorkerLease: HeldTask] = [:]
@@ -63,7 +64,7 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
     }
 
-    /// Nothing happens to them any more.
+    /// Stops injecting faults into the workers.
     func stopFaults() { isHealed = true }
 
     private func name(_ index: Int) -> NodeName {
@@ -106,12 +107,12 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
     }
 
-    /// In an order that does not differ from process to process.
+    /// Returns the worker's leases in a deterministic order.
     private func leases(of index: Int) -> [(WorkerLease, HeldTask)] {
         workers[index].held.sorted { $0.value.run < $1.value.run }.map { ($0.key, $0.value) }
     }
 
-    // MARK: Asking
+    // MARK: Leasing
 
     private func requestTasks(_ index: Int) {
         guard !workers[index].isDown else { return }
@@ -125,7 +126,8 @@ final class SimulatedWorkers: @unchecked Sendable {
             leaseDuration: worker.leaseDuration,
             heldLeases: worker.reportsHeldLeases ? leases(of: index).map(\.0) : nil)
         let free = worker.slots - worker.held.count
-        // One that does not say what it has asks only when it has room: its leases last as long as it has said.
+        // A worker that does not report its leases only sends requests when it has a free slot. Its leases last for the
+        // requested duration.
         guard worker.reportsHeldLeases || free > 0 else {
             world.after(.milliseconds(200)) { [self] in
                 if workers[index].requestNumber == worker.requestNumber { requestTasks(index) }
@@ -154,7 +156,7 @@ final class SimulatedWorkers: @unchecked Sendable {
     }
 
     private func handleLeaseResponse(_ response: LeaseResponse?, _ index: Int, from node: Int) {
-        // Lost on its way: what it brought was never begun.
+        // Simulate a lost response, whose tasks never start.
         if !isHealed, workers[index].reportsHeldLeases, random.chance(3) { return switchToNextNode(index) }
         guard case .tasks(let tasks, let stopped) = response else { return switchToNextNode(index) }
         for stopped in stopped { cancelTask(stopped.lease, index) }
@@ -169,7 +171,7 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
     }
 
-    // MARK: Running
+    // MARK: Running tasks
 
     private func startTask(_ task: LeasedTask, _ index: Int, from node: Int) {
         let scenarioTasks = ScenarioTask.decodeAll(from: task.spec.isScenarioTask ? task.spec.payload : [])
@@ -193,7 +195,7 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
     }
 
-    /// Once, at the node that it uses now: a worker that cannot save goes on.
+    /// Sends a checkpoint to the worker's current node, without retries. A worker that cannot save continues its task.
     private func saveCheckpoint(_ lease: WorkerLease, _ index: Int, incarnation: Int) {
         let node = workers[index].node
         guard workers[index].incarnation == incarnation, !workers[index].isDown, world.nodes[node].state == .up,
@@ -207,7 +209,7 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
     }
 
-    /// As soon as the worker is not stopped.
+    /// Finishes the task now, or as soon as the paused worker resumes.
     private func finishWhenResumed(_ lease: WorkerLease, _ index: Int, incarnation: Int) {
         guard workers[index].incarnation == incarnation, workers[index].held[lease]?.isFinished == false else { return }
         guard workers[index].isDown else { return finishTask(lease, index) }
@@ -237,7 +239,7 @@ final class SimulatedWorkers: @unchecked Sendable {
             world.observations.recordEnd(held.run, .failed(isRetryable: isRetryable))
         }
         let worker = workers[index]
-        // That gives up the request that waits, and perhaps its answer: a fault like a lost one.
+        // A combined request abandons the pending lease request and perhaps its response, so it counts as a fault.
         if !isHealed, worker.reportsHeldLeases, !worker.isDown, world.nodes[worker.node].state == .up, random.chance(50)
         {
             reportOutcomeAndLease(lease, outcome, index)
@@ -246,7 +248,7 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
     }
 
-    /// The outcome goes with the request for more, as the libraries send it.
+    /// Sends the outcome together with a request for more tasks, as the client libraries do.
     private func reportOutcomeAndLease(_ lease: WorkerLease, _ outcome: LeaseOutcome, _ index: Int) {
         workers[index].requestNumber += 1
         let worker = workers[index]
@@ -270,7 +272,7 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
     }
 
-    /// Again and again, at one node after the other, until somebody has it.
+    /// Reports an outcome, and tries one node after another until the outcome is confirmed.
     private func reportOutcome(
         _ lease: WorkerLease, _ outcome: LeaseOutcome, _ index: Int, at node: Int, incarnation: Int
     ) {

@@ -1,12 +1,12 @@
 import Glibc
 
-/// Notices tasks that escape from a simulation to Swift's global pool, where no seed rules: the process ends, and says
-/// so.
+/// Traps when a Swift task escapes from a simulation to the global thread pool, where scheduling is not deterministic.
 ///
-/// The runtime asks a hook, if there is one, for every job that is about to go to the pool. The hook passes on whatever
-/// does not come from within a `run` of this thread. Its name and type are those of `swift/Runtime/Concurrency.h`. What
-/// escapes it (`Task.sleep` of Swift 6.3 asks no hook) is noticed when it comes back from another thread, by
-/// `Timeline.assertThread`, if the world is still there; a test looks for such calls in the sources.
+/// The runtime calls a hook, if one is installed, for every job that it is about to enqueue on the global pool. The
+/// hook forwards jobs from threads that are not running a simulation. The hook's name and type come from
+/// `swift/Runtime/Concurrency.h`. Some calls bypass the hook, such as `Task.sleep` in Swift 6.3.
+/// `Timeline.assertThread` detects such a job when it returns from another thread, if the world still exists, and a
+/// test searches the sources for such calls.
 enum GlobalPoolGuard {
     private typealias Original = @convention(thin) (UnownedJob) -> Void
     private typealias Hook = @convention(thin) (UnownedJob, Original) -> Void
@@ -16,7 +16,7 @@ enum GlobalPoolGuard {
         return key
     }()
 
-    /// Whether the runtime has the hook.
+    /// Whether the runtime has the hook. The first access installs the hook.
     static let isInstalled: Bool = {
         _ = key
         guard let hook = dlsym(dlopen(nil, RTLD_LAZY), "swift_task_enqueueGlobal_hook") else { return false }
@@ -29,7 +29,7 @@ enum GlobalPoolGuard {
 
     static func install() { _ = isInstalled }
 
-    /// From here to `leave` this thread simulates.
+    /// Marks the current thread as running a simulation until the matching `leaveSimulation`.
     static func enterSimulation() { pthread_setspecific(key, UnsafeRawPointer(bitPattern: depth + 1)) }
     static func leaveSimulation() { pthread_setspecific(key, UnsafeRawPointer(bitPattern: depth - 1)) }
 

@@ -4,7 +4,7 @@ import ApusPrimitives
 import ApusWire
 
 extension SimulatedNode {
-    /// Somebody on this machine, who is no node of the cluster and knows its name, tells another node to leave.
+    /// Sends a leave command to another node from a non-member on this machine that knows only the cluster's name.
     package func sendUnauthorizedLeave(to other: SimulatedNode) {
         guard let process, let name = NodeName("intruder") else { return }
         let settings = PeerLinks.Settings(
@@ -17,7 +17,7 @@ extension SimulatedNode {
         order.writeNodeAdminRequest(.leave)
         let frame = Frame(MessageTag.order.rawValue, order.bytes)
         Task.detached(executorPreference: process.poolExecutor) { [target = other.peer] in
-            // Dropped: it has ended before it began.
+            // Dropped: the process exited before the links started.
             guard (try? await links.start(delegate: NoOpPeerDelegate())) != nil else { return }
             process.execute {
                 links.request(frame, at: target, within: .seconds(1)) { _ in links.closeAllLinks() }
@@ -26,7 +26,7 @@ extension SimulatedNode {
     }
 }
 
-/// Nobody can connect to it: the port of the machine is the node's.
+/// A network that only makes outbound connections, because the machine's port belongs to the real node.
 private final class OutboundOnlyNetwork: StreamNetwork {
     private let base: VirtualStreamNetwork
 
@@ -48,7 +48,7 @@ private final class OutboundOnlyNetwork: StreamNetwork {
     }
 }
 
-/// Hears nothing of its links.
+/// A delegate that ignores all link events.
 private final class NoOpPeerDelegate: PeerDelegate {
     func received(request: Frame, from peer: NodeID, reply: @escaping PeerReply) {}
     func received(message: Frame, from peer: NodeID) {}

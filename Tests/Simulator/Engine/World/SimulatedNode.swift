@@ -11,62 +11,64 @@ package import ApusService
 import ApusTaskExecution
 import Logging
 
-/// One machine with a disk, and the process of a node that runs on it, or does not.
+/// One simulated machine, with its disk and the node process that may be running on it.
 ///
-/// down -> starting -> up -> leaving -> down, and from each of these, by `crash`, to down. A paused process is still
-/// up. What survives is the disk; everything else begins anew with `start`.
+/// The states are down -> starting -> up -> leaving -> down, and `crash` leads from any state to down. A paused process
+/// still counts as up. Only the disk survives a restart; `start` recreates everything else.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 package final class SimulatedNode: @unchecked Sendable {
     package enum State: Hashable, Sendable {
         case down(DownReason)
-        /// The disk was read; the journal, links and gossip are being opened.
+        /// The node has read its disk, and is opening the journal, the links and gossip.
         case starting
         case up
-        /// It was told to leave, or a client asked for it, or it cannot go on: it hands over what it has, and ends.
+        /// The node is handing over its tasks before it exits, after SIGTERM, a client's request or a failure.
         case leaving
     }
 
     package enum DownReason: Hashable, Sendable {
         case neverStarted
         case crashed(CrashKind)
-        /// It ended by itself. `toldToLeave` and `NodeCore.askedToLeave`: in good order. Anything else is why it could
-        /// not go on: it ended at once, as if it had been killed.
+        /// The process exited by itself, for the given reason. `requestedLeaveReason` and
+        /// `NodeCore.leaveRequestedByClient` mean a clean shutdown. Any other reason is a fatal error, after which the
+        /// process exited immediately as if killed.
         case ended(String)
-        /// It refused to start, and why: the disk is not what it should be.
+        /// The process failed to start for the given reason, because the data on its disk is invalid.
         case refused(String)
     }
 
     package enum CrashKind: Hashable, Sendable {
-        /// `kill -9`: the machine answers for it (connections are closed, ports unreachable), what was written stays in
-        /// its page cache.
+        /// `kill -9`: the machine closes the process's connections and reports its ports as unreachable. Written data
+        /// stays in the page cache.
         case kill
-        /// The machine is off until `start`: silence. What was not synced is lost, or a part of it.
+        /// The machine is off and silent until `start`. Some or all unsynced data is lost.
         case powerLoss
     }
 
     static let cluster = "simulated"
-    /// Why a node ended that was told to by `leave`.
+    /// The exit reason of a node that shut down because `leave` was called.
     package static let requestedLeaveReason = "stopping"
 
     package let index: Int
     package let name: NodeName
     package let disk: VirtualDisk
-    /// The history and the register. Nothing of them is synced, and their files take no time.
+    /// The files of the metrics history and the task archive. These files are never synced, and their I/O takes no
+    /// virtual time.
     let historyDirectory = InMemoryHistoryDirectory()
-    /// The clocks of this machine: jumps and drift.
+    /// The machine's clocks, which can drift and jump.
     package let clock: VirtualClock
     package let gossip: Address
     package let peer: Address
     package let http: Address
 
     package private(set) var state = State.down(.neverStarted)
-    /// How often it was started.
+    /// The number of times that the node's process was started.
     package private(set) var startCount = 0
-    /// The composed node; nil while it is down.
+    /// The node's real components. Nil while the node is down.
     package private(set) var core: NodeCore?
     private(set) var process: VirtualProcess?
-    /// The HTTP API of the running process, without a server.
+    /// The HTTP API of the running process, called directly without a server. Nil while the node is down.
     package private(set) var api: DirectAPI?
     private var links: PeerLinks?
     private var nestedHandler: NestedWorkflowHandler?
@@ -76,18 +78,19 @@ package final class SimulatedNode: @unchecked Sendable {
     private var random: SeededGenerator
     unowned let world: World
     private let seeds: [Address]
-    /// What its file has.
+    /// The contents of the node's key file. Nil if the node has no cluster key.
     private var keys: KeyRing?
     private var isPowered = true
     private var leaveTimeout = Duration.seconds(25)
-    /// Calls of clients that have no answer; what to do if the process ends.
+    /// For each pending client call, the closure that fails the call if the process exits.
     private var calls: [UInt64: () -> Void] = [:]
     private var lastCall: UInt64 = 0
 
-    /// It belongs to another cluster of the same name, and uses the machine of a node that is down.
+    /// Whether the node belongs to another cluster of the same name, and uses the machine of a stopped node.
     private let isForeign: Bool
 
-    /// - Parameter isStranger: it is one of another cluster on the machine `index`, and not the world's own node there.
+    /// Creates a stopped node with an empty disk.
+    /// - Parameter isForeign: Whether the node belongs to another cluster and borrows the existing machine `index`.
     init(index: Int, name: NodeName?, world: World, seeds: [Address], seed: UInt64, isForeign: Bool = false) {
         self.index = index
         self.world = world
@@ -106,16 +109,16 @@ package final class SimulatedNode: @unchecked Sendable {
         if !isForeign { world.network.addHost() }
     }
 
-    /// This life of the node; nil while it is down.
+    /// The name and current generation of the node. Nil while the node is down.
     package var identity: NodeID? { core?.identity }
     package var isPaused: Bool { process?.state == .paused }
     package var isUp: Bool { core != nil }
-    /// Tasks of processes that ended which never came to an end: what they hold is leaked.
+    /// The number of jobs that exited processes never ran. The memory of their Swift tasks is leaked.
     package private(set) var leakedJobs = 0
 
     // MARK: Starting
 
-    /// Starts the process from what the disk holds, under a new generation. Nothing if it is not down.
+    /// Starts the process from the data on the disk, under a new generation. Does nothing unless the node is down.
     package func start() {
         guard case .down = state else { return }
         assertOutsideProcess()
@@ -140,7 +143,7 @@ package final class SimulatedNode: @unchecked Sendable {
             }
         }
         switch recovered {
-        // Nothing here writes what cannot be read: a closed ledger is as bad as a refusal.
+        // Simulated nodes never write unreadable formats, so a closed ledger counts as a failed start.
         case .success((let stored, _)) where !stored.closed.isEmpty: failStart("\(stored.closed)", process)
         case .success((let stored, let authenticator)):
             assembleNode(configuration, process, volume, stored, authenticator, logger)
@@ -233,7 +236,8 @@ package final class SimulatedNode: @unchecked Sendable {
         Task.detached(executorPreference: process.poolExecutor) { await self.runUntilExit(core, process) }
     }
 
-    /// As the command line's `NodeLife`: runs until it is told to leave, or cannot go on and ends at once.
+    /// Starts the node and runs it until it leaves, or exits immediately on a fatal error. Mirrors the CLI's
+    /// `NodeLifecycle`.
     private func runUntilExit(_ core: NodeCore, _ process: VirtualProcess) async {
         do {
             try await core.start()
@@ -255,7 +259,7 @@ package final class SimulatedNode: @unchecked Sendable {
         scheduleExit(reason == NodeCore.leaveRequestedByClient ? reason : Self.requestedLeaveReason, process)
     }
 
-    /// Not from within the process that ends.
+    /// Schedules the process's exit as a separate event, because a process cannot be terminated from its own code.
     private func scheduleExit(_ reason: String, _ process: VirtualProcess) {
         guard process.isAlive else { return }
         world.timeline.schedule(after: .zero) { [self] in
@@ -265,9 +269,10 @@ package final class SimulatedNode: @unchecked Sendable {
         }
     }
 
-    // MARK: Faults and life
+    // MARK: Faults and lifecycle
 
-    /// Ends the process at once. Nothing if it is down; a loss of power then still takes what is not synced.
+    /// Terminates the process immediately, if it is running. A power loss also discards unsynced data when the node is
+    /// already down.
     package func crash(_ kind: CrashKind) {
         assertOutsideProcess()
         world.timeline.trace.record(.crash, node: index, at: world.now, kind == .kill ? 0 : 1)
@@ -275,29 +280,29 @@ package final class SimulatedNode: @unchecked Sendable {
         if wasUp { terminateProcess(.crashed(kind), keepsPower: kind == .kill) }
         guard kind == .powerLoss else { return }
         disk.losePower()
-        // Each file is torn somewhere in its last bytes. The time says where, so that no other draw changes.
+        // Tear the end off each history file. The length is derived from the time, so that no random draw changes.
         let torn = Int(world.now.nanoseconds.magnitude % 400)
         historyDirectory.modifyFiles { files in files = files.mapValues { Array($0.dropLast(torn)) } }
         if !wasUp, isPowered { world.network.handleProcessExit(on: index, isPowered: false) }
         isPowered = false
     }
 
-    /// Stops the process (SIGSTOP), or puts the machine to sleep: then its monotonic clock stands still too. What comes
-    /// from the network waits. Nothing if it is down or paused.
+    /// Stops the process (SIGSTOP), or suspends the machine, which also stops its monotonic clock. Network input waits
+    /// until `resume`. Does nothing if the node is down or already paused.
     package func pause(_ kind: PauseKind = .stopped) {
         assertOutsideProcess()
         world.beforeProcessStops()
         process?.pause(kind)
     }
 
-    /// The process goes on: its pause observer is told before anything else. Nothing if it is not paused.
+    /// Resumes a paused process, and notifies its pause observer first. Does nothing unless the node is paused.
     package func resume() {
         assertOutsideProcess()
         process?.resume()
     }
 
-    /// SIGTERM: hands over and leaves, as the command line's `NodeLife` does. A paused process hears of it when it goes
-    /// on.
+    /// Simulates SIGTERM: the node hands over its tasks and leaves, as in the CLI's `NodeLifecycle`. A paused process
+    /// handles the signal when it resumes.
     package func leave(within limit: Duration = .seconds(25)) {
         assertOutsideProcess()
         leaveTimeout = limit
@@ -305,7 +310,7 @@ package final class SimulatedNode: @unchecked Sendable {
         process.perform { core.cancelStopWait() }
     }
 
-    /// Writes the file of the keys. A paused process reads it when it goes on.
+    /// Replaces the contents of the node's key file. A paused process reads the file when it resumes.
     func setKeys(_ keys: KeyRing) {
         assertOutsideProcess()
         self.keys = keys
@@ -313,7 +318,7 @@ package final class SimulatedNode: @unchecked Sendable {
         process.perform { core.setKeys(.success(keys)) }
     }
 
-    /// Wipes the disk; a process that runs is killed first.
+    /// Wipes the disk, after killing the process if it is running.
     package func loseDisk() {
         if core != nil { crash(.kill) }
         disk.wipe()
@@ -326,7 +331,7 @@ package final class SimulatedNode: @unchecked Sendable {
             "Nodes are not interfered with from within a process: use `World.after` from an observer.")
     }
 
-    // MARK: The end
+    // MARK: Termination
 
     private func terminateProcess(_ downReason: DownReason, keepsPower: Bool) {
         guard let core, let process else { return }
@@ -339,7 +344,7 @@ package final class SimulatedNode: @unchecked Sendable {
         volume?.detach(&random)
         results?.detach(&random)
         registry?.detach()
-        // Unseen by anybody: whatever waits for something is told that it will not come.
+        // Unwind the dying process without visible effects, by failing everything that its tasks wait for.
         core.cancelStopWait()
         Task.detached(executorPreference: process.poolExecutor) { await core.stop() }
         process.drainJobs()
@@ -361,8 +366,8 @@ package final class SimulatedNode: @unchecked Sendable {
 
     // MARK: Clients and checkers
 
-    /// Calls the node as its HTTP side does. `completion` is called in `run`, once: with nil if the process ended
-    /// before the answer, or does not run, which the client has to take for "I do not know".
+    /// Calls the node's service as the HTTP API would. `completion` is called once, from `World.run`. The value is nil
+    /// if the node is down or exits before it responds, in which case the outcome of the call is unknown.
     package func call<Value: Sendable>(
         _ body: @escaping @Sendable (any ClusterService) async -> Value,
         _ completion: @escaping @Sendable (Value?) -> Void
@@ -382,7 +387,8 @@ package final class SimulatedNode: @unchecked Sendable {
         }
     }
 
-    /// Looks into the node, whether it is paused or not, without being noticed; nil while it is down.
+    /// Runs `body` on the node's internal state without affecting the simulation, even if the node is paused. Returns
+    /// nil while the node is down.
     package func inspect<Value>(_ body: (NodeCore) -> Value) -> Value? {
         guard let core, let process else { return nil }
         assertOutsideProcess()
@@ -391,7 +397,8 @@ package final class SimulatedNode: @unchecked Sendable {
 }
 
 extension ClusterService {
-    /// An answer as a value, since checkers judge what is thrown as well. Swift infers no type for what a closure throws.
+    /// Runs a request and returns its response or error as a `Result`, because the checkers also check errors. The cast
+    /// is needed because Swift does not infer a closure's thrown type.
     package func result<Value>(of request: (any ClusterService) async throws -> Value) async -> Result<
         Value, TaskLookupError
     > {

@@ -1,7 +1,7 @@
 import ApusPrimitives
 import Glibc
 
-/// Counts what this thread goes through in ledgers: see `Footsteps`.
+/// Counts the ledger tasks that the current thread visits, as reported by `IterationCounter`.
 enum StepMeter {
     private static let key: pthread_key_t = {
         var key = pthread_key_t()
@@ -20,14 +20,14 @@ enum StepMeter {
     private static var count: Int { Int(bitPattern: pthread_getspecific(key)) }
     private static func setCount(_ count: Int) { pthread_setspecific(key, UnsafeRawPointer(bitPattern: count)) }
 
-    /// What a checker goes through is no work of the node at whose answer it looks.
+    /// Runs `body` without counting its visits, so that a checker's work is not charged to a node.
     static func withoutCounting<Value>(_ body: () -> Value) -> Value {
         let before = count
         defer { setCount(before) }
         return body()
     }
 
-    /// Since it was last taken.
+    /// Returns the count since the previous call, and resets the count.
     static func takeCount() -> Int {
         defer { setCount(0) }
         return count

@@ -2,29 +2,29 @@ import ApusEventLoop
 package import ApusPrimitives
 import Glibc
 
-/// The clock of a world, and everything that is to happen in it, by time. One thread; what is due at one instant
-/// happens in the order in which it was scheduled.
+/// The virtual clock of a world and its queue of future events. Events run on one thread in time order, and events due
+/// at the same instant run in the order in which they were scheduled.
 ///
-/// An event belongs to a process, or to the world. Events of a paused process are parked until it goes on, those of a
-/// dead one are dropped.
+/// An event belongs either to a process or to the world. The events of a paused process are parked until the process
+/// resumes, and the events of a dead process are dropped.
 ///
-/// `@unchecked`: only touched by the thread that made it, which `assertThread` checks wherever a job comes in.
+/// `@unchecked`: used only on the thread that created it, which `assertThread` checks wherever a job is enqueued.
 package final class Timeline: @unchecked Sendable {
     package private(set) var now = Instant.zero
     package var trace: Trace
     package private(set) var eventCount: UInt64 = 0
     package var afterEvent: (() -> Void)?
 
-    /// Draws what processes do on their own: yields, slices.
+    /// The random generator for the scheduling decisions of processes, such as yields.
     var random: SeededGenerator
     private let yieldThreshold: UInt64
     private let thread = pthread_self()
     private var heap = TimerHeap()
     private var isRunning = false
-    /// Whose code runs now, and on which of its executors.
+    /// The process whose code is running, if any. `isOnLoop` is whether that code runs on the event loop.
     private(set) var current: VirtualProcess?
     private(set) var isOnLoop = false
-    /// Processes that ended: jobs may still refer to their executors. A few hundred bytes each.
+    /// Exited processes, retained because jobs may still refer to their executors. Each uses a few hundred bytes.
     private var deadProcesses: [VirtualProcess] = []
 
     init(seed: UInt64, trace: TraceOutput, yieldChance: Double) {
@@ -43,7 +43,7 @@ package final class Timeline: @unchecked Sendable {
 
     // MARK: Scheduling
 
-    /// For the world: clients, faults, the network.
+    /// Schedules an event that belongs to no process, such as a client action, a fault or a network change.
     @discardableResult
     package func schedule(after delay: Duration, _ action: @escaping () -> Void) -> VirtualTimer {
         schedule(.world, for: nil, at: now + max(delay, .zero), action)
@@ -59,14 +59,15 @@ package final class Timeline: @unchecked Sendable {
         return timer
     }
 
-    /// Again, at its changed `due`.
+    /// Enqueues a timer again after its `due` time was changed.
     func reschedule(_ timer: VirtualTimer) { heap.push(timer, due: timer.due) }
 
     func handleTimerCancelled() { heap.handleTimerCancelled() }
 
     // MARK: Running
 
-    /// - Returns: whether `condition` came to hold. If it did not, the clock shows `limit` afterwards.
+    /// Dispatches events until `condition` holds or no event is due by `limit`.
+    /// - Returns: Whether the condition held. If not, the clock has advanced to `limit`.
     @discardableResult
     func run(until limit: Instant, _ condition: () -> Bool) -> Bool {
         assertThread()
@@ -106,7 +107,7 @@ package final class Timeline: @unchecked Sendable {
         trace.record(timer.kind, node: node, at: now, timer.detail)
     }
 
-    /// Runs code of a process, in place.
+    /// Runs `body` synchronously as code of `process`.
     func runInProcess<Value>(_ process: VirtualProcess?, isOnLoop: Bool, _ body: () throws -> Value) rethrows -> Value {
         let outer = (current, self.isOnLoop)
         current = process
@@ -115,25 +116,25 @@ package final class Timeline: @unchecked Sendable {
         return try body()
     }
 
-    /// The most that any step of a loop has gone through in ledgers, and whose it was.
+    /// The greatest number of ledger tasks that any event loop visited in one step, and the index of that node.
     private(set) var longestStep = (tasks: 0, node: 0)
 
     func recordStepLength(_ count: Int, of node: Int) { if count > longestStep.tasks { longestStep = (count, node) } }
 
     func shouldYield() -> Bool { random.next() < yieldThreshold }
 
-    /// Takes back what a process has been waiting for.
+    /// Removes and returns the pending events of a process, in time order.
     func removeEvents(of process: VirtualProcess) -> [VirtualTimer] {
         heap.removeAll { $0.process === process }.sorted { $0.due < $1.due }
     }
 
-    /// Nothing of this process happens any more.
+    /// Drops the pending events of a dead process, and retains the process for the jobs that still refer to it.
     func retireProcess(_ process: VirtualProcess) {
         withExtendedLifetime(removeEvents(of: process)) {}
         deadProcesses.append(process)
     }
 
-    /// Nothing happens any more at all.
+    /// Drops all pending events, which ends the simulation.
     func removeAllEvents() {
         let dropped = heap.removeAll { _ in true }
         withExtendedLifetime(dropped) {}

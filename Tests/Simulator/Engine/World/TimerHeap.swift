@@ -1,17 +1,18 @@
 import ApusEventLoop
 import ApusPrimitives
 
-/// Something that is to happen, once. Waiting -> taken or cancelled.
+/// A scheduled event that runs at most once. A timer is pending until its action is taken or it is cancelled.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 package final class VirtualTimer: ScheduledAction, @unchecked Sendable {
     let kind: Trace.Kind
     let process: VirtualProcess?
-    /// Of an event that is not a process's: whom it concerns.
+    /// For an event that belongs to no process, the index of the affected node, or -1. Used for the trace.
     let node: Int
     let detail: UInt64
     var due: Instant
-    /// What the process's `suspendedFor` was when this was scheduled: a machine that slept has moved its timers.
+    /// The process's `suspendedFor` when the timer was scheduled. Any later sleep of the machine delays the timer by
+    /// the difference.
     var suspendedFor = Duration.zero
     private var action: (() -> Void)?
     private unowned let timeline: Timeline
@@ -44,13 +45,13 @@ package final class VirtualTimer: ScheduledAction, @unchecked Sendable {
     }
 }
 
-/// A binary heap of timers by time and order. Cancelled ones stay until they come up, or until they are the greater
-/// part.
+/// A binary min-heap of timers, ordered by due time and then by insertion order. Cancelled timers stay in the heap
+/// until they reach the top or make up more than half of the heap.
 struct TimerHeap {
     private struct Entry {
         var due: Int64
         var order: UInt64
-        /// Retained.
+        /// The timer, which this entry retains manually.
         var timer: Unmanaged<VirtualTimer>
 
         static func < (a: Entry, b: Entry) -> Bool { a.due != b.due ? a.due < b.due : a.order < b.order }
@@ -71,7 +72,7 @@ struct TimerHeap {
         if cancelledCount > 256, cancelledCount > entries.count / 2 { _ = removeAll { _ in false } }
     }
 
-    /// The next that is waiting, if it is due.
+    /// Removes and returns the earliest pending timer, or returns nil if no timer is due by `limit`.
     mutating func pop(dueBy limit: Instant) -> VirtualTimer? {
         while let first = entries.first, first.due <= limit.nanoseconds {
             let last = entries.removeLast()
@@ -86,8 +87,8 @@ struct TimerHeap {
         return nil
     }
 
-    /// Removes those that `condition` names, and all that were cancelled.
-    /// - Returns: those, so that what they hold is released when the heap is whole again.
+    /// Removes all cancelled timers and the timers that match `condition`.
+    /// - Returns: The removed timers, so that their captures are released only after the heap is consistent again.
     mutating func removeAll(_ condition: (VirtualTimer) -> Bool) -> [VirtualTimer] {
         var kept: [Entry] = []
         var dropped: [VirtualTimer] = []

@@ -1,18 +1,18 @@
 import ApusPrimitives
 import Glibc
 
-/// What becomes of a trace.
+/// The output that a trace produces.
 package enum TraceOutput: Sendable {
-    /// Only its hash is kept.
+    /// The trace only computes its hash.
     case hash
-    /// A line for each event as well, on standard error.
+    /// The trace also writes a line for each event to standard error.
     case text
 }
 
-/// What happened, folded into 64 bits: two runs of the same world are the same if their hashes are.
+/// A 64-bit hash of all events in a world. Two runs with the same settings are identical if their hashes are equal.
 ///
-/// An event is folded as its time, whose it was, what kind, and a word that says more (a length, a checksum). The
-/// mixing is FNV-1a on whole words, with a shift so that high bits reach low ones.
+/// Each event contributes its time, its node, its kind, and a detail value such as a length or a checksum. The mixing
+/// function is like FNV-1a on 64-bit words, with a shift so that high bits affect low bits.
 package struct Trace: Sendable {
     package enum Kind: UInt8, Sendable {
         case world, timer, slice, pool, datagram, connect, segment, disk, registry
@@ -37,7 +37,7 @@ package struct Trace: Sendable {
         if case .text = output { write("\(kind)", node: node, at: now, String(detail, radix: 16)) }
     }
 
-    /// Only into the text.
+    /// Writes a line to the text trace, without changing the hash.
     func logText(_ what: @autoclosure () -> String, node: Int, at now: Instant) {
         if case .text = output { write(what(), node: node, at: now, "") }
     }
@@ -46,7 +46,7 @@ package struct Trace: Sendable {
         let seconds = now.nanoseconds / 1_000_000_000
         let fraction = String(1_000_000_000 + now.nanoseconds % 1_000_000_000).dropFirst()
         let line = "\(seconds).\(fraction) \(node < 0 ? "-" : String(node)) \(what) \(detail)\n"
-        // A line that cannot be written is lost, and the hash is not.
+        // Ignore write errors, which lose a line but do not affect the hash.
         _ = line.utf8.withContiguousStorageIfAvailable { Glibc.write(STDERR_FILENO, $0.baseAddress, $0.count) }
     }
 }

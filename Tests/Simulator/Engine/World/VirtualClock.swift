@@ -1,27 +1,27 @@
 package import ApusPrimitives
 
-/// The clocks of one machine: a monotonic one that runs a little too fast or too slow and begins anywhere, and a wall
-/// clock that may be off and may jump.
+/// The clocks of one machine: a monotonic clock that drifts and starts at a random value, and a wall clock that may
+/// have an offset and may jump.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 package final class VirtualClock: @unchecked Sendable {
-    /// True time zero, by a wall clock that is right: 1 January 2026.
+    /// The correct wall-clock time at the start of a simulation: 1 January 2026, in microseconds since 1970.
     static let epoch: Int64 = 1_767_225_600_000_000
 
-    /// How wrong a wall clock is from the beginning, in microseconds, if clocks may drift.
+    /// The maximum initial error of a wall clock. The error is zero if clocks do not drift.
     private static let maxOffsetMicroseconds: Int64 = 5_000_000
 
     private let timeline: Timeline
     private var random: SeededGenerator
-    /// Of true time `base`, by the monotonic clock.
+    /// The monotonic clock's reading at the true time `base`, in nanoseconds.
     private var local: Int64
     private var base: Int64 = 0
     private var wallOffset: Int64 = 0
-    /// How much too fast it runs, in millionths.
+    /// The clock's drift in parts per million. A positive drift means that the clock runs fast.
     package private(set) var drift: Int64
-    /// When the machine fell asleep; nil while it is awake.
+    /// The true time at which the machine went to sleep. Nil while the machine is awake.
     private var asleepSince: Instant?
-    /// Since it was switched on.
+    /// The total time that the machine has slept since it was powered on.
     private var slept = Duration.zero
 
     init(timeline: Timeline, maxDrift: Double, seed: UInt64) {
@@ -34,27 +34,27 @@ package final class VirtualClock: @unchecked Sendable {
             bound > 0 ? Int64.random(in: -Self.maxOffsetMicroseconds...Self.maxOffsetMicroseconds, using: &random) : 0
     }
 
-    /// CLOCK_MONOTONIC.
+    /// The reading of CLOCK_MONOTONIC.
     package var now: Instant {
         let elapsed = (asleepSince ?? timeline.now).nanoseconds - base
         return Instant(nanoseconds: local + elapsed + driftOffset(elapsed))
     }
 
-    /// CLOCK_BOOTTIME: goes on while the machine sleeps.
+    /// The reading of CLOCK_BOOTTIME, which keeps advancing while the machine sleeps.
     package var boottime: Instant { now + slept + (asleepSince.map { timeline.now - $0 } ?? .zero) }
 
-    /// CLOCK_REALTIME.
+    /// The reading of CLOCK_REALTIME.
     package var microsecondsSince1970: UInt64 {
         let elapsed = timeline.now.nanoseconds
         return UInt64(max(0, Self.epoch + (elapsed + driftOffset(elapsed)) / 1000 + wallOffset))
     }
 
-    /// What a wall clock that is right says at some true time.
+    /// Returns the timestamp that a correct wall clock shows at a true time.
     static func trueTimestamp(_ instant: Instant) -> Timestamp {
         Timestamp(milliseconds: (epoch + instant.nanoseconds / 1000) / 1000)
     }
 
-    /// How far the wall clock is from one that is right.
+    /// The absolute difference between the wall clock and the correct time.
     var wallError: Duration {
         .microseconds(abs(Int64(microsecondsSince1970) - Self.epoch - timeline.now.nanoseconds / 1000))
     }
@@ -65,17 +65,18 @@ package final class VirtualClock: @unchecked Sendable {
         (1_000_000 as Int64).dividingFullWidth(nanoseconds.multipliedFullWidth(by: drift)).quotient
     }
 
-    /// True time until so much has passed here.
+    /// Returns the true time that passes while this clock advances by `duration`.
     func trueDuration(_ duration: Duration) -> Duration {
         let nanoseconds = duration.nanoseconds
         let product = nanoseconds.multipliedFullWidth(by: 1_000_000)
         return .nanoseconds((1_000_000 + drift).dividingFullWidth(product).quotient)
     }
 
-    /// The wall clock is set. The monotonic one does not notice.
+    /// Moves the wall clock by `duration`, without affecting the monotonic clock.
     package func jumpWallClock(by duration: Duration) { wallOffset += duration.nanoseconds / 1000 }
 
-    /// - Parameter drift: in millionths; -10,000 is 1 % too slow.
+    /// Changes the clock's rate without making the clock jump.
+    /// - Parameter drift: The drift in parts per million. For example, -10,000 is 1% slow.
     package func setDrift(_ drift: Int64) {
         let now = now
         base = timeline.now.nanoseconds
@@ -84,7 +85,7 @@ package final class VirtualClock: @unchecked Sendable {
         self.drift = drift
     }
 
-    /// The machine was off: its monotonic clock begins anew.
+    /// Restarts the monotonic clock at a random value, as after a power cycle.
     func reboot() {
         asleepSince = nil
         slept = .zero
@@ -94,7 +95,7 @@ package final class VirtualClock: @unchecked Sendable {
 
     func fallAsleep() { asleepSince = timeline.now }
 
-    /// - Returns: for how long it slept, in true time.
+    /// Wakes the machine, and returns how long it slept in true time.
     func wakeUp() -> Duration {
         guard let since = asleepSince else { return .zero }
         let now = now

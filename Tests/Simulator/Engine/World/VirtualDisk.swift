@@ -3,22 +3,24 @@ import ApusJournal
 import ApusPrimitives
 import Glibc
 
-/// The disk of one machine: a folder of files, of which some is durable and some is not yet. It survives its processes.
+/// The disk of one machine: a single directory of files, with both durable and unsynced data. The disk outlives the
+/// machine's processes.
 ///
-/// **Content.** A file is what processes see; the changes since its last sync are remembered. A loss of power keeps a
-/// prefix of them, drawn from the seed; of the first that is not kept a part may be there (a torn write), as far as it
-/// got or with zeros or noise where it did not.
+/// **Contents.** Processes see the latest contents of a file, and the disk remembers the changes since the file's last
+/// sync. A power loss keeps a random prefix of those changes. The first lost write may survive in part (a torn write),
+/// with zeros in place of some missing data.
 ///
-/// **Names.** Creations, renames and removals since the last `syncFolder` are kept by a loss of power as a prefix (file
-/// systems write names in order), or, now and then, each on its own (POSIX promises no order).
+/// **Names.** A power loss usually keeps a prefix of the creations, renames and removals since the last
+/// `syncDirectory`, because file systems write names in order. Sometimes each change is kept or lost independently,
+/// because POSIX guarantees no order.
 ///
-/// The end of a process alone loses nothing that was written: the kernel has it.
+/// A process exit alone loses no written data, because the kernel has the data.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 package final class VirtualDisk: @unchecked Sendable {
     fileprivate enum Change {
         case append(count: Int)
-        /// With what was cut.
+        /// A truncation, with the removed bytes so that a power loss can restore them.
         case truncate(tail: [UInt8])
     }
 
@@ -31,14 +33,14 @@ package final class VirtualDisk: @unchecked Sendable {
     fileprivate struct File {
         var bytes: [UInt8] = []
         var reserved = 0
-        /// Not synced, in order.
+        /// The unsynced changes, oldest first.
         var changes: [Change] = []
-        /// A sync has failed: the kernel takes the pages for clean, and no later sync writes them.
+        /// Whether a sync has failed. The kernel then treats the pages as clean, and no later sync writes them.
         var isPoisoned = false
-        /// Who reads it finds zeros behind its bytes.
+        /// Whether reads return zero padding after the file's bytes.
         var isPadded = false
 
-        /// How many bytes at its beginning no loss of power can take.
+        /// The length of the file's prefix that survives any power loss.
         var durableBytes: Int {
             var length = bytes.count
             var least = length
@@ -55,11 +57,11 @@ package final class VirtualDisk: @unchecked Sendable {
 
     private static let padding = [UInt8](repeating: 0, count: 100)
 
-    /// May be changed at any time.
+    /// The disk's latency and capacity, which may be changed at any time.
     package var settings: DiskSettings
     package private(set) var counters = DiskCounters()
     private var random: SeededGenerator
-    /// By number; numbers are given once. Iterated only in sorted order.
+    /// The files by file number. Numbers are never reused. Iterated only in sorted order.
     private var contents: [Int: File] = [:]
     private var names: [String: Int] = [:]
     private var durableNames: [String: Int] = [:]
@@ -74,15 +76,16 @@ package final class VirtualDisk: @unchecked Sendable {
 
     // MARK: Faults
 
-    /// The operation after the next `count` fails with EIO. Afterwards all is well again.
+    /// Makes one operation fail with EIO after the next `count` operations have succeeded. Later operations succeed
+    /// again.
     package func failOperation(after count: Int) { failure = (count, EIO) }
-    /// What was to fail and has not failed yet will not.
+    /// Cancels a failure that `failOperation` scheduled and that has not occurred yet.
     package func cancelPendingFailure() { failure = nil }
 
     package enum Part: Sendable, CaseIterable {
-        /// What is not synced yet.
+        /// The bytes that are not synced yet.
         case unsynced
-        /// What is durable.
+        /// The bytes that survive a power loss.
         case durable
     }
 
@@ -92,8 +95,8 @@ package final class VirtualDisk: @unchecked Sendable {
         package let bit: Int
     }
 
-    /// Flips one bit, drawn among those of the file, or of all files.
-    /// - Returns: where; nil if there is no such byte.
+    /// Flips one random bit in the named file, or in any file if `name` is nil.
+    /// - Returns: The location of the bit, or nil if the chosen part has no bytes.
     @discardableResult
     package func flipBit(in part: Part, of name: String? = nil) -> Flip? {
         var ranges: [(name: String, range: Range<Int>)] = []
@@ -120,7 +123,7 @@ package final class VirtualDisk: @unchecked Sendable {
         return nil
     }
 
-    /// Everything is gone: an empty disk.
+    /// Erases all files.
     package func wipe() {
         contents = [:]
         names = [:]
@@ -129,7 +132,7 @@ package final class VirtualDisk: @unchecked Sendable {
         counters.wipes += 1
     }
 
-    /// All that is on the disk at some moment.
+    /// The complete contents of the disk at one point in time.
     package struct Snapshot {
         fileprivate let contents: [Int: File]
         fileprivate let names: [String: Int]
@@ -138,7 +141,7 @@ package final class VirtualDisk: @unchecked Sendable {
 
     package func snapshot() -> Snapshot { Snapshot(contents: contents, names: names, lastFile: lastFile) }
 
-    /// The disk is set back, as by a backup that is restored.
+    /// Reverts the disk to a snapshot, as when an operator restores a disk backup.
     package func restore(_ snapshot: Snapshot) {
         contents = snapshot.contents
         names = snapshot.names
@@ -147,7 +150,7 @@ package final class VirtualDisk: @unchecked Sendable {
         lastFile = max(lastFile, snapshot.lastFile)
     }
 
-    /// What was not synced is lost, or a part of it.
+    /// Simulates a power loss, which discards some or all unsynced changes.
     func losePower() {
         loseUnsyncedNames()
         for number in contents.keys.sorted() { loseUnsyncedWrites(of: number) }
@@ -194,7 +197,7 @@ package final class VirtualDisk: @unchecked Sendable {
         contents[number] = file
     }
 
-    /// What is there of a write that was under way.
+    /// Returns the bytes that remain of a write that a power loss interrupted.
     private func drawTornWrite(_ written: [UInt8]) -> [UInt8] {
         let reached = Int(random.next() % UInt64(written.count + 1))
         guard reached > 0 else { return [] }
@@ -202,11 +205,11 @@ package final class VirtualDisk: @unchecked Sendable {
         var part = Array(written[..<reached])
         switch random.next() & 3 {
         case 0:
-            // The length was written, the data was not.
+            // The new file length reached the disk, but some of the data did not.
             let end = reached + Int(random.next() % UInt64(written.count - reached + 1))
             part += [UInt8](repeating: 0, count: end - reached)
         case 1:
-            // Whole sectors come in any order.
+            // Sectors are written in any order, so some sectors are missing.
             for sector in stride(from: 0, to: part.count, by: 512) where random.next() & 3 == 0 {
                 for index in sector..<min(sector + 512, part.count) { part[index] = 0 }
             }
@@ -215,16 +218,16 @@ package final class VirtualDisk: @unchecked Sendable {
         return part
     }
 
-    /// Files that have no name, neither now nor after a loss of power, are gone.
+    /// Deletes the files that have no name, and cannot regain a name through a power loss.
     private func removeUnlinkedFiles() {
         var named = Set(names.values).union(durableNames.values)
         for case .create(_, let number) in nameChanges { named.insert(number) }
         contents = contents.filter { named.contains($0.key) }
     }
 
-    // MARK: What processes do
+    // MARK: File operations
 
-    /// What an operation takes.
+    /// Returns a random duration for an operation.
     func drawLatency(_ operation: FileOperation) -> Duration {
         let base: Duration =
             switch operation {
@@ -251,7 +254,7 @@ package final class VirtualDisk: @unchecked Sendable {
         case .append(let name, let bytes):
             let number = try fileNumber(of: name, "write")
             let length = contents[number]?.bytes.count ?? 0
-            // Files that are replaced have room for their next content.
+            // The temporary file of an atomic replacement has space reserved for its next contents.
             let kept = name.hasSuffix(DurableFile.temporarySuffix) ? DurableFile.reservedBytes : 0
             let reservedSpace = max(max(contents[number]?.reserved ?? 0, kept) - length, 0)
             let left = max(settings.capacity - usedBytes, 0)
@@ -264,10 +267,10 @@ package final class VirtualDisk: @unchecked Sendable {
         case .truncate(let name, let length):
             let number = try fileNumber(of: name, "truncate")
             if contents[number]?.isPadded == true {
-                // A write that was cut short lacked only zeros, and has been read as whole: those stay.
+                // A torn write that lacked only zeros was read as complete, so keep those zeros.
                 let missing = length - (contents[number]?.bytes.count ?? 0)
                 append(Self.padding.prefix(max(missing, 0)), to: number)
-                // They are cut like anything else, so a loss of power may bring them back.
+                // The padding is truncated like other data, so a power loss may restore it.
                 contents[number]?.isPadded = false
                 contents[number]?.changes.append(.truncate(tail: Self.padding))
             }
@@ -275,7 +278,7 @@ package final class VirtualDisk: @unchecked Sendable {
             let tail = contents[number]?.bytes.suffix(count - length) ?? []
             contents[number]?.changes.append(.truncate(tail: Array(tail)))
             contents[number]?.bytes.removeLast(count - length)
-            // What is cut gives its room back.
+            // Truncation releases the reserved space.
             contents[number]?.reserved = length
         case .rewrite(let name, let offset):
             let number = try fileNumber(of: name, "write")
@@ -318,7 +321,8 @@ package final class VirtualDisk: @unchecked Sendable {
         return SystemError(operation: what, code: ENOSPC)
     }
 
-    /// A failed write may have written a part, a failed sync leaves pages that no sync will write.
+    /// Fails an operation with `code`. A failed write may still write a prefix, and a failed sync may leave pages that
+    /// no later sync writes.
     private func fail(_ operation: FileOperation, _ code: Int32) throws(SystemError) {
         counters.errors += 1
         switch operation {
@@ -333,8 +337,8 @@ package final class VirtualDisk: @unchecked Sendable {
         throw SystemError(operation: operation.shortDescription, code: code)
     }
 
-    /// A process was killed in the middle of an operation: a write may have been carried out in part, the rest whole or
-    /// not.
+    /// Applies an operation that a process exit interrupted. A write may be applied in part; any other operation is
+    /// applied fully or not at all.
     func applyPart(of operation: FileOperation) {
         switch operation {
         case .append(let name, let bytes):
@@ -343,12 +347,12 @@ package final class VirtualDisk: @unchecked Sendable {
             let allowed = min(reservedSpace + max(settings.capacity - usedBytes, 0), bytes.count)
             append(bytes.prefix(Int(random.next() % UInt64(allowed + 1))), to: number)
         case .create, .truncate, .pad, .rewrite, .sync, .rename, .remove, .syncDirectory:
-            if random.next() & 1 == 0 { try? apply(operation) }  // Dropped: the process that would hear of it is dead.
+            if random.next() & 1 == 0 { try? apply(operation) }  // Dropped: the caller is dead.
         }
     }
 
-    /// A small file is replaced by way of a new one beside it, as `DurableFile` does. Removes the new one if that
-    /// fails.
+    /// Returns the operations that replace a small file atomically through a temporary file, as `DurableFile` does. If
+    /// the operations fail, the caller must call `removeTemporaryFile`.
     func replacementOperations(of name: String, with bytes: [UInt8]) -> [FileOperation] {
         let temporary = name + DurableFile.temporarySuffix
         var operations: [FileOperation] = []
@@ -358,13 +362,13 @@ package final class VirtualDisk: @unchecked Sendable {
 
     func removeTemporaryFile(for name: String) {
         let temporary = name + DurableFile.temporarySuffix
-        // Dropped: that it is not there is what is wanted.
+        // Dropped: the cleanup is best effort.
         if names[temporary] != nil { try? apply(.remove(temporary)) }
     }
 
-    // MARK: Looking
+    // MARK: Inspection
 
-    /// Names and lengths, ascending by name, as a process sees them.
+    /// The names and lengths of the files as a process sees them, sorted by name.
     package var files: [(name: String, bytes: Int)] {
         names.sorted { $0.key < $1.key }.map { ($0.key, contents[$0.value]?.bytes.count ?? 0) }
     }
@@ -373,15 +377,15 @@ package final class VirtualDisk: @unchecked Sendable {
         names[name].flatMap { contents[$0] }.map { $0.isPadded ? $0.bytes + Self.padding : $0.bytes }
     }
 
-    /// What of a file no loss of power can take.
+    /// Returns the length of the file's prefix that survives any power loss, or 0 if the file does not exist.
     package func durableBytes(of name: String) -> Int { names[name].flatMap { contents[$0]?.durableBytes } ?? 0 }
 
-    /// With what is reserved.
+    /// The space in use, including reserved space.
     package var usedBytes: Int { contents.values.reduce(0) { $0 + max($1.bytes.count, $1.reserved) } }
 }
 
 extension FileOperation {
-    /// What it does, and to which file.
+    /// The kind of operation and the file name, for error messages.
     var shortDescription: String {
         switch self {
         case .create(let name, _): "create \(name)"
@@ -398,19 +402,19 @@ extension FileOperation {
 }
 
 package struct DiskSettings: Hashable, Sendable {
-    /// Of one sync; other operations take a tenth.
+    /// The base duration of a sync. Other operations take a tenth of this time.
     package var syncLatency = Duration.microseconds(200)
-    /// Mean of what comes on top of each operation, exponentially distributed. A slow disk: 100 ms.
+    /// The mean of the exponentially distributed extra delay of each operation. A slow disk has about 100 ms.
     package var jitter = Duration.microseconds(100)
-    /// Beyond it ENOSPC. A full disk: `usedBytes`.
+    /// The disk size in bytes, beyond which writes fail with ENOSPC. Set this to `usedBytes` to simulate a full disk.
     package var capacity = Int.max
-    /// After a failed sync the kernel takes the file's unsynced pages for written: later syncs succeed, and do not
-    /// write them.
+    /// Whether the kernel treats a file's unsynced pages as written after a failed sync. Later syncs then succeed
+    /// without writing those pages.
     package var failedSyncsPoison = true
     package init() {}
 }
 
-/// What a disk has done. For summaries.
+/// Counts of a disk's operations and faults, for reports.
 package struct DiskCounters: Hashable, Sendable {
     package internal(set) var operations = 0
     package internal(set) var syncs = 0
@@ -419,7 +423,7 @@ package struct DiskCounters: Hashable, Sendable {
     package internal(set) var errors = 0
     package internal(set) var flips = 0
     package internal(set) var wipes = 0
-    /// By losses of power.
+    /// The number of writes that power losses discarded. The following counters also describe power losses.
     package internal(set) var lostWrites = 0
     package internal(set) var tornWrites = 0
     package internal(set) var unsyncedNames = 0

@@ -1,7 +1,7 @@
-/// Runs the jobs of actors.
+/// The executor that runs actor jobs on the event loop of a simulated process.
 ///
-/// The executors know their process, which outlives them: the timeline keeps it when it is dead. `@unchecked`:
-/// `process` is set once, before the first job.
+/// The process outlives its executors, because the timeline retains dead processes. `@unchecked`: `process` is set
+/// once, before the first job.
 final class VirtualSerialExecutor: SerialExecutor, @unchecked Sendable {
     unowned(unsafe) var process: VirtualProcess?
 
@@ -14,14 +14,14 @@ final class VirtualSerialExecutor: SerialExecutor, @unchecked Sendable {
     }
 }
 
-/// Runs tasks on the loop that prefer it. `@unchecked`: as above.
+/// The executor for Swift tasks that prefer the event loop. `@unchecked`: `process` is set once, before the first job.
 final class VirtualLoopTaskExecutor: TaskExecutor, @unchecked Sendable {
     unowned(unsafe) var process: VirtualProcess?
 
     func enqueue(_ job: consuming ExecutorJob) { process?.enqueue(UnownedJob(job), on: .loopTask) }
 }
 
-/// Stands for the threads of Swift's pool. `@unchecked`: as above.
+/// The executor that replaces Swift's global thread pool. `@unchecked`: `process` is set once, before the first job.
 final class VirtualPoolExecutor: TaskExecutor, @unchecked Sendable {
     unowned(unsafe) var process: VirtualProcess?
 

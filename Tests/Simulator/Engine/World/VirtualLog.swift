@@ -1,7 +1,7 @@
 import ApusPrimitives
 import Logging
 
-/// What a node logs goes to the world's sink, with true time and the node's number.
+/// A log handler that sends a node's messages, with the node's index, to the world's log sink and to the text trace.
 struct VirtualLog: LogHandler {
     let node: Int
     let timeline: Timeline

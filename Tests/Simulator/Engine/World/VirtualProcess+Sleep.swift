@@ -1,14 +1,15 @@
 import ApusPrimitives
 
 extension VirtualProcess {
-    /// Sleeps on the process's clock. Throws when its task is cancelled, and when the process ends.
+    /// Sleeps on the process's clock. Throws when the process exits, or when the Swift task is cancelled and
+    /// `isCancellable` is true.
     func sleep(for duration: Duration, isCancellable: Bool = true) async throws(CancellationError) {
         let sleeper = Sleeper()
         timeline.assertThread()
         lastSleeper += 1
         let key = lastSleeper
         let isDone = await withTaskCancellationHandler {
-            // Unchecked: of a process that was killed some tasks never go on, as in reality.
+            // Use an unsafe continuation, because some tasks of a killed process never resume, as in a real process.
             await withUnsafeContinuation { (continuation: UnsafeContinuation<Bool, Never>) in
                 guard state == .alive || state == .paused, !sleeper.isCancelled else {
                     return continuation.resume(returning: false)
@@ -29,7 +30,7 @@ extension VirtualProcess {
         if !isDone { throw CancellationError() }
     }
 
-    /// `@unchecked`: only touched by the world's thread.
+    /// The state of one pending `sleep` call. `@unchecked`: used only on the simulation thread.
     final class Sleeper: @unchecked Sendable {
         var continuation: UnsafeContinuation<Bool, Never>?
         var timer: VirtualTimer?

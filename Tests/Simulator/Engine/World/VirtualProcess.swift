@@ -2,31 +2,33 @@ import ApusEventLoop
 import ApusPrimitives
 
 package enum PauseKind: Equatable, Sendable {
-    /// SIGSTOP: the clocks go on.
+    /// The process is stopped by SIGSTOP, and all clocks keep running.
     case stopped
-    /// The machine sleeps: CLOCK_MONOTONIC stands still, CLOCK_BOOTTIME goes on.
+    /// The machine sleeps: CLOCK_MONOTONIC stops, and CLOCK_BOOTTIME keeps running.
     case asleep
 }
 
-/// One process: the loop that its actors run on, and the pool for its handlers. The simulation's `Scheduler`.
+/// One simulated process, with the event loop for its actors and the thread pool for its handlers. This is the
+/// simulator's `Scheduler`.
 ///
-/// Jobs of the loop run in the order in which they were handed over. Between two of them the loop may yield (the chance
-/// is the world's): it goes on some microseconds later, and what arrives in the meantime queues up behind, or, if it is
-/// a timer, comes first, as on the libuv loop.
+/// The loop runs jobs in the order in which they were enqueued. Between two jobs, the loop may yield for some
+/// microseconds, with the probability `WorldSettings.yieldChance`. Events that arrive during a yield are queued behind
+/// the waiting jobs, but timers run first, as on the libuv loop.
 ///
-/// Tasks: one that begins or is resumed goes on in the order of the jobs, or, drawn, up to 21 us later, as one that
-/// comes back from the pool does. Between its actors and the pool a task hops at once, without a turn of the queue.
-/// That is no refinement: the optimiser removes hops to an executor on which nothing happens, so a hop that took its
-/// turn would make a release build another world than a debug build.
+/// A Swift task that starts or resumes either runs in job order, or is randomly delayed by up to 21 microseconds, like
+/// a task that returns from the pool. A task hops between its actors and the pool immediately, without going through
+/// the queue. Determinism requires this: the optimizer removes hops to an executor on which the task does nothing, so
+/// queued hops would make release and debug builds behave differently.
 ///
-/// Work takes time: what a job goes through in ledgers (`Footsteps`) costs `stepCost` each. Until that is over nothing else
-/// happens on the loop, as on a real one: what arrives queues up, and timers are late.
+/// Work takes virtual time: each ledger task that a job visits (`IterationCounter`) costs `stepCost`. The loop is
+/// blocked for that time, like a real loop, so events queue up and timers fire late.
 ///
-/// - alive -> paused -> alive: its events are parked; when it goes on the pause observer is told first.
-/// - alive, paused -> dying: nothing that it does reaches anybody any more. Its jobs still run, at once and unseen, so
-///   that its tasks come to an end and their memory is freed. -> dead: what still arrives is dropped.
+/// - alive -> paused -> alive: events are parked during the pause. On resume, the pause observer is notified first.
+/// - alive or paused -> dying: the process has no more visible effects. Its jobs still run immediately, so that its
+///   Swift tasks finish and free their memory.
+/// - dying -> dead: any further jobs and events are dropped.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class VirtualProcess: Scheduler, @unchecked Sendable {
     enum State { case alive, paused, dying, dead }
 
@@ -37,48 +39,48 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         case action(() -> Void)
     }
 
-    /// Jobs of one instant; more, and something spins.
+    /// The maximum number of jobs in one turn. Exceeding the limit indicates a livelock.
     static let spinLimit = 5_000_000
-    /// Jobs and timers that a dying process may still run.
+    /// The maximum number of jobs that a dying process may still run. `maxDyingTimers` is the limit for timers.
     static let maxDyingJobs = 1_000_000
     static let maxDyingTimers = 10_000
-    /// How far a dying process's clock jumps: whatever waits for a deadline has met it.
+    /// How far the clock of a dying process jumps forward, so that every deadline has passed.
     private static let dyingClockJump = Duration.seconds(1_000_000)
 
     let timeline: Timeline
     let clock: VirtualClock
-    /// Of its node; for the trace.
+    /// The index of the process's node, for the trace.
     let index: Int
     private(set) var state = State.alive
     private var jobs: [Job] = []
     private var head = 0
     private var turnEnd = TurnEnd()
-    /// Since when jobs wait there, by the true time.
+    /// The true time since which jobs have been waiting in `turnEnd`.
     private var turnEndSince = Instant.zero
-    /// The task that runs, and where it wants to go on.
+    /// The identity of the running Swift task, or 0. `hop` is the executor on which that task continues next.
     private var running: UInt = 0
     private var hop: (job: UnownedJob, place: ExecutorKind)?
-    /// The loop has yielded, and goes on later.
+    /// Whether the loop has yielded, and has an event scheduled to continue.
     private var isYielding = false
     private var parked: [VirtualTimer] = []
     private var pausedAt: (true: Instant, kind: PauseKind)?
-    /// How long the machine has slept since the process began.
+    /// The total time that the machine has slept since the process started.
     private(set) var suspendedFor = Duration.zero
     private var pauseObserver: (threshold: Duration, report: @Sendable (Duration) -> Void)?
     private(set) var lastTurn: Instant
     private let stepCost: Duration
-    /// What the loop is doing takes until then, by the true time.
+    /// The true time until which the loop is blocked by its current work.
     private var busyUntil = Instant.zero
-    /// It took so long that the pause observer is to hear of it.
+    /// The duration of a step that was long enough to report to the pause observer. Nil if there is none to report.
     private var overrun: Duration?
     private let jitterSeed: UInt64
     var random: SeededGenerator
-    /// What a dying process wanted to do later.
+    /// The timers of a dying process, which `drainJobs` fires immediately.
     private var timersToDrain: [VirtualTimer] = []
-    /// By number; never iterated without sorting.
+    /// The pending `sleep` calls by number. Iterated only in sorted order.
     var sleepers: [UInt64: Sleeper] = [:]
     var lastSleeper: UInt64 = 0
-    /// Jobs that came when it was dead: their tasks will never end.
+    /// The number of jobs that never ran because the process was dead. Their Swift tasks never finish.
     private(set) var lostJobs = 0
 
     private let actorExecutor = VirtualSerialExecutor()
@@ -103,7 +105,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     // MARK: Scheduler
 
     var taskExecutor: any TaskExecutor { loopTaskExecutor }
-    /// For handlers, and for calls of clients.
+    /// The executor for handlers and for client calls.
     var poolExecutor: any TaskExecutor { pool }
     var now: Instant { state == .dying ? clock.now + Self.dyingClockJump : clock.now }
     var boottime: Instant { state == .dying ? clock.boottime + Self.dyingClockJump : clock.boottime }
@@ -117,17 +119,18 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         turnEnd.add(job, to: phase)
     }
 
-    /// As `execute`, for what stays on the world's thread.
+    /// Enqueues a job like `execute`, for closures that stay on the simulation thread and need not be `Sendable`.
     func perform(_ job: @escaping () -> Void) { enqueue(.action(job)) }
 
-    /// At a whole millisecond of the process's clock, not before the delay has passed, and up to 0.6 ms late: the same
-    /// for all that is due in that millisecond, so that they keep their order.
+    /// Schedules a timer at the first whole millisecond of the process's clock after `delay`, plus up to 0.6 ms of
+    /// jitter. All timers of one millisecond get the same jitter, so that they keep their order.
     func schedule(after delay: Duration, _ action: @escaping @Sendable () -> Void) -> any ScheduledAction {
         precondition(isCurrent, "Only on the loop: hand the call over with `execute`.")
         return schedule(.timer, after: delay, action)
     }
 
-    /// As `schedule`, for what stands for other threads of the process.
+    /// Schedules a timer like `schedule(after:_:)`, but may be called from outside the loop, to simulate other threads
+    /// of the process.
     func schedule(
         _ kind: Trace.Kind, after delay: Duration, _ action: @escaping () -> Void
     ) -> VirtualTimer {
@@ -156,7 +159,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         pauseObserver = (threshold, report)
     }
 
-    /// Whether what it does has any effect.
+    /// Whether the process's actions still have visible effects. True for a paused process.
     var isAlive: Bool { state == .alive || state == .paused }
 
     var isCurrent: Bool { timeline.isOnLoop && timeline.current === self }
@@ -175,7 +178,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         }
     }
 
-    /// The runtime hands over the same job for a task again and again: its address.
+    /// Returns the job's address, which identifies its Swift task because the runtime reuses one job for each task.
     private static func identity(of job: UnownedJob) -> UInt { unsafeBitCast(job, to: UInt.self) }
 
     private func enqueue(_ job: Job) {
@@ -185,7 +188,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
             return
         }
         jobs.append(job)
-        // Handed over by nobody of this process (a client, the composition of the node): it needs a turn of its own.
+        // A job from outside the process, such as a client call or the node's startup, needs an event to start a turn.
         if timeline.current !== self { yield(for: 1000) }
     }
 
@@ -196,7 +199,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         }
     }
 
-    /// Until the task ends or waits.
+    /// Runs a Swift task, following its hops between executors, until the task finishes or suspends.
     private func run(_ job: UnownedJob, on place: ExecutorKind) {
         var next: (job: UnownedJob, place: ExecutorKind)? = (job, place)
         running = Self.identity(of: job)
@@ -216,10 +219,11 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     // MARK: Events
 
-    /// Datagrams that wait for a paused process.
+    /// The number of datagrams that wait for the paused process.
     private(set) var parkedDatagrams = 0
 
-    /// Something from outside arrives now, in an event that is not the process's own.
+    /// Delivers input to the process from an event that does not belong to the process. The input is parked if the
+    /// process is paused, and dropped if the process has exited.
     func deliver(_ kind: Trace.Kind, _ action: @escaping () -> Void) {
         switch state {
         case .alive: handle(kind, action)
@@ -230,7 +234,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         }
     }
 
-    /// Whether an event may happen now. If not it was parked or dropped.
+    /// Returns whether the event may run now. Otherwise, parks, reschedules or drops the event.
     func admitEvent(_ timer: VirtualTimer) -> Bool {
         switch state {
         case .dead, .dying: return false
@@ -253,7 +257,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         return true
     }
 
-    /// What has happened to the process, on its loop.
+    /// Runs an event on the process's loop, and then runs the queued jobs unless the loop is yielding.
     func handle(_ kind: Trace.Kind, _ action: @escaping () -> Void) {
         switch kind {
         case .slice:
@@ -274,7 +278,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     private var isBusy: Bool { busyUntil > timeline.now }
 
-    /// Something runs on the loop, and keeps it for as long as its work takes.
+    /// Runs `work` on the loop, and then blocks the loop for `stepCost` per ledger task that the work visited.
     private func runMetered(_ work: () -> Void) {
         _ = StepMeter.takeCount()
         work()
@@ -293,7 +297,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         timeline.runInProcess(self, isOnLoop: true) { pauseObserver.report(length) }
     }
 
-    /// What is due of the turn's end becomes a job.
+    /// Enqueues the next end-of-turn phase once the job queue is empty, or all phases if they are overdue.
     private func enqueueTurnEndJobs() {
         guard let next = turnEnd.nextPhase else { return }
         let isOverdue = timeline.now - turnEndSince >= TurnEnd.maxDelay
@@ -356,7 +360,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         timeline.trace.record(.resume, node: index, at: timeline.now)
         let length = timeline.now - since
         if kind == .asleep { suspendedFor += clock.wakeUp() }
-        // The last sign of life was up to a heartbeat before the pause.
+        // Add up to 100 ms, because the loop's last heartbeat preceded the pause.
         let gap = length + .nanoseconds(Int64(timeline.random.next() % 100_000_000))
         if let pauseObserver, gap > pauseObserver.threshold {
             timeline.runInProcess(self, isOnLoop: true) { pauseObserver.report(gap) }
@@ -364,7 +368,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         let waiting = parked
         parked = []
         parkedDatagrams = 0
-        // Timers come before what has arrived, or everything comes as it would have: both happen.
+        // A real loop may run timers before pending input, or run everything in order, so simulate both cases.
         let timersFirst = timeline.random.next() & 1 == 0
         if timersFirst {
             for timer in waiting where timer.kind == .timer { rescheduleParkedEvent(timer, kind, since) }
@@ -378,7 +382,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     private func rescheduleParkedEvent(_ timer: VirtualTimer, _ kind: PauseKind, _ since: Instant) {
         guard timer.isPending else { return }
         if timer.kind == .timer, kind == .asleep {
-            // It had so long to go when the machine fell asleep.
+            // The timer keeps the time that it had left when the machine went to sleep.
             timer.due = timeline.now + max(timer.due - since, .zero)
             timer.suspendedFor = suspendedFor
         } else {
@@ -387,10 +391,10 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         timeline.reschedule(timer)
     }
 
-    // MARK: Death
+    // MARK: Exit
 
-    /// From now on nothing that it does reaches anybody. Those who serve the process have been told, and fail what it
-    /// has asked of them.
+    /// Ends all visible effects of the process, and queues its pending work for `drainJobs`. The caller must detach the
+    /// process's disk, network and registry, which fail its pending requests.
     func markDying() {
         guard state == .alive || state == .paused else { return }
         if case (_, .asleep)? = pausedAt { _ = clock.wakeUp() }
@@ -410,8 +414,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         for key in sleepers.keys.sorted() { sleepers[key]?.wake(false) }
     }
 
-    /// Runs what a dying process still has to run, timers as well, until nothing is left: every task that waits for
-    /// something comes to an end.
+    /// Runs the remaining jobs and timers of a dying process, so that every waiting Swift task finishes.
     func drainJobs() {
         precondition(state == .dying, "Only the dying run out.")
         GlobalPoolGuard.enterSimulation()
@@ -437,7 +440,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         head = 0
     }
 
-    /// Nothing of it runs any more.
+    /// Drops the remaining jobs and events. No code of the process runs afterwards.
     func markDead() {
         state = .dead
         lostJobs += jobs.count

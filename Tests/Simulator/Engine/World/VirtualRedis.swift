@@ -1,24 +1,26 @@
 package import ApusPrimitives
 import ApusRegistry
 
-/// The Redis of a world: what is stored, and whether it answers. Each process has a `VirtualRegistry` that talks to it.
+/// The simulated Redis server of a world, with its data and availability. Each process connects to the server through a
+/// `VirtualRegistry`.
 ///
-/// It does what `RedisRegistry`'s commands do, each as one step, without their bytes.
+/// The server implements each command of `RedisRegistry` as one atomic step, without the wire protocol.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 package final class VirtualRedis: @unchecked Sendable {
     let timeline: Timeline
     var random: SeededGenerator
 
-    /// Of a command and of its answer, each with as much again drawn on top. Over the clients' timeout (2 s for both)
-    /// they give up.
+    /// The minimum one-way latency of a command or a reply. A random delay of up to the same amount is added. Clients
+    /// time out if the round trip exceeds 2 s.
     package var latency = Duration.microseconds(150)
     package private(set) var isUp = true
-    /// `full` refuses writes for lack of memory, a `replica` refuses them and is given up by its clients.
+    /// The server's ability to write. A `full` server rejects writes for lack of memory. A `replica` rejects writes,
+    /// and its clients disconnect.
     package enum Condition { case healthy, replica, full }
     package var condition = Condition.healthy
     package private(set) var counters = RedisCounters()
-    /// Who does not reach it. Never iterated.
+    /// The indexes of the nodes that cannot reach the server. Never iterated.
     private var unreachableNodes: Set<Int> = []
     private var clients: [VirtualRegistry] = []
 
@@ -26,7 +28,7 @@ package final class VirtualRedis: @unchecked Sendable {
     private var sentinel: UInt64?
     private var confirmedCluster: ClusterID?
     private var founder: (id: ClusterID, until: Instant)?
-    /// By name, by number, by task; iterated only in sorted order.
+    /// The registered members. This table and the following two are iterated only in sorted order.
     private var members: [NodeName: (entry: RegisteredMember, until: Instant)] = [:]
     private var views: [UInt64: (node: NodeName, until: Instant)] = [:]
     private var stored: [TaskID: (token: FencingToken, document: [UInt8], until: Instant)] = [:]
@@ -39,7 +41,7 @@ package final class VirtualRedis: @unchecked Sendable {
 
     // MARK: Faults
 
-    /// Stops it: connections are reset, new ones refused.
+    /// Stops the server, which resets existing connections and refuses new connections.
     package func stop() {
         guard isUp else { return }
         isUp = false
@@ -47,7 +49,7 @@ package final class VirtualRedis: @unchecked Sendable {
         for client in clients { client.handleConnectionLoss() }
     }
 
-    /// Starts it again under a new run id: with what it had, or empty.
+    /// Restarts the server under a new run ID, either with its previous data or empty.
     package func start(empty: Bool) {
         guard !isUp else { return }
         isUp = true
@@ -55,14 +57,14 @@ package final class VirtualRedis: @unchecked Sendable {
         if empty { clear() }
     }
 
-    /// FLUSHALL. Clients that are connected notice when they look at their sentinel.
+    /// Simulates FLUSHALL. Connected clients notice the flush when they next probe the sentinel key.
     package func flush() {
         counters.flushes += 1
         clear()
         for client in clients { client.handleFlush() }
     }
 
-    /// Gives up some of the results, as with a policy for caches.
+    /// Evicts about half of the results, as a cache eviction policy would.
     package func evict() {
         counters.flushes += 1
         for id in stored.keys.sorted() where random.next() & 1 == 0 {
@@ -71,7 +73,7 @@ package final class VirtualRedis: @unchecked Sendable {
         }
     }
 
-    /// Results that it gave up. For checkers.
+    /// The IDs of all evicted results, for the checkers.
     package private(set) var evicted: Set<TaskID> = []
 
     private func clear() {
@@ -83,7 +85,7 @@ package final class VirtualRedis: @unchecked Sendable {
         stored = [:]
     }
 
-    /// Whether the node reaches it: what it sends vanishes otherwise.
+    /// Sets whether a node can reach the server. Commands from an unreachable node are silently dropped.
     package func setReachable(_ isReachable: Bool, from node: Int) {
         if isReachable { unreachableNodes.remove(node) } else { unreachableNodes.insert(node) }
         for client in clients where client.node == node { client.handlePathChange() }
@@ -91,14 +93,14 @@ package final class VirtualRedis: @unchecked Sendable {
 
     package func isReachable(from node: Int) -> Bool { !unreachableNodes.contains(node) }
 
-    // MARK: Looking
+    // MARK: Inspection
 
-    /// Outcomes by task: token and document, without those whose time is up. For checkers.
+    /// The token and document of each unexpired outcome, for the checkers.
     package var results: [TaskID: (token: FencingToken, document: [UInt8])] {
         stored.filter { $0.value.until > timeline.now }.mapValues { ($0.token, $0.document) }
     }
 
-    /// All that were ever written, those included that are gone by now. For checkers.
+    /// Every result write, including results that were later removed or overwritten, for the checkers.
     package private(set) var writes: [(id: TaskID, token: FencingToken)] = []
 
     package var cluster: ClusterID? { confirmedCluster }
@@ -111,7 +113,7 @@ package final class VirtualRedis: @unchecked Sendable {
 
     // MARK: Commands
 
-    /// `SET sentinel NX`, `GET sentinel`. Whether it was set now, and what is there.
+    /// Simulates `SET sentinel NX` followed by `GET sentinel`. Returns whether the key was just created, and its value.
     func readOrCreateSentinel() -> (isNew: Bool, value: UInt64) {
         if let sentinel { return (false, sentinel) }
         let new = random.next()
@@ -179,7 +181,7 @@ package final class VirtualRedis: @unchecked Sendable {
     private func lifetime(_ ttl: Duration) -> Duration { max(.milliseconds(1), ttl) }
 }
 
-/// What a world's Redis has seen. For summaries.
+/// Counts of the simulated Redis server's writes and faults, for reports.
 package struct RedisCounters: Hashable, Sendable {
     package internal(set) var stops = 0
     package internal(set) var flushes = 0

@@ -1,15 +1,15 @@
 import ApusPrimitives
 import ApusRegistry
 
-/// One process's connection to the world's Redis, with the life of `RedisClient`:
+/// One process's connection to the simulated Redis server. The states mirror those of `RedisClient`:
 ///
-///     idle -> connecting -> open -> resting -> connecting; any -> stopped
+///     idle -> connecting -> open -> backingOff -> connecting; any -> stopped
 ///
-/// Commands arrive in the order of the calls and so do their answers. A connection that is silent for the timeout is
-/// given up, one whose Redis has stopped is reset; a call that waits fails then, though it may have had its effect. The
-/// store is looked at on connecting and every `probeEvery`, which tells whether it is the one of before.
+/// Commands and their replies arrive in the order of the calls. The connection is closed when a reply times out, and is
+/// reset when the server stops. Pending calls then fail, although they may have taken effect. The client probes the
+/// sentinel key on connecting and every `probeInterval`, to detect whether the server has lost its data.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class VirtualRegistry: Registry, @unchecked Sendable {
     private enum State { case idle, connecting, open, backingOff, stopped }
 
@@ -26,7 +26,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
     private var random: SeededGenerator
     private var observer: @Sendable (RegistryEvent) -> Void = { _ in }
     private var state = State.idle
-    /// Counts connections, so that what belongs to an earlier one is ignored.
+    /// Incremented for each connection, so that events of an earlier connection are ignored.
     private var connection: UInt64 = 0
     private var failures = 0
     private var lastError = RegistryError.unavailable("no connection to Redis was tried yet")
@@ -67,7 +67,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         closeConnection(.stopped)
     }
 
-    /// The process has died.
+    /// Stops the client because its process has exited.
     func detach() { stop() }
 
     // MARK: Connecting
@@ -76,7 +76,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         state = .connecting
         connection += 1
         let connection = connection
-        // To connect, and to be greeted.
+        // Connecting and the initial handshake take one round trip each.
         let greeting = redis.drawLatency() * 2
         let responseLatency = redis.drawLatency() * 2
         guard redis.isReachable(from: node), greeting + responseLatency <= settings.timeout else {
@@ -84,7 +84,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
                 if connection == self.connection { backOff(after: .timedOut("Redis did not answer in time")) }
             }
         }
-        // From the network's side: a paused process hears of it later.
+        // The event belongs to the network, so the server is reached even if the process is paused.
         process.timeline.schedule(.registry, for: nil, node: node, at: process.timeline.now + greeting) { [self] in
             guard connection == self.connection, state == .connecting else { return }
             guard redis.isUp else {
@@ -133,7 +133,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         observer(.disconnected(error))
     }
 
-    /// The connection ends: what waits fails, later, and in order.
+    /// Closes the connection, fails the pending calls asynchronously and in order, and then backs off.
     private func closeConnection(_ error: RegistryError) {
         connection += 1
         timeoutTimer?.cancel()
@@ -144,7 +144,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         calls = []
         let now = process.now
         guard !pending.isEmpty || state != .stopped else { return }
-        // Whose call fails may call again at once: that call is not of this connection, nor of the next one.
+        // A failed caller may retry immediately. That call must use neither this connection nor the next one.
         if state != .stopped { state = .backingOff }
         process.perform { [self] in
             for call in pending {
@@ -158,9 +158,9 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         }
     }
 
-    // MARK: What happens to the other side
+    // MARK: Server events
 
-    /// Redis has stopped: the connection is reset.
+    /// Resets the connection because the server has stopped.
     func handleConnectionLoss() {
         guard state == .open || state == .connecting else { return }
         let connection = connection
@@ -172,20 +172,21 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         }
     }
 
-    /// An open connection notices that nothing comes any more when it looks at the store, and that something does.
+    /// Schedules a probe after the server's reachability has changed, because an open connection notices the change
+    /// only when it probes.
     func handlePathChange() {
         guard state == .open else { return }
         scheduleProbe()
     }
 
-    /// The store was emptied: noticed at the next look.
+    /// Schedules the probe that notices that the server was flushed.
     func handleFlush() {
         guard state == .open else { return }
         scheduleProbe()
     }
 
-    /// The looks are at whole multiples of `probeEvery` since the connection was made; only those that would see
-    /// something are carried out.
+    /// Schedules the next probe of the sentinel key. Probes are due at multiples of `probeInterval` since the
+    /// connection opened, but only probes that could notice a change are simulated.
     private func scheduleProbe() {
         guard probe == nil else { return }
         let every = settings.probeInterval
@@ -200,7 +201,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
     private func probeSentinel() {
         guard state == .open else { return }
         send({ $0.readOrCreateSentinel() }) { [self] result in
-            // Dropped: the connection reports its end.
+            // Dropped: the connection reports its own failure.
             guard case .success(let (isNew, value)) = result else { return }
             let isFresh = isNew || sentinel != value
             sentinel = value
@@ -212,7 +213,8 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
 
     private static let readOnly = RegistryError.refused("Redis is a read-only replica")
 
-    /// - Parameter writes: which a replica refuses, and one whose memory is full.
+    /// Sends a command, and calls `completion` with the reply or an error.
+    /// - Parameter writes: Whether the command writes, in which case a replica or a full server rejects it.
     private func send<Value>(
         writes: Bool = true, _ command: @escaping (VirtualRedis) -> Value,
         _ completion: @escaping (Result<Value, RegistryError>) -> Void
@@ -253,7 +255,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
                 }
                 calls.removeFirst()
                 completion(result)
-                // The next address may have what takes its place.
+                // Reconnect, because the next Redis address may be the new primary.
                 if condition == .replica, state == .open { closeConnection(Self.readOnly) }
             }
         }
@@ -261,14 +263,14 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
 
     private static let maxPendingCalls = 8192
 
-    /// The oldest call that waits must not wait for longer than the timeout.
+    /// Schedules a timer that closes the connection if the oldest pending call exceeds the timeout.
     private func scheduleTimeoutCheck() {
         guard timeoutTimer == nil, let first = calls.first else { return }
         timeoutTimer = process.schedule(.timer, after: max(first.deadline - process.now, .milliseconds(1))) { [self] in
             timeoutTimer = nil
             guard state == .open, let first = calls.first else { return }
             guard first.deadline <= process.now else { return scheduleTimeoutCheck() }
-            // If it was this process that stood still, then the answers are here, and come first.
+            // Wait one more millisecond: if this process was paused, the replies have arrived and are handled first.
             timeoutTimer = process.schedule(.timer, after: .milliseconds(1)) { [self] in
                 timeoutTimer = nil
                 guard state == .open, let first = calls.first else { return }

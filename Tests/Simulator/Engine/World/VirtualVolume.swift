@@ -3,12 +3,12 @@ import ApusJournal
 import ApusPrimitives
 import Glibc
 
-/// What one process sees of its machine's disk.
+/// One process's access to its machine's `VirtualDisk`.
 ///
-/// Operations take their time, and are carried out at its end. When the process is killed a prefix of what is under way
-/// has been carried out; what waits for it fails, unseen by anybody.
+/// Operations take virtual time, and take effect when that time has passed. If the process is killed, a prefix of the
+/// operations in progress takes effect, and their completions fail without visible effects.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class VirtualVolume: Volume, @unchecked Sendable {
     private struct Batch {
         let number: UInt64
@@ -17,14 +17,14 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         let completion: @Sendable (Result<Void, FileFailure>) -> Void
     }
 
-    /// When each of some operations is done.
+    /// The completion time of each operation in a sequence, and whether the operations have been applied.
     private struct Progress {
         var ends: [Instant] = []
         var isApplied = false
     }
 
     private struct Replacing {
-        /// What is being written.
+        /// The operations of the replacement in progress.
         var operations: [FileOperation]
         var completions: [@Sendable (Result<Void, SystemError>) -> Void]
         var number: UInt64
@@ -32,15 +32,15 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         var next: (bytes: [UInt8], completions: [@Sendable (Result<Void, SystemError>) -> Void])?
     }
 
-    /// Calls that wait for one file at most, as in `DiskVolume`.
+    /// The maximum number of calls that may wait to replace one file, as in `DiskVolume`.
     static let maxWaiters = 4096
 
     private let disk: VirtualDisk
     private let process: VirtualProcess
     private var batches: [Batch] = []
-    /// By name; never iterated without sorting.
+    /// The replacements in progress, by file name. Iterated only in sorted order.
     private var replacing: [String: Replacing] = [:]
-    /// Of files that are being read.
+    /// The completions of the reads in progress, by request number.
     private var loads: [UInt64: @Sendable (Result<[UInt8]?, SystemError>) -> Void] = [:]
     private var lastNumber: UInt64 = 0
     private var isDetached = false
@@ -50,7 +50,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         self.process = process
     }
 
-    // MARK: Blocking
+    // MARK: Blocking operations
 
     func list() throws(SystemError) -> [String] { disk.files.map(\.name) }
 
@@ -73,7 +73,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         }
     }
 
-    // MARK: On the loop
+    // MARK: Asynchronous operations
 
     func perform(
         _ operations: [FileOperation], completion: @escaping @Sendable (Result<Void, FileFailure>) -> Void
@@ -86,11 +86,11 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         if batches.count == 1 { startNextBatch() }
     }
 
-    /// The first batch is carried out once its time is over.
+    /// Schedules the first queued batch, which is applied when its latency has passed.
     private func startNextBatch() {
         guard let batch = batches.first else { return }
         batches[0].progress = drawProgress(of: batch.operations)
-        // Not an event of the process: what the kernel has begun it ends, even if the process is stopped.
+        // The event belongs to no process, because the kernel finishes started I/O even if the process is paused.
         process.timeline.schedule(
             .disk, for: nil, node: process.index, at: batches[0].progress.ends.last ?? process.timeline.now,
             detail: Self.digest(batch.operations)
@@ -187,7 +187,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         }
     }
 
-    /// For the trace: which operations, how long.
+    /// Returns a hash of the operations' kinds and lengths, for the trace.
     private static func digest(_ operations: [FileOperation]) -> UInt64 {
         operations.reduce(UInt64(operations.count)) { digest, operation in
             switch operation {
@@ -198,12 +198,13 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         } & 0xFFFF_FFFF
     }
 
-    // MARK: The end
+    // MARK: Process exit
 
     private static let detachedError = SystemError(
         operation: "use the disk of a process that has died", code: ESHUTDOWN)
 
-    /// The process has died: of what was under way a prefix was carried out.
+    /// Handles the exit of the process: applies a prefix of the operations in progress, and fails all pending
+    /// completions.
     func detach(_ random: inout SeededGenerator) {
         guard !isDetached else { return }
         isDetached = true
@@ -229,7 +230,8 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         loads = [:]
     }
 
-    /// Either as much as there was time for, or anything: a disk may be done with one thing long before the next.
+    /// Applies either the operations that had time to finish or a random prefix, because a disk may finish one
+    /// operation long before the next.
     private func applyRandomPrefix(_ operations: [FileOperation], _ progress: Progress, _ random: inout SeededGenerator)
     {
         guard !progress.isApplied else { return }
@@ -239,8 +241,8 @@ final class VirtualVolume: Volume, @unchecked Sendable {
             ? progress.ends.count { $0 <= now } : Int(random.next() % UInt64(operations.count + 1))
         for (index, operation) in operations.enumerated().prefix(whole + 1) {
             if index == whole { return disk.applyPart(of: operation) }
-            // Nobody is left to hear of an error; what comes after one is not carried out.
-            guard (try? disk.apply(operation)) != nil else { return }  // Dropped: nobody is left to hear of it.
+            // An error stops the remaining operations.
+            guard (try? disk.apply(operation)) != nil else { return }  // Dropped: the caller is dead.
         }
     }
 }

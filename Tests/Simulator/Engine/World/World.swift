@@ -6,34 +6,34 @@ import ApusSecurity
 package import ApusTaskLedger
 package import Logging
 
-/// A whole cluster in one process and on one thread: the real actors of every node, on a virtual clock, a virtual
-/// network, virtual disks and a virtual Redis. The same settings give the same run, event by event: `trace.hash` tells.
+/// A simulated cluster in one process and on one thread. Every node runs its real actors, on a virtual clock, network,
+/// disk and Redis. The same settings produce the same sequence of events, which `traceHash` verifies.
 ///
-/// A world belongs to the thread that made it; several worlds may run at a time, each on its own. Nothing happens but
-/// in `run`: between two calls the caller looks, and interferes.
+/// A world belongs to the thread that created it. Several worlds may run at once, each on its own thread. Events happen
+/// only during `run`, so the caller can inspect the cluster and inject faults between two calls.
 ///
 ///     let world = World(WorldSettings(seed: 1, nodes: 3))
 ///     for node in world.nodes { node.start() }
-///     world.run(until: { world.agreedView != nil }, atMost: .seconds(20))
-///     world.nodes[0].call { await $0.submit(specs) } _: { outcomes in ... }      // nil: the process died first
+///     world.run(until: { world.nodes.allSatisfy { $0.state == .up } }, atMost: .seconds(20))
+///     world.nodes[0].call { await $0.submit(specs) } _: { outcomes in ... }   // nil: the process died first
 ///     world.after(.seconds(1)) { world.nodes[1].crash(.kill) }
 ///     world.network.cut(from: 0, to: 2)
 ///     world.run(for: .seconds(10))
-///     world.end()
+///     world.shutDown()
 ///
-/// `@unchecked`: only touched by the thread that made it; every job that arrives is checked for that.
+/// `@unchecked`: used only on the thread that created it, which is asserted for every enqueued job.
 package final class World: @unchecked Sendable {
     package let settings: WorldSettings
-    /// The clock, and everything that is to happen.
+    /// The virtual clock and the queue of future events.
     package let timeline: Timeline
     package let network: VirtualNetwork
-    /// Nil: nodes have a `StaticRegistry`.
+    /// Nil if the nodes use a `StaticRegistry` instead of Redis.
     package let redis: VirtualRedis?
-    /// What handlers did. For checkers.
+    /// The record of handler runs, which the checkers read.
     package let observations: Observations
-    /// In the order in which they were added; `SimulatedNode.index` is the position here.
+    /// All nodes in the order of their creation. `SimulatedNode.index` is the index in this array.
     package private(set) var nodes: [SimulatedNode] = []
-    /// What the file of a new node has; nil: the cluster has no key.
+    /// The contents of a new node's key file. Nil if the cluster has no key.
     var keys: KeyRing?
     private var random: SeededGenerator
 
@@ -50,37 +50,39 @@ package final class World: @unchecked Sendable {
 
     // MARK: Time
 
-    /// True time since the world began; nodes' clocks differ from it as their `NodeClock` says.
+    /// The true time since the world was created. Each node's `VirtualClock` deviates from this time.
     package var now: Instant { timeline.now }
 
-    /// Lets the world go on for `duration` of virtual time.
+    /// Runs the simulation for `duration` of virtual time.
     package func run(for duration: Duration) { _ = timeline.run(until: timeline.now + duration) { false } }
 
-    /// Lets the world go on until `condition` holds; it is asked after every event.
-    /// - Returns: whether it held within `limit`.
+    /// Runs the simulation until `condition` holds. The condition is evaluated after every event.
+    /// - Returns: Whether the condition held within `limit`.
     @discardableResult
     package func run(until condition: () -> Bool, atMost limit: Duration) -> Bool {
         timeline.run(until: timeline.now + limit, condition)
     }
 
-    /// Calls `action` in `run`, after `delay`. For clients and faults: no node's pause or crash touches it.
+    /// Schedules `action` to be called from `run` after `delay`. Pauses and crashes of nodes do not affect the action,
+    /// so this method suits clients and faults.
     @discardableResult
     package func after(_ delay: Duration, _ action: @escaping () -> Void) -> VirtualTimer {
         timeline.schedule(after: delay, action)
     }
 
-    /// Called after every event: for invariants. Asking nodes for much after every event is slow.
+    /// Called after every event, to check invariants. An expensive inspection here slows the simulation down.
     package var afterEvent: (() -> Void)? {
         get { timeline.afterEvent }
         set { timeline.afterEvent = newValue }
     }
 
-    /// The hash of all that has happened so far.
+    /// The hash of all events so far.
     package var traceHash: UInt64 { timeline.trace.hash }
-    /// Events dispatched so far.
+    /// The number of events dispatched so far.
     package var eventCount: UInt64 { timeline.eventCount }
 
-    /// A generator of its own for each label: what one draws does not change another's numbers.
+    /// Returns an independent random generator for `label`, so that one consumer's draws do not change another's
+    /// numbers.
     package func makeGenerator(_ label: String) -> SeededGenerator {
         var hash: UInt64 = 0xcbf2_9ce4_8422_2325
         for byte in label.utf8 { hash = (hash ^ UInt64(byte)) &* 0x100_0000_01b3 }
@@ -89,11 +91,12 @@ package final class World: @unchecked Sendable {
 
     // MARK: Nodes
 
-    /// A node that is down, with an empty disk; `start()` brings it up.
+    /// Adds a stopped node with an empty disk. Call `start()` on the node to run it.
     ///
-    /// - Parameter others: the nodes that it looks for; nil: the first three, of which the first founds the cluster if there is
-    ///   no registry.
-    ///   - name: nil: one of its own. That of another node: it is to take its place.
+    /// - Parameters:
+    ///   - others: The indexes of the seed nodes, or nil for the first three nodes. Without a registry, the first seed
+    ///     founds the cluster.
+    ///   - name: The node's name, or nil for a unique name. Pass the name of an existing node to replace that node.
     @discardableResult
     package func addNode(seeds others: [Int]? = nil, named name: NodeName? = nil) -> SimulatedNode {
         let index = nodes.count
@@ -103,10 +106,11 @@ package final class World: @unchecked Sendable {
         return node
     }
 
-    /// Nodes of other clusters that have the same name, each on the machine of a node that is down.
+    /// Nodes of other clusters that have the same cluster name. Each runs on the machine of a stopped node.
     private var foreignNodes: [SimulatedNode] = []
 
-    /// A node of another cluster, with an empty disk and without a registry, that begins that cluster at this one's address.
+    /// Adds a node that founds another cluster at the address of machine `host`. The node has an empty disk and no
+    /// registry.
     package func addForeignNode(at host: Int, named name: NodeName) -> SimulatedNode {
         let foreignNode = SimulatedNode(
             index: host, name: name, world: self, seeds: [VirtualNetwork.gossipAddress(host)], seed: random.next(),
@@ -121,14 +125,14 @@ package final class World: @unchecked Sendable {
         return Logger(label: "apus", factory: { _ in log })
     }
 
-    /// The nodes whose process runs, paused or not.
+    /// The nodes that have a process, including paused nodes.
     package var runningNodes: [SimulatedNode] { nodes.filter { $0.core != nil } }
 
-    /// Called when a process is about to end or to be paused, whatever is the cause.
+    /// Called just before a process exits or is paused, for any reason.
     package var beforeProcessStops: () -> Void = {}
 
-    /// Ends everything and breaks the references between a node's actors, so that the memory is freed. The world is of
-    /// no more use.
+    /// Kills all nodes and breaks the reference cycles between their actors, to free the memory. The world is unusable
+    /// afterwards.
     package func shutDown() {
         for node in nodes + foreignNodes where node.isUp { node.crash(.kill) }
         timeline.removeAllEvents()
@@ -137,59 +141,61 @@ package final class World: @unchecked Sendable {
     }
 }
 
-/// What a world is made of.
+/// The configuration of a `World` and its nodes.
 package struct WorldSettings: Sendable {
     package var seed: UInt64
-    /// Nodes at the beginning, all down.
+    /// The initial number of nodes. All nodes are initially stopped.
     package var nodes: Int
     package var slots = 4
     package var maxQueued = 10_000
-    /// About how many bytes the idempotency keys of a ledger may take; nil: as in a real node.
+    /// The approximate memory limit for a ledger's idempotency keys, in bytes. Nil uses the production limit.
     package var maxKeyBytes: Int?
-    /// How much a ledger keeps of what has ended.
+    /// Limits on the finished tasks that a ledger retains.
     package var retention = Retention()
-    /// Ledgers of nodes that have gone, beyond which new nodes go on with the oldest.
+    /// The number of ledgers of departed nodes beyond which a new node reuses the oldest such ledger.
     package var spareLedgers = Limits.spareLedgers
-    /// What a node goes through in one step: so few that a takeover takes many, as that of a million tasks does.
+    /// The number of tasks that a node processes per step. The default is so small that a failover takes many steps, as
+    /// it would with a million tasks.
     package var tasksPerStep = 5
-    /// What a node's loop takes for each task that it goes through: so much that a thousand are as heavy as a million.
+    /// Virtual time that the event loop spends on each task it visits. A high cost makes a thousand tasks as slow as a
+    /// million.
     package var stepCost = Duration.zero
-    /// Each node has a machine of its own: what others' machines say of processes is no proof.
+    /// Whether each node has its own machine, so that a connection error from a peer's machine is not in itself proof
+    /// of an exit.
     package var usesSeparateMachines = false
-    /// Nodes have a cluster key.
     package var hasClusterKey = false
-    /// The node that has no handler for `SimulatedHandler.rareType`.
+    /// The index of the node that has no handler for `SimulatedHandler.rareType`. Nil if every node has that handler.
     package var nodeWithoutRareType: Int?
-    /// Copies of each task.
+    /// The number of replicas of each task.
     package var copies: UInt8 = 2
     package var hasRedis = true
     package var sync = SyncPolicy.always
     package var onSplit = NodeConfiguration.PartitionPolicy.survive
     package var journalSegmentBytes = 4 << 20
     package var inlineResultBytes = 64 << 10
-    /// How long types are known that no worker serves.
+    /// How long a node remembers a task type that no worker serves any longer.
     package var workerTypeRetention = Limits.workerTypeRetention
-    /// How long nodes are known that have gone.
+    /// How long a node remembers departed members.
     package var memberRetention = Duration.seconds(86_400)
-    /// Milliseconds for which the firing of a schedule is known by its key.
+    /// How long the idempotency key of a schedule's firing is retained, in milliseconds.
     package var firingRetention = Limits.firingKeyMilliseconds
-    /// The queues that nodes take, by their indexes; the others take all.
+    /// The queues that each node serves, by node index. A node without an entry serves all queues.
     package var queues: [Int: [String]] = [:]
     package var scrubInterval = Duration.seconds(30)
     package var minCopies = 1
     package var links = LinkTuning()
     package var network = NetworkSettings()
     package var disk = DiskSettings()
-    /// The chance that a node's loop lets others go first between two of its jobs.
+    /// The probability that a node's event loop yields between two jobs.
     package var yieldChance = 0.05
-    /// Greatest deviation of a node's clock from true time; each node's is drawn.
+    /// The maximum drift of a node's clock, as a fraction of true time. Each node's drift is random.
     package var drift = 0.01
     package var trace = TraceOutput.hash
-    /// What nodes log from this level on goes to `logSink`, and into a text trace.
+    /// The minimum level of node log messages that are written to `logSink` and to a text trace.
     package var logLevel = Logger.Level.critical
     package var logSink: (@Sendable (_ node: Int, Logger.Level, String) -> Void)?
 
-    /// What has ended is soon in Redis alone.
+    /// Whether ledgers evict finished tasks early, so that outcomes soon exist only in Redis.
     package var hasShortRetention: Bool { hasRedis && retention.cachedOutcomes < Limits.cachedOutcomes }
 
     package init(seed: UInt64, nodes: Int) {

@@ -1,27 +1,27 @@
 import ApusPrimitives
 
-/// What the simulated handler (`SimulatedHandler.taskType`) is to do: the payload of a simulated task, as JSON.
+/// The instructions that `SimulatedHandler` follows, encoded as the JSON payload of a simulated task.
 package struct HandlerScript: Hashable, Sendable {
     package enum Outcome: UInt8, Hashable, Sendable {
         case completes
-        /// Retryable.
+        /// The handler fails with a retryable error.
         case fails
-        /// Not retryable.
+        /// The handler fails with a permanent error.
         case failsPermanently
-        /// Never returns unless it is cancelled.
+        /// The handler returns only when it is cancelled.
         case hangs
-        /// Ignores its cancellation, and completes.
+        /// The handler ignores cancellation, and completes.
         case ignoresCancellation
     }
 
-    /// How long it runs, in virtual milliseconds.
+    /// The duration of an attempt, in virtual milliseconds.
     package var milliseconds: UInt32
     package var outcome: Outcome
-    /// The first attempts of a run (as the token counts them) that fail, retryably, before `outcome` applies.
+    /// The number of initial attempts of each run, by the token's attempt number, that fail with a retryable error
+    /// before `outcome` applies.
     package var failures: UInt32
-    /// Bytes of the result.
     package var resultBytes: UInt32
-    /// Tasks that it adds to its workflow, in the middle of its time.
+    /// The number of steps that the handler adds to its workflow halfway through the attempt.
     package var children: UInt32 = 0
 
     package init(milliseconds: UInt32, outcome: Outcome = .completes, failures: UInt32 = 0, resultBytes: UInt32 = 8) {
@@ -31,7 +31,7 @@ package struct HandlerScript: Hashable, Sendable {
         self.resultBytes = resultBytes
     }
 
-    /// A JSON array of the numbers; the last one only if there are children.
+    /// The script encoded as a JSON array of numbers. `children` is omitted if it is zero.
     package var payload: [UInt8] {
         let more = children > 0 ? ",\(children)" : ""
         return Array("[\(milliseconds),\(outcome.rawValue),\(failures),\(resultBytes)\(more)]".utf8)
@@ -39,13 +39,13 @@ package struct HandlerScript: Hashable, Sendable {
 
     var result: [UInt8] { [UInt8](repeating: UInt8(ascii: "1"), count: max(1, Int(resultBytes))) }
 
-    /// The shortest ones take no time at a node, and run on its loop.
+    /// Whether the handler is so short that a node runs it on the event loop, without taking virtual time.
     var runsInline: Bool { milliseconds <= 2 && outcome != .hangs && children == 0 }
 
-    /// In the middle of its time it leaves something for the next attempt.
+    /// Whether the handler saves a checkpoint halfway through the attempt.
     var savesCheckpoint: Bool { milliseconds >= 50 && milliseconds % 4 == 1 }
 
-    /// What the tasks that it adds do: some fail at first, and the last of several adds one more.
+    /// The scripts of the added steps. Every second step fails once, and the last of several steps adds another step.
     var childScripts: [HandlerScript] {
         (0..<children).map { index in
             var script = HandlerScript(milliseconds: max(1, milliseconds / 2), failures: index % 2)
@@ -54,10 +54,10 @@ package struct HandlerScript: Hashable, Sendable {
         }
     }
 
-    /// How the tasks are called that a task of this name adds.
+    /// Returns the refs of the steps that the step `ref` adds.
     func childRefs(of ref: String) -> [String] { (0..<children).map { "\(ref)-\($0)" } }
 
-    /// Nil for anything else than a payload that was made by `payload`.
+    /// Decodes a script. Returns nil unless the bytes have the format of `payload`.
     package init?(_ payload: [UInt8]) {
         guard payload.first == UInt8(ascii: "["), payload.last == UInt8(ascii: "]") else { return nil }
         var numbers: [UInt32] = [0]

@@ -1,68 +1,70 @@
 package import ApusPrimitives
 
-/// What handlers did, in the order in which they did it: written by `SimulatedHandler`, read by checkers.
+/// The chronological record of all handler runs. Simulated handlers and workers write the record, and the checkers read
+/// it.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 package final class Observations: @unchecked Sendable {
-    /// One call of a handler.
+    /// One invocation of a handler.
     package struct HandlerRun: Sendable {
         package let task: TaskID
         package let token: FencingToken
-        /// The node that ran it, and which start of its process: `SimulatedNode.starts`. Of a worker: the node that has given it
-        /// the task.
+        /// The index of the node that ran the handler, or that granted the lease to a worker. `start` is that node's
+        /// `startCount` at the time.
         package let node: Int
         package let start: Int
-        /// Which worker ran it; nil: the node itself.
+        /// The index of the worker that ran the handler. Nil if the node itself ran the handler.
         package let worker: Int?
-        /// True time.
+        /// The true time at which the handler started.
         package let began: Instant
-        /// Nil while it runs.
+        /// The true time at which the handler ended. Nil while the handler is running.
         package internal(set) var ended: Instant?
         package internal(set) var end: End?
-        /// Its worker was stopped meanwhile, and went on.
+        /// Whether the worker was paused during the run.
         package internal(set) var wasPaused = false
-        /// How many attempts have saved something before it, one after the other, as it was told.
+        /// The checkpoint that the attempt received: the number of consecutive earlier attempts that saved a
+        /// checkpoint.
         package let checkpoint: Int
-        /// It was told that what it has saved is safe.
+        /// Whether the attempt's checkpoint was confirmed as saved.
         package internal(set) var hasSaved = false
-        /// It has asked for that.
+        /// Whether the attempt has requested to save a checkpoint.
         package internal(set) var hasRequestedSave = false
     }
 
     package enum End: Sendable, Equatable {
         case completed
         case failed(isRetryable: Bool)
-        /// Its Swift task was cancelled: the task was, or its time was up, or the node stopped.
+        /// The handler's Swift task was cancelled, because of a cancellation, a timeout or a node shutdown.
         case cancelled
-        /// Another attempt is to go on later.
+        /// The handler suspended the task, which a later attempt continues.
         case suspended
-        /// The process ended under it.
+        /// The process exited while the handler was running.
         case interrupted
     }
 
-    /// What a handler was told to have added to its workflow.
+    /// A confirmed addition of steps to a workflow.
     package struct Addition: Sendable {
         package let workflow: TaskID
         package let refs: [String]
         package let ids: [TaskID]
-        /// The step that has added it.
+        /// The step that added the steps, or the workflow's ID if a client added them.
         package let task: TaskID
     }
 
-    /// In the order in which handlers were told.
+    /// The additions by handlers, in the order of their confirmation.
     package private(set) var additions: [Addition] = []
-    /// Called when a handler is told to have added something.
+    /// Called when a handler's addition is confirmed.
     package var additionObserver: ((Addition) -> Void)?
-    /// Every run so far, by beginning.
+    /// All handler runs so far, in the order of their starts.
     package private(set) var runs: [HandlerRun] = []
-    /// Positions in `runs`. Never iterated.
+    /// The indexes in `runs` for each task. Never iterated.
     private var byTask: [TaskID: [Int]] = [:]
-    /// What was sent to receivers of callbacks, and by which task.
+    /// The payloads sent to callback receivers, each with the ID of its delivery task.
     package private(set) var callbacks: [(delivery: TaskID, payload: [UInt8])] = []
-    /// What the runs of errands were handed, by their positions in `runs`. Never iterated.
+    /// The input of each run of a scenario task, by index in `runs`. Never iterated.
     var inputs: [Int: ScenarioTask.Input] = [:]
     private let timeline: Timeline
-    /// Called when a run begins or ends, with its position: for checkers that do not want to wait.
+    /// Called with the index in `runs` when a run starts or ends, so that checkers can react immediately.
     package var observer: ((Int) -> Void)?
 
     init(timeline: Timeline) { self.timeline = timeline }
@@ -95,7 +97,7 @@ package final class Observations: @unchecked Sendable {
         additionObserver?(addition)
     }
 
-    /// What a run leaves for the next one.
+    /// Returns the checkpoint that a run saves for the next attempt, and records that the run requests the save.
     func makeCheckpoint(for run: Int) -> [UInt8] {
         runs[run].hasRequestedSave = true
         return Array("\(runs[run].checkpoint + 1)".utf8)
@@ -112,7 +114,7 @@ package final class Observations: @unchecked Sendable {
         observer?(run)
     }
 
-    /// The process of a node is gone: what it ran will never end.
+    /// Marks the unfinished runs in a node's own slots as interrupted, because the node's process has exited.
     func recordProcessExit(node: Int) {
         for index in runs.indices
         where runs[index].node == node && runs[index].worker == nil && runs[index].end == nil {

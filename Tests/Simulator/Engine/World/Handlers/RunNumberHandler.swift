@@ -1,6 +1,6 @@
 import ApusTaskExecution
 
-/// Completes at once with the number of the task's run, so that a result from an earlier run can be recognized.
+/// A handler that immediately returns the task's run number, so that tests can recognize a result from an earlier run.
 struct RunNumberHandler: TaskHandler {
     static let type = "run_number"
     let taskType = Self.type

@@ -3,15 +3,16 @@ import ApusService
 import ApusTaskLedger
 import Foundation
 
-/// The payload of a simulated task that takes requests in, waits, or is a step of a workflow that is mended.
+/// The JSON payload of a task from `ScenarioClients`, which tests unique keys, waits and workflow retries.
 ///
-/// Each attempt makes the pause that its checkpoint names. After the last one it ends as `end` says.
+/// Each attempt suspends itself with the element of `pauses` that its checkpoint selects. The attempt after the last
+/// pause finishes as `end` specifies.
 struct ScenarioTask: Codable, Hashable, Sendable {
     enum End: String, Codable {
         case completes
-        /// It fails, and a retry may help.
+        /// The attempt fails with a retryable error.
         case failsRetryably = "stumbles"
-        /// It fails for good, until it gets another payload.
+        /// The attempt fails with a permanent error, until a workflow retry replaces the payload.
         case failsPermanently = "breaks"
     }
 
@@ -22,12 +23,13 @@ struct ScenarioTask: Codable, Hashable, Sendable {
         var isAny = false
     }
 
-    /// No plan changes its settings, and sweeps for the failures of scripts find nothing in it.
+    /// The queue of all scenario tasks. No plan changes this queue's settings, and bulk changes of dead letters match
+    /// none of its tasks.
     static let queue = "errands"
 
-    /// Unique in the run.
+    /// An identifier that is unique within the run.
     var number: Int
-    /// Even, so that a worker saves no checkpoint in the middle.
+    /// The duration of an attempt. Always even, so that a worker saves no checkpoint halfway through.
     var milliseconds: UInt32
     var end = End.completes
     var pauses: [Pause] = []
@@ -38,13 +40,14 @@ struct ScenarioTask: Codable, Hashable, Sendable {
         do { return Array(try encoder.encode(self)) } catch { preconditionFailure("\(error)") }
     }
 
-    /// One, or those that a task has gathered; none: it is another payload.
+    /// Decodes a payload that holds one scenario task, or an array of merged scenario tasks. Returns an empty array for
+    /// any other payload.
     static func decodeAll(from payload: [UInt8]) -> [ScenarioTask] {
         let array = payload.first == UInt8(ascii: "{") ? Array("[".utf8) + payload + "]".utf8 : payload
-        return (try? JSONDecoder().decode([ScenarioTask].self, from: Data(array))) ?? []  // Dropped: it is no errand.
+        return (try? JSONDecoder().decode([ScenarioTask].self, from: Data(array))) ?? []  // Dropped: another payload.
     }
 
-    /// Ends a run, in a slot or at a worker.
+    /// Records the end of a handler run on a node or a worker, and returns the outcome of the attempt.
     func finish(_ run: Int, _ observations: Observations) -> LeaseOutcome {
         if let pause = pauses.dropFirst(observations.runs[run].checkpoint).first {
             let suspension = Suspension(
@@ -62,7 +65,7 @@ struct ScenarioTask: Codable, Hashable, Sendable {
             TaskFailure(type: end.rawValue, message: "the errand says so", isRetryable: end == .failsRetryably))
     }
 
-    /// What an attempt was handed.
+    /// The payload and the awaited outcomes that an attempt received.
     struct Input {
         var scenarioTasks: [ScenarioTask]
         var awaited: [Awaited]
@@ -70,7 +73,7 @@ struct ScenarioTask: Codable, Hashable, Sendable {
 }
 
 extension TaskSpec {
-    /// It comes from `ErrandClients`, or from what they have submitted.
+    /// Whether the task was submitted by `ScenarioClients`, or was created for one of their tasks.
     var isScenarioTask: Bool {
         isExternalWait || queue == ScenarioTask.queue
             || isWorkflow && metadata.contains { $0.value.hasPrefix(ScenarioTask.queue) }

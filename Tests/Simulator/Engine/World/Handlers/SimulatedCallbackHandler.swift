@@ -2,10 +2,10 @@ import ApusPrimitives
 import ApusTaskExecution
 import ApusTaskLedger
 
-/// Delivers callbacks in simulated nodes: what each attempt would have sent is written down, whether or not it was told
-/// that it arrived. Some fail once or twice, by what their ids say.
+/// The handler that delivers callbacks (webhooks) on simulated nodes. The handler records the payload of every attempt,
+/// whether or not the attempt succeeds. Some deliveries fail once or twice, depending on their IDs.
 ///
-/// `@unchecked`: only touched by the world's thread, where the pool of a simulated process runs.
+/// `@unchecked`: used only on the simulation thread, which also runs the thread pool of each simulated process.
 final class SimulatedCallbackHandler: TaskHandler, @unchecked Sendable {
     private let process: VirtualProcess
     private let observations: Observations
@@ -40,7 +40,7 @@ final class SimulatedCallbackHandler: TaskHandler, @unchecked Sendable {
         return Array("1".utf8)
     }
 
-    /// What a dying process does is seen by nobody.
+    /// Records the end of a run, unless the process is dying and its actions are no longer visible.
     private func recordEnd(_ run: Int, _ end: Observations.End) {
         if process.isAlive { observations.recordEnd(run, end) }
     }

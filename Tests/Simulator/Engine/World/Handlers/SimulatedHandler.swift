@@ -3,13 +3,13 @@ import ApusService
 package import ApusTaskExecution
 package import ApusTaskLedger
 
-/// The handler of simulated nodes, for two types of tasks: does what the payload says (`HandlerScript`), on the virtual clock, and writes
-/// down that it did.
+/// The handler for the two simulated task types. The handler follows the `HandlerScript` or `ScenarioTask` in the
+/// payload on the virtual clock, and records each run in `Observations`.
 ///
-/// `@unchecked`: only touched by the world's thread, where the pool of a simulated process runs.
+/// `@unchecked`: used only on the simulation thread, which also runs the thread pool of each simulated process.
 package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
     package static let taskType = "simulated"
-    /// One that a node may not serve (`WorldSettings.lacking`).
+    /// A task type for which one node may have no handler; see `WorldSettings.nodeWithoutRareType`.
     package static let rareType = "rare"
 
     package let taskType: String
@@ -52,7 +52,7 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
             } else if script.savesCheckpoint {
                 try await process.sleep(for: length / 2, isCancellable: isCancellable)
                 attempt.reportProgress(0.5, "half of it")
-                // Dropped: a handler that cannot save goes on.
+                // Dropped: a handler that cannot save a checkpoint continues.
                 if (try? await attempt.saveCheckpoint(observations.makeCheckpoint(for: run))) != nil, process.isAlive {
                     observations.recordSave(run)
                 }
@@ -98,7 +98,8 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
         }
     }
 
-    /// Every attempt adds all of them again, some of them twice at the same time; each waits for the one before it.
+    /// Adds the script's child steps to the workflow, as a chain. Every attempt adds all steps again, and some attempts
+    /// do so twice concurrently.
     private func addChildren(_ workflow: WorkflowAccess, by script: HandlerScript, _ task: TaskID) async throws {
         let refs = script.childRefs(of: workflow.ref)
         let children = zip(refs, script.childScripts).enumerated().map { index, child in
@@ -117,7 +118,7 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
         try await other
     }
 
-    /// What a dying process does is seen by nobody.
+    /// Records the end of a run, unless the process is dying and its actions are no longer visible.
     private func recordEnd(_ run: Int, _ end: Observations.End) {
         if process.isAlive { observations.recordEnd(run, end) }
     }

@@ -1,21 +1,21 @@
 import ApusPrimitives
 import Glibc
 
-/// How the network behaves between two nodes, in one direction.
+/// The behavior of the network between two nodes, in one direction.
 package struct PathSettings: Hashable, Sendable {
-    /// The fastest packet.
+    /// The minimum delay of a packet.
     package var latency: Duration
-    /// Mean of what comes on top, exponentially distributed.
+    /// The mean of the exponentially distributed delay that is added to `latency`.
     package var jitter: Duration
-    /// The chance that a packet is lost: a datagram vanishes, a segment of a connection is sent again after 200 ms,
-    /// doubling.
+    /// The probability that a packet is lost. A lost datagram is dropped. A lost TCP segment is retransmitted after 200
+    /// ms, and the wait doubles with each loss.
     package var loss = 0.0
-    /// The chance that a datagram arrives twice.
+    /// The probability that a datagram arrives twice.
     package var duplication = 0.0
-    /// The chance that a datagram is held back by up to 10 ms, so that later ones overtake it. Connections keep their
-    /// order.
+    /// The probability that a datagram is delayed by up to 10 ms, so that later datagrams overtake it. TCP connections
+    /// keep their order.
     package var reordering = 0.0
-    /// What a firewall does to datagrams alone: nil: the same as to connections.
+    /// Whether a firewall passes or drops all datagrams, independently of TCP. Nil treats datagrams like TCP packets.
     package var passesDatagrams: Bool?
 
     package init(latency: Duration = .microseconds(100), jitter: Duration = .microseconds(50)) {
@@ -25,52 +25,52 @@ package struct PathSettings: Hashable, Sendable {
 }
 
 package struct NetworkSettings: Hashable, Sendable {
-    /// Of every path until it is set otherwise.
+    /// The initial settings of every path.
     package var path = PathSettings()
     package init() {}
 }
 
-/// What a world's network has done. For summaries: how often each fault has really struck.
+/// Counts of a network's traffic and faults, which show how often each fault really took effect.
 package struct NetworkCounters: Hashable, Sendable {
     package internal(set) var datagrams = 0
     package internal(set) var datagramBytes = 0
-    /// Lost, or swallowed by a cut.
+    /// The number of datagrams that were lost, blocked by a partition or firewall, or dropped by a full buffer.
     package internal(set) var datagramsDropped = 0
     package internal(set) var datagramsDuplicated = 0
     package internal(set) var datagramsReordered = 0
     package internal(set) var segments = 0
     package internal(set) var segmentBytes = 0
-    /// Segments that were lost and sent again.
+    /// The number of retransmissions of lost TCP segments.
     package internal(set) var segmentsDelayed = 0
-    /// Segments that waited for a cut to heal.
+    /// The number of TCP segments that waited for a partition to heal.
     package internal(set) var segmentsHeld = 0
     package internal(set) var connections = 0
     package internal(set) var connectionsRefused = 0
-    /// No answer came in time.
+    /// The number of connection attempts that were closed before they got a response.
     package internal(set) var connectionsGivenUp = 0
     package internal(set) var connectionsReset = 0
     package internal(set) var unreachables = 0
 }
 
-/// One direction between two machines.
+/// The state of the network in one direction between two machines.
 struct Path {
     var settings: PathSettings
-    /// Since when it swallows everything; nil if it does not.
+    /// The time since which the path has dropped all packets. Nil if the path is not cut.
     var cutSince: Instant?
-    /// A firewall refuses everything, as if nobody listened there.
+    /// Whether a firewall rejects all packets, as if no process were listening.
     var isRefusing = false
 }
 
 extension SeededGenerator {
-    /// Exponentially distributed, at most 20 times the mean.
+    /// Returns an exponentially distributed duration, capped at 20 times the mean.
     mutating func exponential(_ mean: Duration) -> Duration {
         guard mean > .zero else { return .zero }
         return .nanoseconds(Int64(Double(mean.nanoseconds) * min(20, -log(uniformFraction()))))
     }
 
-    /// In (0, 1].
+    /// Returns a uniformly distributed number in (0, 1].
     mutating func uniformFraction() -> Double { Double((next() >> 11) + 1) * 0x1p-53 }
 
-    /// True with that chance. Draws nothing if there is none.
+    /// Returns true with the given probability. Consumes no random number if the probability is zero.
     mutating func chance(_ probability: Double) -> Bool { probability > 0 && uniformFraction() <= probability }
 }

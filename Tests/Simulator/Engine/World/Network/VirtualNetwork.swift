@@ -2,48 +2,49 @@ import ApusNodeCore
 import ApusPrimitives
 import Glibc
 
-/// The network between the machines of a world: paths from each to each other, datagrams, and connections.
+/// The simulated network of a world, which carries datagrams and TCP connections over a directed path between each pair
+/// of machines.
 ///
-/// A cut path swallows everything. Datagrams are gone; a connection keeps what was sent, and sends it again when the
-/// path is back, as TCP does, unless one of its ends gave it up in the meantime. Acknowledgements come on the other
-/// path: when that is cut a connection still gets data across for 200 ms.
+/// A cut path drops all packets. Datagrams are lost. A connection keeps the unsent data and retransmits it when the
+/// path heals, as TCP does, unless either end has closed the connection meanwhile. Acknowledgments use the reverse
+/// path. If only the reverse path is cut, a connection still delivers data for 200 ms.
 ///
-/// A path may also *refuse*: a firewall answers in the name of the machine behind it, datagrams as unreachable and
-/// connections with a reset.
+/// A path may also *refuse* packets: a firewall responds on behalf of the target machine, with "port unreachable" for
+/// datagrams and a reset for connections.
 ///
-/// What a machine answers for a process that is not there: a datagram to a closed port comes back as unreachable, a
-/// connection is refused, a connection to a process that was killed is closed without a goodbye. A machine without
-/// power answers nothing; once it is back it resets what it does not know.
+/// A machine without a running process responds to datagrams with "port unreachable", and refuses connections. The
+/// connections of a killed process close without a goodbye message. A machine without power sends nothing, and resets
+/// unknown connections once it is back.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 package final class VirtualNetwork: @unchecked Sendable {
-    /// How long data still arrives when no acknowledgement comes back.
+    /// How long a connection still delivers data when no acknowledgments return.
     static let unacknowledgedWindow = Duration.milliseconds(200)
-    /// How long an idle connection to a machine that has vanished stands: keep-alive, as the real links have it.
+    /// How long an idle connection to an unreachable machine stays open. Matches the TCP keep-alive of real links.
     static let keepAlive = Duration.seconds(60)
-    /// The first retransmission.
+    /// The delay before the first retransmission of a lost segment.
     static let retransmission = Duration.milliseconds(200)
-    /// Datagrams that a paused process's socket holds.
+    /// The number of datagrams that the socket of a paused process buffers.
     static let receiveBuffer = 128
 
     let timeline: Timeline
     package internal(set) var counters = NetworkCounters()
     var random: SeededGenerator
-    /// Sees each datagram that is on its way.
+    /// Called with each datagram that is sent and not lost.
     var tap: ((_ bytes: [UInt8], _ from: Int, _ to: Int) -> Void)?
     private var settings: NetworkSettings
     private var hosts: [Host] = []
-    /// From one to another: `from * stride + to`.
+    /// The path between each pair of machines, at index `from * stride + to`.
     private var paths: [Path] = []
     private var stride = 0
 
-    /// What a machine looks like from outside.
+    /// The state of a machine that is visible to the network.
     struct Host {
         var isPowered = true
         var process: VirtualProcess?
         var port: VirtualPort?
         var gossip: VirtualDatagramChannel?
-        /// Connections that this machine's kernel has a part in.
+        /// The connection endpoints that this machine's kernel holds.
         var connections: [VirtualStream] = []
     }
 
@@ -63,7 +64,7 @@ package final class VirtualNetwork: @unchecked Sendable {
         Address(host: "10.0.\(node / 250).\(node % 250 + 1)", port: UInt16(port + node))
     }
 
-    /// Machines are added in the order of their numbers.
+    /// Adds a machine, whose index is the number of machines added before it.
     func addHost() {
         hosts.append(Host())
         guard hosts.count > stride else { return }
@@ -75,7 +76,8 @@ package final class VirtualNetwork: @unchecked Sendable {
         }
     }
 
-    /// The machine whose gossip or peer port this is; nil if there is none.
+    /// Returns the index of the machine with this address, or nil if there is none. `base` is the gossip or peer port
+    /// of machine 0.
     func host(of address: Address, port base: UInt16) -> Int? {
         guard address.port >= base, Int(address.port - base) < hosts.count else { return nil }
         return Int(address.port - base)
@@ -103,10 +105,10 @@ package final class VirtualNetwork: @unchecked Sendable {
         hosts[node].connections.removeAll { $0 === connection }
     }
 
-    /// The process is gone. The kernel closes what it had, if it still runs.
+    /// Removes the sockets of an exited process. The kernel closes the connections if the machine still has power.
     func handleProcessExit(on node: Int, isPowered: Bool) {
         hosts[node].isPowered = isPowered
-        // First the kernel's part: a process that was killed says nothing any more.
+        // Abandon the connections first, so that a killed process cannot send anything more.
         let connections = hosts[node].connections
         hosts[node].connections = []
         for connection in connections { connection.abandon(isPowered: isPowered) }
@@ -120,8 +122,7 @@ package final class VirtualNetwork: @unchecked Sendable {
         }
     }
 
-    /// The machine runs again. It resets the connections that others think they have with it as soon as they say
-    /// something.
+    /// Powers a machine on. The machine resets the stale connections of its peers as soon as they send data.
     func powerOn(_ node: Int) {
         guard !hosts[node].isPowered else { return }
         hosts[node].isPowered = true
@@ -134,23 +135,23 @@ package final class VirtualNetwork: @unchecked Sendable {
 
     // MARK: Paths
 
-    /// What one path does; `from` and `to` are positions in `World.nodes`.
+    /// Sets the behavior of one path. `from` and `to` are indexes in `World.nodes`.
     package func setPath(from: Int, to: Int, _ settings: PathSettings) { paths[from * stride + to].settings = settings }
 
     package func path(from: Int, to: Int) -> PathSettings { paths[from * stride + to].settings }
 
-    /// All paths, also of nodes that come later.
+    /// Sets the behavior of all paths, including the paths of nodes that are added later.
     package func setAllPaths(_ settings: PathSettings) {
         self.settings.path = settings
         for index in paths.indices { paths[index].settings = settings }
     }
 
-    /// Cuts one direction.
+    /// Cuts the path from one node to another. The reverse path is unaffected.
     package func cut(from: Int, to: Int) {
         guard from != to, paths[from * stride + to].cutSince == nil else { return }
         let since = timeline.now
         paths[from * stride + to].cutSince = since
-        // Keep-alive: who is idle notices in the end.
+        // TCP keep-alive eventually resets even idle connections.
         timeline.schedule(after: Self.keepAlive) { [self] in
             guard paths[from * stride + to].cutSince == since else { return }
             for connection in hosts[from].connections where connection.remote == to { connection.reset() }
@@ -170,7 +171,7 @@ package final class VirtualNetwork: @unchecked Sendable {
         }
     }
 
-    /// Cuts every path between nodes of different groups; nodes that no group names are a group of their own each.
+    /// Cuts every path between nodes of different groups. A node that is in no group is isolated.
     package func partition(_ groups: [[Int]]) {
         for from in hosts.indices {
             for to in hosts.indices
@@ -188,7 +189,8 @@ package final class VirtualNetwork: @unchecked Sendable {
 
     package func isCut(from: Int, to: Int) -> Bool { paths[from * stride + to].cutSince != nil }
 
-    /// Heals every cut (not loss and latency: `setAllPaths` does).
+    /// Heals every cut and removes every firewall rule that refuses packets. Use `setAllPaths` to reset loss and
+    /// latency.
     package func healAll() {
         for from in hosts.indices {
             for to in hosts.indices {
@@ -198,13 +200,13 @@ package final class VirtualNetwork: @unchecked Sendable {
         }
     }
 
-    /// Resets every connection between the two nodes, dialled by either, as a middlebox may.
+    /// Resets every connection between two nodes, whichever node opened it, as a middlebox might.
     package func resetConnections(between a: Int, and b: Int) {
         for connection in hosts[a].connections where connection.remote == b { connection.reset() }
         for connection in hosts[b].connections where connection.remote == a { connection.reset() }
     }
 
-    /// Whether a connection gets data from one machine to the other.
+    /// Returns whether a TCP connection can currently deliver data from one machine to the other.
     func canDeliver(from: Int, to: Int) -> Bool {
         guard !isCut(from: from, to: to), hosts[to].isPowered else { return false }
         guard let since = paths[to * stride + from].cutSince else { return true }
@@ -217,7 +219,7 @@ package final class VirtualNetwork: @unchecked Sendable {
         return path.latency + random.exponential(path.jitter)
     }
 
-    /// What losses cost a segment.
+    /// Returns the random extra delay that packet loss and retransmissions add to a segment.
     func drawRetransmissions(from: Int, to: Int) -> Duration {
         let loss = paths[from * stride + to].settings.loss
         guard loss > 0 else { return .zero }
@@ -231,7 +233,7 @@ package final class VirtualNetwork: @unchecked Sendable {
         return delay
     }
 
-    /// Whether a packet that is not repeated gets through.
+    /// Randomly decides whether a packet that is never retransmitted arrives.
     func drawPacketArrival(from: Int, to: Int, ofDatagram isDatagram: Bool = false) -> Bool {
         let path = paths[from * stride + to]
         let firewall = isDatagram ? path.settings.passesDatagrams : nil
@@ -272,7 +274,8 @@ package final class VirtualNetwork: @unchecked Sendable {
         }
     }
 
-    /// A datagram of somebody else, with the address of a node as its sender. Nothing comes back if nobody listens.
+    /// Delivers an attacker's datagram with the spoofed source address of `node`. Sends no "port unreachable" if the
+    /// port is closed.
     func inject(_ bytes: [UInt8], from node: Int, at target: Int) {
         if hosts[target].gossip != nil { deliverDatagram(bytes, from: node, at: target) }
     }
@@ -289,7 +292,7 @@ package final class VirtualNetwork: @unchecked Sendable {
         process.deliver(.datagram) { channel.receive(bytes[...], Self.gossipAddress(node)) }
     }
 
-    /// ICMP: nobody listens there.
+    /// Responds to a datagram for a closed port with an ICMP "port unreachable", which may itself be lost.
     private func handleClosedPort(to node: Int, from target: Int) {
         if drawPacketArrival(from: target, to: node) { sendUnreachable(to: node, from: target) }
     }
@@ -303,7 +306,7 @@ package final class VirtualNetwork: @unchecked Sendable {
     }
 }
 
-/// The gossip socket of one process. `@unchecked`: only touched by the world's thread.
+/// The gossip socket of one process. `@unchecked`: used only on the simulation thread.
 final class VirtualDatagramChannel: DatagramChannel, @unchecked Sendable {
     private let network: VirtualNetwork
     private let node: Int
@@ -320,7 +323,7 @@ final class VirtualDatagramChannel: DatagramChannel, @unchecked Sendable {
         self.network = network
         self.receive = receive
         self.unreachable = unreachable
-        // The dying open nothing.
+        // A dying process must not open a socket.
         isClosed = !process.isAlive
         if !isClosed { network.open(self, on: node) }
     }
@@ -329,7 +332,7 @@ final class VirtualDatagramChannel: DatagramChannel, @unchecked Sendable {
         if !isClosed { network.send(bytes, from: node, to: address) }
     }
 
-    /// Also when its process dies.
+    /// Closes the socket. The network also calls this method when the process exits.
     func close() {
         isClosed = true
         network.close(self, on: node)

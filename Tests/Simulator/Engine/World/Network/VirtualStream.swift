@@ -2,20 +2,21 @@ import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
-/// One end of a TCP connection, with what the kernels do for it: SYN and SYN-ACK, segments in order, FIN and RST, and
-/// sending again what a cut has swallowed.
+/// One end of a simulated TCP connection, including the kernel's behavior: the handshake, ordered segments, FIN, RST,
+/// and retransmission after a partition.
 ///
-/// connecting -> established -> closed. What is sent arrives in order, or not at all, if an end is gone. A process that
-/// does not read gets nothing, but its kernel keeps it all.
+/// The states are connecting -> established -> closed. Data arrives in order, unless either end is gone. The kernel
+/// buffers all data that the process does not read.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class VirtualStream: ByteStream, @unchecked Sendable {
     private struct Segment {
         var bytes: [UInt8]
-        /// Nothing comes after it.
+        /// Whether the segment carries the FIN, which ends the stream.
         var isLast = false
 
-        /// Of the content as well: two runs of a seed have to say the same, not only as much.
+        /// A hash of the segment's bytes for the trace, so that two runs of a seed must send the same data, not only
+        /// the same amount.
         var digest: UInt64 {
             bytes.withUnsafeBytes { raw in
                 var hash = UInt64(raw.count)
@@ -34,7 +35,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         }
     }
 
-    /// The other machine.
+    /// The index of the remote machine.
     let remote: Int
     private let node: Int
     private let process: VirtualProcess
@@ -44,23 +45,24 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
     private var isConnected: Bool
     private var isOpen = true
     private var hasSentLast = false
-    /// It was reset, and the process does not know yet.
+    /// Whether the connection was reset. The process may not have been notified yet.
     private var isBroken = false
-    /// Its process has died.
+    /// Whether the process that owned this end has exited.
     private var isAbandoned = false
-    /// Nobody has it any more, and its kernel still has to send what a cut holds up.
+    /// Whether the socket is closed, but the kernel still has to send segments that a partition is blocking.
     private var isLingering = false
     private var lastArrival = Instant.zero
-    /// Sent, and swallowed by a cut.
+    /// The sent segments that wait for a partition to heal.
     private var held: [Segment] = []
     private(set) var queuedBytes = 0
-    /// Written before the connection was there.
+    /// The segments written before the connection was established.
     private var writtenBeforeConnect: [Segment] = []
-    /// Arrived, and not wanted yet.
+    /// The received segments that the process has not read yet.
     private var unread: [Segment] = []
     private var isReading = false
 
-    /// - Parameter dialler: the other end, if this is the one that was dialled.
+    /// Creates one end of a connection.
+    /// - Parameter dialler: The end that opened the connection, if this is the accepting end.
     init(
         on node: Int, to remote: Int, process: VirtualProcess, network: VirtualNetwork, dialler: VirtualStream? = nil
     ) {
@@ -109,7 +111,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         network.remove(self, on: node)
     }
 
-    /// In an event of the process.
+    /// Closes the socket and reports an error to the delegate. Must be called in an event of the process.
     func fail(_ code: Int32, _ operation: String) {
         guard isOpen else { return }
         let delegate = delegate
@@ -119,7 +121,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
 
     // MARK: Connecting
 
-    /// SYN, SYN-ACK: one round trip, or no answer at all.
+    /// Sends the SYN. The handshake takes one round trip, or never completes if a packet is lost.
     func dial() {
         network.add(self, on: node)
         network.counters.connections += 1
@@ -138,7 +140,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         fail(ECONNREFUSED, "connect")
     }
 
-    /// The SYN is there.
+    /// Handles the SYN on the remote machine, which accepts or refuses the connection.
     private func handleSYNArrival() {
         guard isOpen, network.host(remote).isPowered, network.drawPacketArrival(from: remote, to: node) else { return }
         let arrival = network.timeline.now + network.drawLatency(from: remote, to: node)
@@ -190,7 +192,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
     private func handleSegment(_ segment: Segment, from sender: VirtualStream) {
         guard network.host(node).isPowered else { return }
         guard isOpen else {
-            // The kernel knows no such connection.
+            // The kernel responds to data for an unknown connection with a reset.
             if !segment.isLast, network.drawPacketArrival(from: node, to: remote) {
                 sender.reset(after: .milliseconds(1))
             }
@@ -210,13 +212,14 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         }
     }
 
-    // MARK: Losses
+    // MARK: Failures
 
-    /// The path is back: TCP tries again, after as long as it has been waiting at most.
+    /// Retransmits the blocked segments after a partition of duration `length` has healed. The random backoff is at
+    /// most that duration.
     func handlePathHealed(after length: Duration) {
         guard isOpen || isLingering else { return }
         let wait = min(length, .seconds(60)) * network.random.uniformFraction()
-        // The other end has closed it while nothing came through: its kernel goes on saying so.
+        // The remote process exited during the partition, so its kernel now resets the connection.
         if other?.isAbandoned == true { return reset(after: wait) }
         guard !held.isEmpty else { return }
         network.timeline.schedule(.segment, for: nil, node: node, at: network.timeline.now + wait) { [self] in
@@ -229,7 +232,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         }
     }
 
-    /// An RST comes in from the network.
+    /// Simulates an RST that arrives after `delay`.
     func reset(after delay: Duration = .zero) {
         network.timeline.schedule(.segment, for: nil, node: node, at: network.timeline.now + delay) { [self] in
             if isLingering { return removeFromHost() }
@@ -239,7 +242,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         }
     }
 
-    /// Nothing more will come.
+    /// Marks the connection as reset, and reports ECONNRESET to the process.
     private func markBroken() {
         guard isOpen, !isBroken else { return }
         isBroken = true
@@ -247,14 +250,15 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         process.deliver(.segment) { [self] in fail(ECONNRESET, "keep a connection") }
     }
 
-    /// The process that had this end is gone. Its kernel closes it, unless the power is off.
+    /// Handles the exit of the process that owned this end. The kernel closes the connection, unless the machine has
+    /// lost power.
     func abandon(isPowered: Bool) {
         isOpen = false
         isAbandoned = true
         delegate = nil
         unread = []
         isLingering = isPowered && !held.isEmpty && !isBroken
-        // The machine has just forgotten all connections of the process.
+        // Register the connection again, because the host has just removed all connections of the process.
         if isLingering { network.add(self, on: node) } else { held = [] }
         guard isPowered, let other, network.canDeliver(from: node, to: remote) else { return }
         let arrival = network.timeline.now + network.drawLatency(from: node, to: remote)
@@ -262,7 +266,8 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         network.timeline.schedule(.segment, for: nil, node: remote, at: lastArrival) { other.markBroken() }
     }
 
-    /// The other machine lost its power: it is noticed in the end, if nothing is said before.
+    /// Resets the connection after `delay` if the remote end is still gone, as TCP keep-alive does after the remote
+    /// machine loses power.
     func scheduleKeepAliveTimeout(after delay: Duration) {
         let remote = remote
         network.timeline.schedule(.segment, for: nil, node: node, at: network.timeline.now + delay) { [self] in
@@ -270,7 +275,8 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         }
     }
 
-    /// The other machine is back, and does not know this connection: it says so when it hears of it.
+    /// Schedules the reset that a rebooted machine sends when it receives a packet for a connection that it no longer
+    /// knows.
     func handleRemoteReboot() {
         guard other?.isOpen != true else { return }
         let wait = held.isEmpty ? Duration.seconds(30) : .seconds(1)

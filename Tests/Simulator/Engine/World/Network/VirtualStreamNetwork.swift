@@ -2,9 +2,9 @@ import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
-/// Makes and takes the connections of one process.
+/// Opens and accepts the TCP connections of one simulated process.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class VirtualStreamNetwork: StreamNetwork, @unchecked Sendable {
     private let network: VirtualNetwork
     private let process: VirtualProcess
@@ -39,9 +39,9 @@ final class VirtualStreamNetwork: StreamNetwork, @unchecked Sendable {
     }
 }
 
-/// A port that takes connections.
+/// A listening TCP port of a simulated process.
 ///
-/// `@unchecked`: only touched by the world's thread.
+/// `@unchecked`: used only on the simulation thread.
 final class VirtualPort: StreamListener, @unchecked Sendable {
     let localAddress: Address
     private let node: Int
@@ -60,7 +60,8 @@ final class VirtualPort: StreamListener, @unchecked Sendable {
         self.accepted = accepted
     }
 
-    /// The kernel has taken a connection; the process gets it when it runs.
+    /// Accepts a connection in the kernel, and returns the new endpoint. The process receives the connection when it
+    /// next runs.
     func accept(from dialler: VirtualStream, on remote: Int, _ prepare: (VirtualStream) -> Void) -> VirtualStream {
         let stream = VirtualStream(on: node, to: remote, process: process, network: network, dialler: dialler)
         prepare(stream)
