@@ -9,10 +9,10 @@ import Testing
     ]
     /// What stands on real parts, or tells of the real process, and is not simulated.
     private static let exempt = [
-        "Server/Node/Node.swift", "Server/Node/Metering/ProcessFigures.swift", "IO/Journal/DiskVolume.swift",
-        "Server/Service/SharedLogLevel.swift", "Server/Node/Storage/WorkFiles.swift",
-        "Server/Node/Past/PastPlatform.swift",
-        "Server/Node/Suspects/BegunPage.swift",
+        "Server/Node/Node.swift", "Server/Node/Monitoring/ProcessStats.swift", "IO/Journal/Volume/DiskVolume.swift",
+        "Server/Service/Logging/SharedLogLevel.swift", "Server/Node/Execution/WorkFiles.swift",
+        "Server/Node/History/HistoryPlatform.swift",
+        "Server/Node/Execution/InFlightFile.swift",
     ]
 
     /// A word, and what to use instead.
