@@ -1,8 +1,8 @@
-"""Real nodes, and programs of users that run beside them: with nothing but the one file `apus.py`.
+"""Fixtures that start real nodes, and user programs that run against them with the single-file `apus.py`.
 
     APUS_TEST_BINARY=.build/debug/apus python3 -m pytest Tests/Python
 
-Needs pytest. Nothing waits for a fixed time: each condition has a deadline, which a busy machine does not reach.
+Requires pytest. Tests poll for conditions instead of sleeping, with timeouts long enough for a busy machine.
 """
 
 import contextlib
@@ -26,93 +26,93 @@ LIBRARY = PROJECT / "Sources/Clients/python/apus.py"
 BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", PROJECT / ".build/debug/apus"))
 
 
-def until(condition, what, seconds=30):
-    """Asks until there is an answer that counts as true, and returns it."""
-    end = time.monotonic() + seconds
-    while not (answer := condition()):
-        assert time.monotonic() < end, f"not within {seconds} s: {what}"
+def until(condition, description, seconds=30):
+    """Polls `condition` until it returns a truthy value, and returns that value. Fails after `seconds`."""
+    deadline = time.monotonic() + seconds
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"not within {seconds} s: {description}"
         time.sleep(0.02)
-    return answer
+    return result
 
 
-HELD_PORTS = []
+RESERVED_SOCKETS = []
 
 
 def free_port():
-    """Stays bound without listening, so that the system gives it to nobody else. A server that reuses addresses can listen there."""
-    held = socket.socket()
-    held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    held.bind(("127.0.0.1", 0))
-    HELD_PORTS.append(held)
-    return held.getsockname()[1]
+    """Reserves a loopback port. The socket stays bound without listening, so only a server that sets SO_REUSEADDR can use the port."""
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("127.0.0.1", 0))
+    RESERVED_SOCKETS.append(reserved)
+    return reserved.getsockname()[1]
 
 
 def pytest_unconfigure():
-    for held in HELD_PORTS:
-        held.close()
+    for reserved in RESERVED_SOCKETS:
+        reserved.close()
 
 
 class Node:
-    """A cluster of one."""
+    """A single-node cluster."""
 
-    def __init__(self, folder, binary=BINARY):
-        self.folder = folder
+    def __init__(self, directory, binary=BINARY):
+        self.directory = directory
         self.submitted = []
         for _ in range(5):
             self.url = f"http://127.0.0.1:{free_port()}"
-            with open(folder / "log", "ab") as log:
+            with open(directory / "log", "ab") as log:
                 self.process = subprocess.Popen(
-                    [binary, "node", "--http", self.url[7:], "--peer", f"127.0.0.1:{free_port()}", "--data", folder / "data",
+                    [binary, "node", "--http", self.url[7:], "--peer", f"127.0.0.1:{free_port()}", "--data", directory / "data",
                      "--slots", "4"], stdout=log, stderr=log)
-            # The port for gossip is not held, and may be taken: then the node has ended.
+            # The gossip port is not reserved. If another process has it, the node exits and the loop tries new ports.
             until(lambda: self.process.poll() is not None or self.is_ready(), "the node is ready")
             if self.process.poll() is None:
                 return
-        raise AssertionError((folder / "log").read_text())
+        raise AssertionError((directory / "log").read_text())
 
     def is_ready(self):
         try:
-            return self.ask("GET", "/readyz") is not None
+            return self.request("GET", "/readyz") is not None
         except OSError:
             return False
 
-    def ask(self, method, path, body=None):
+    def request(self, method, path, body=None):
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url + path, data, {"Content-Type": "application/json"}, method=method)
-        with urllib.request.urlopen(request, timeout=90) as answer:
-            return json.loads(answer.read() or b"{}")
+        with urllib.request.urlopen(request, timeout=90) as response:
+            return json.loads(response.read() or b"{}")
 
     def submit(self, task_type, payload=None, **options):
-        """Waits until a worker has asked for the type once: before that it is refused."""
+        """Submits a task and returns its id. Retries until a worker has polled for the type, because the node rejects unknown types."""
 
-        def accepted():
+        def try_submit():
             try:
-                self.submitted.append(self.ask("POST", "/api/tasks", {"task_type": task_type, "payload": payload, **options})["id"])
+                self.submitted.append(self.request("POST", "/api/tasks", {"task_type": task_type, "payload": payload, **options})["id"])
                 return self.submitted[-1]
             except urllib.error.HTTPError as error:
                 assert error.code == 422, error.read()
 
-        return until(accepted, f"a worker serves {task_type}")
+        return until(try_submit, f"a worker serves {task_type}")
 
     def task(self, id, wait=0):
-        return self.ask("GET", f"/api/tasks/{id}?wait={wait}")
+        return self.request("GET", f"/api/tasks/{id}?wait={wait}")
 
-    def ended(self, id, within=60):
-        """The task, once it has ended."""
+    def wait_for_task(self, id, within=60):
+        """Waits for the task to finish and returns it."""
         try:
-            return until(lambda: (task := self.task(id, wait=5))["status"] in ("completed", "failed", "cancelled") and task, f"{id} ends", within)
+            return until(lambda: (task := self.task(id, wait=5))["status"] in ("completed", "failed", "cancelled") and task, f"{id} finishes", within)
         except AssertionError as error:
-            raise AssertionError(f"{error}: {self.ask('GET', f'/api/tasks/{id}/events')}") from None
+            raise AssertionError(f"{error}: {self.request('GET', f'/api/tasks/{id}/events')}") from None
 
     def cancel_all(self):
-        """What a test has left would go to the worker of the next one."""
+        """Cancels all submitted tasks, so that the next test's worker does not receive them."""
         while self.submitted:
             try:
-                self.ask("DELETE", f"/api/tasks/{self.submitted.pop()}")
+                self.request("DELETE", f"/api/tasks/{self.submitted.pop()}")
             except urllib.error.HTTPError as error:
                 assert error.code == 409, error.read()
 
-    def end(self):
+    def stop(self):
         self.process.terminate()
         try:
             self.process.wait(20)
@@ -122,42 +122,42 @@ class Node:
 
 
 class Program:
-    """A process of a user, in a folder with a copy of the library. `beside`: with the modules that lie beside it."""
+    """A user program that runs in a directory with a copy of `apus.py`, and of the `apus` package if `with_package` is set."""
 
-    def __init__(self, folder, source, *arguments, python=sys.executable, beside=False, library=LIBRARY):
-        self.folder = folder
-        shutil.copy(library, folder / "apus.py")
-        if beside:
-            shutil.copytree(LIBRARY.with_suffix(""), folder / "apus", ignore=shutil.ignore_patterns("__pycache__"))
-        (folder / "program.py").write_text(textwrap.dedent(source))
-        self.log = folder / "output"
+    def __init__(self, directory, source, *arguments, python=sys.executable, with_package=False, library=LIBRARY):
+        self.directory = directory
+        shutil.copy(library, directory / "apus.py")
+        if with_package:
+            shutil.copytree(LIBRARY.with_suffix(""), directory / "apus", ignore=shutil.ignore_patterns("__pycache__"))
+        (directory / "program.py").write_text(textwrap.dedent(source))
+        self.log = directory / "output"
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(
-                [python, "-u", "-B", "program.py", *arguments], cwd=folder, stdout=log, stderr=log, start_new_session=True)
+                [python, "-u", "-B", "program.py", *arguments], cwd=directory, stdout=log, stderr=log, start_new_session=True)
         self.pid = self.process.pid
 
     @property
     def output(self):
         return self.log.read_text()
 
-    def says(self, text, seconds=30):
-        """Returns the line."""
+    def wait_for_output(self, text, seconds=30):
+        """Waits for an output line that contains `text`, and returns the line."""
 
-        def line():
-            assert text in self.output or self.process.poll() is None, f"it has ended without {text!r}:\n{self.output}"
+        def find_line():
+            assert text in self.output or self.process.poll() is None, f"the program exited without printing {text!r}:\n{self.output}"
             return next((line for line in self.output.splitlines() if text in line), None)
 
-        return until(line, f"{text!r} in:\n{self.output}", seconds)
+        return until(find_line, f"{text!r} in:\n{self.output}", seconds)
 
-    def code(self, seconds=60):
-        """Its exit code."""
+    def wait_for_exit(self, seconds=60):
+        """Waits for the program to exit and returns its exit code."""
         try:
             return self.process.wait(seconds)
         except subprocess.TimeoutExpired:
-            raise AssertionError(f"it has not ended within {seconds} s:\n{self.output}") from None
+            raise AssertionError(f"the program did not exit within {seconds} s:\n{self.output}") from None
 
     def kill(self):
-        """Ends its processes: those that it has made are in its group."""
+        """Kills the program's process group, which includes its child processes."""
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.pid, signal.SIGKILL)
         self.process.wait()
@@ -165,14 +165,14 @@ class Program:
 
 @pytest.fixture(scope="session")
 def node(tmp_path_factory):
-    made = Node(tmp_path_factory.mktemp("node"))
-    yield made
-    made.end()
+    node = Node(tmp_path_factory.mktemp("node"))
+    yield node
+    node.stop()
 
 
 @pytest.fixture
 def run(tmp_path_factory, node):
-    """Starts programs, with the URL of the node as their first argument."""
+    """Returns a function that starts a program with the node's URL as its first argument."""
     programs = []
 
     def start(source, *arguments, url=None, **options):
@@ -186,17 +186,17 @@ def run(tmp_path_factory, node):
 
 
 @pytest.fixture(scope="session")
-def session_trio(tmp_path_factory):
+def session_nodes(tmp_path_factory):
     from clusters import Nodes
 
-    made = Nodes(tmp_path_factory.mktemp("trio"), ["a", "b", "c"])
-    yield made
-    made.kill(*made.processes)
+    nodes = Nodes(tmp_path_factory.mktemp("nodes"), ["a", "b", "c"])
+    yield nodes
+    nodes.kill(*nodes.processes)
 
 
 @pytest.fixture
-def trio(session_trio):
-    """Three nodes that tests share. Those that an earlier test has killed are back."""
-    session_trio.start(*(name for name in session_trio.names if name not in session_trio.processes))
-    session_trio.settle()
-    return session_trio
+def nodes(session_nodes):
+    """The shared three-node cluster. Restarts any nodes that an earlier test killed."""
+    session_nodes.start(*(name for name in session_nodes.names if name not in session_nodes.processes))
+    session_nodes.wait_until_healthy()
+    return session_nodes

@@ -60,11 +60,11 @@ class Project:
 
     def run(self, *arguments, code=0):
         """Runs Python, checks its exit code, and returns its output."""
-        done = subprocess.run(
+        completed = subprocess.run(
             [self.python, *arguments], cwd=self.directory, env=self.environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
             timeout=120, check=False)
-        assert done.returncode == code, done.stdout + self.log
-        return done.stdout
+        assert completed.returncode == code, completed.stdout + self.log
+        return completed.stdout
 
     def manage(self, *arguments, code=0):
         return self.run("manage.py", *arguments, code=code)
@@ -99,7 +99,7 @@ def project_fixture(tmp_path):
     project = Project(tmp_path)
     yield project
     project.stop()
-    # pytest shows it if the test has failed.
+    # pytest shows this output if the test fails.
     print(project.log)
 
 

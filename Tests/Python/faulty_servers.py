@@ -105,7 +105,7 @@ class BlockingAsyncClient:
 
 
 def start_at_first_node(client):
-    """A client otherwise starts at a random node."""
+    """Makes the client try its first node first. By default it starts at a random node."""
     client._operations._nodes.current = 0
     return client
 

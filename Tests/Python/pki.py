@@ -1,4 +1,4 @@
-"""Authorities and certificates of a test's own, by the program `openssl`."""
+"""Creates certificate authorities and certificates for tests with the `openssl` command."""
 
 import datetime
 import itertools
@@ -7,7 +7,7 @@ import ssl
 import subprocess
 import typing
 
-SETTINGS = """
+OPENSSL_CONFIG = """
 [ca]
 default_ca = own
 [own]
@@ -21,15 +21,15 @@ policy = any
 [any]
 commonName = supplied
 """
-EC = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
+EC_KEY_OPTIONS = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
 
 
-class Pair(typing.NamedTuple):
-    """The certificate is followed by that of the authority which has signed it."""
+class KeyPair(typing.NamedTuple):
+    """A certificate and its private key. The certificate file also contains the intermediate certificate that signed it."""
 
     certificate: pathlib.Path
     key: pathlib.Path
-    ends: datetime.datetime
+    not_after: datetime.datetime
 
     @property
     def der(self):
@@ -37,43 +37,43 @@ class Pair(typing.NamedTuple):
 
 
 class Authority:
-    """Clients know only its root. It signs by a second certificate, as public ones do."""
+    """A certificate authority. Like a public CA, it signs with an intermediate certificate, and clients trust only its root."""
 
-    def __init__(self, folder):
-        self.folder = folder
+    def __init__(self, directory):
+        self.directory = directory
         self.numbers = itertools.count()
-        self.root = folder / "root.pem"
-        (folder / "settings").write_text(SETTINGS)
-        (folder / "index").touch()
-        self.openssl("req", "-x509", *EC, "-nodes", "-days", "2", "-subj", "/CN=root", "-addext", "keyUsage=critical,keyCertSign",
+        self.root = directory / "root.pem"
+        (directory / "settings").write_text(OPENSSL_CONFIG)
+        (directory / "index").touch()
+        self.openssl("req", "-x509", *EC_KEY_OPTIONS, "-nodes", "-days", "2", "-subj", "/CN=root", "-addext", "keyUsage=critical,keyCertSign",
                      "-keyout", "root.key", "-out", "root.pem")
-        self.sign("signer", "root", EC, ["basicConstraints=critical,CA:true", "keyUsage=critical,keyCertSign"], -1, 365)
+        self.sign("signer", "root", EC_KEY_OPTIONS, ["basicConstraints=critical,CA:true", "keyUsage=critical,keyCertSign"], -1, 365)
 
-    def intermediate(self, begins, ends):
-        """Another certificate for the same signer, in PEM."""
+    def intermediate(self, valid_from_days, valid_until_days):
+        """Issues another certificate for the intermediate's key and returns it as PEM."""
         self.sign("other", "root", ["-key", "signer.key"], ["basicConstraints=critical,CA:true", "keyUsage=critical,keyCertSign"],
-                  begins, ends, subject="signer")
-        return (self.folder / "other.pem").read_text()
+                  valid_from_days, valid_until_days, subject="signer")
+        return (self.directory / "other.pem").read_text()
 
     def openssl(self, *arguments):
-        subprocess.run(["openssl", *arguments], cwd=self.folder, check=True, capture_output=True)
+        subprocess.run(["openssl", *arguments], cwd=self.directory, check=True, capture_output=True)
 
-    def sign(self, name, signer, kind, extensions, begins, ends, subject=None):
+    def sign(self, name, signer, key_options, extensions, valid_from_days, valid_until_days, subject=None):
         now = datetime.datetime.now(datetime.timezone.utc).replace(microsecond=0)
-        first, last = (now + datetime.timedelta(days=days) for days in (begins, ends))
-        self.openssl("req", "-new", *kind, "-nodes", "-subj", f"/CN={subject or name}", "-keyout", f"{name}.key", "-out", "request",
+        not_before, not_after = (now + datetime.timedelta(days=days) for days in (valid_from_days, valid_until_days))
+        self.openssl("req", "-new", *key_options, "-nodes", "-subj", f"/CN={subject or name}", "-keyout", f"{name}.key", "-out", "request",
                      *(word for extension in extensions for word in ("-addext", extension)))
         self.openssl("ca", "-batch", "-notext", "-config", "settings", "-cert", f"{signer}.pem", "-keyfile", f"{signer}.key", "-in", "request",
-                     "-out", f"{name}.pem", "-startdate", f"{first:%Y%m%d%H%M%SZ}", "-enddate", f"{last:%Y%m%d%H%M%SZ}")
-        return last
+                     "-out", f"{name}.pem", "-startdate", f"{not_before:%Y%m%d%H%M%SZ}", "-enddate", f"{not_after:%Y%m%d%H%M%SZ}")
+        return not_after
 
-    def pair(self, names="IP:127.0.0.1,DNS:localhost", begins=-1, ends=89, kind=EC, common_name=None):
-        """`begins`, `ends`: days from now."""
+    def pair(self, names="IP:127.0.0.1,DNS:localhost", valid_from_days=-1, valid_until_days=89, key_options=EC_KEY_OPTIONS, common_name=None):
+        """Issues a leaf certificate. The validity bounds are in days from now."""
         name = common_name or f"pair-{next(self.numbers)}"
-        last = self.sign(name, "signer", kind, [f"subjectAltName={names}"] if names else [], begins, ends)
-        certificate = self.folder / f"{name}.pem"
-        certificate.write_text(certificate.read_text() + (self.folder / "signer.pem").read_text())
-        return Pair(certificate, self.folder / f"{name}.key", last)
+        not_after = self.sign(name, "signer", key_options, [f"subjectAltName={names}"] if names else [], valid_from_days, valid_until_days)
+        certificate = self.directory / f"{name}.pem"
+        certificate.write_text(certificate.read_text() + (self.directory / "signer.pem").read_text())
+        return KeyPair(certificate, self.directory / f"{name}.key", not_after)
 
     def context(self):
         return ssl.create_default_context(cafile=self.root)

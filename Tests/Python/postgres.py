@@ -22,9 +22,9 @@ def _bin_directory():
 
 class Postgres:
     def __init__(self):
-        # Not below pytest's directory or TMPDIR, which only their owner may be allowed to enter.
-        self.folder = pathlib.Path(tempfile.mkdtemp(prefix="apus-postgres-", dir="/tmp"))
-        self._popen_options = {"cwd": self.folder, "env": {"LC_ALL": "C"}}
+        # Not under pytest's directory or TMPDIR, which may be accessible only to their owner.
+        self.directory = pathlib.Path(tempfile.mkdtemp(prefix="apus-postgres-", dir="/tmp"))
+        self._popen_options = {"cwd": self.directory, "env": {"LC_ALL": "C"}}
         self.process = None
         self.databases = 0
 
@@ -40,11 +40,11 @@ class Postgres:
         if os.geteuid() == 0:
             # The server refuses to run as root.
             nobody = pwd.getpwnam("nobody")
-            os.chown(self.folder, nobody.pw_uid, nobody.pw_gid)
+            os.chown(self.directory, nobody.pw_uid, nobody.pw_gid)
             self._popen_options |= {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
         password = secrets.token_hex(16)
-        (self.folder / "password").write_text(password)
-        (self.folder / "password").chmod(0o644)
+        (self.directory / "password").write_text(password)
+        (self.directory / "password").chmod(0o644)
         initdb = subprocess.run(
             [_bin_directory() / "initdb", "-D", "data", "-U", "apus", "-A", "password", "--pwfile", "password", "-E", "UTF8", "--no-sync"],
             capture_output=True, text=True, check=False, **self._popen_options)
@@ -54,8 +54,8 @@ class Postgres:
         self.start()
 
     def start(self):
-        """Start the server and wait until it accepts connections."""
-        log = self.folder / "log"
+        """Starts the server and waits until it accepts connections."""
+        log = self.directory / "log"
         with open(log, "wb") as output:
             self.process = subprocess.Popen(
                 [_bin_directory() / "postgres", "-D", "data", "-h", "127.0.0.1", "-p", f"{self.port}", "-k", "", "-F"],
@@ -64,17 +64,17 @@ class Postgres:
         assert self.process.poll() is None, log.read_text()
 
     def stop(self):
-        """Do a fast shutdown, which closes every client connection."""
+        """Performs a fast shutdown, which closes every client connection."""
         self.process.send_signal(signal.SIGINT)
         self.process.wait(30)
 
     def restart(self):
-        """Stop the server, then start it on the same port with the same data."""
+        """Stops the server, then starts it on the same port with the same data."""
         self.stop()
         self.start()
 
     def database(self):
-        """Return the URL of an empty schema, which needs far fewer files than a database."""
+        """Creates an empty schema and returns its URL. A schema needs far fewer files than a database."""
         self.databases += 1
         with psycopg.connect(f"{self.server}/postgres", autocommit=True) as connection:
             connection.execute(f"CREATE SCHEMA shop{self.databases}")
@@ -85,4 +85,4 @@ class Postgres:
             # Immediate shutdown: the server stops its child processes without waiting for clients.
             self.process.send_signal(signal.SIGQUIT)
             self.process.wait()
-        shutil.rmtree(self.folder)
+        shutil.rmtree(self.directory)

@@ -1,15 +1,15 @@
-"""Submitting and waiting on event loops."""
+"""Submitting tasks and waiting for results from asyncio code."""
 
 import json
 import socket
 import threading
 
-from test_client_responses import Stranger
+from test_client_responses import StubServer
 
 HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n"
 
 
-def test_many_wait_without_threads(run):
+def test_concurrent_waits_need_no_extra_threads(run):
     program = run("""
     import asyncio, os, sys, threading, time
     import apus
@@ -36,7 +36,7 @@ def test_many_wait_without_threads(run):
             await asyncio.sleep(0.01)
             most = max(most, threading.active_count())
         assert await waiting == list(range(0, 200, 2))
-        # One looks up names, one is the loop of the worker, and that has 20 slots.
+        # One thread for DNS lookups, one for the worker's event loop, and 20 for its slots.
         assert most <= before + 2 + 20, (before, most)
 
         client = apus.AsyncClient(sys.argv[1])
@@ -62,20 +62,20 @@ def test_many_wait_without_threads(run):
             assert "delay" in str(refused)
 
     with apus.default_worker(slots=20).running():
-        # Each loop has connections of its own.
+        # The second run checks that each event loop gets its own connections.
         asyncio.run(main())
         asyncio.run(main())
     print("all of it works")
-    """, beside=True)
-    assert program.code() == 0 and "all of it works" in program.output, program.output
+    """, with_package=True)
+    assert program.wait_for_exit() == 0 and "all of it works" in program.output, program.output
     assert "Warning" not in program.output and "Traceback" not in program.output, program.output
 
 
-def test_each_answer_is_a_result_a_refusal_or_a_later_time(run):
-    """As with `Client`."""
-    cases = [(502, b"", "Unavailable"), (200, b"<html>", "Unavailable"), (422, b'{"detail": "no"}', "Refused"), (200, b'{"id": "1"}', "answer")]
+def test_every_response_yields_a_result_refused_or_unavailable(run):
+    """`AsyncClient` must classify responses as `Client` does."""
+    cases = [(502, b"", "Unavailable"), (200, b"<html>", "Unavailable"), (422, b'{"detail": "no"}', "Refused"), (200, b'{"id": "1"}', "ok")]
     for status, text, kind in cases:
-        with Stranger((status, text)) as stranger:
+        with StubServer((status, text)) as stub:
             program = run("""
             import asyncio, sys
             import apus
@@ -84,20 +84,20 @@ def test_each_answer_is_a_result_a_refusal_or_a_later_time(run):
                 client = apus.AsyncClient(sys.argv[1], timeout=0.3)
                 try:
                     await client.submit("echo", {"a": 1})
-                    print("answer")
+                    print("ok")
                 except (apus.Refused, apus.Unavailable) as error:
                     print(type(error).__name__)
 
             asyncio.run(main())
-            """, url=stranger.url, beside=True)
-            assert program.code() == 0 and program.output.strip() == kind, program.output
-            assert all(body["payload"] == {"a": 1} for _, body in stranger.requests) and len({json.dumps(body) for _, body in stranger.requests}) == 1
+            """, url=stub.url, with_package=True)
+            assert program.wait_for_exit() == 0 and program.output.strip() == kind, program.output
+            assert all(body["payload"] == {"a": 1} for _, body in stub.requests) and len({json.dumps(body) for _, body in stub.requests}) == 1
 
 
-def test_an_answer_in_pieces(run):
-    """A proxy may send it in chunks, whose sizes it tells."""
+def test_a_chunked_response_is_decoded(run):
+    """A proxy may use chunked transfer encoding."""
     with socket.create_server(("127.0.0.1", 0)) as server:
-        def answer():
+        def respond():
             for _ in range(2):
                 connection, _ = server.accept()
                 with connection:
@@ -106,7 +106,7 @@ def test_an_answer_in_pieces(run):
                         pass
                     connection.sendall(HEAD + b"7\r\n{\"a\": 1\r\n1;x=y\r\n}\r\n0\r\n\r\n")
 
-        threading.Thread(target=answer, daemon=True).start()
+        threading.Thread(target=respond, daemon=True).start()
         program = run("""
         import asyncio, sys
         import apus
@@ -116,8 +116,8 @@ def test_an_answer_in_pieces(run):
             print(await client.call("GET", "/x"), await client.call("GET", "/x"))
 
         asyncio.run(main())
-        """, url=f"http://127.0.0.1:{server.getsockname()[1]}", beside=True)
-        assert program.code() == 0 and program.output.strip() == "{'a': 1} {'a': 1}", program.output
+        """, url=f"http://127.0.0.1:{server.getsockname()[1]}", with_package=True)
+        assert program.wait_for_exit() == 0 and program.output.strip() == "{'a': 1} {'a': 1}", program.output
 
 
 def test_the_single_file_has_everything_but_the_relay(run):
@@ -127,5 +127,5 @@ def test_the_single_file_has_everything_but_the_relay(run):
     print(apus.__file__.endswith("apus.py"), apus.AsyncClient.__name__, apus.resume.__name__, apus.Workflow.__name__)
     apus.Relay
     """)
-    assert program.code() == 1 and program.output.startswith("True AsyncClient resume Workflow"), program.output
+    assert program.wait_for_exit() == 1 and program.output.startswith("True AsyncClient resume Workflow"), program.output
     assert "ImportError: apus.Relay is not included in the single-file apus.py; install the apus package" in program.output

@@ -1,12 +1,12 @@
-"""A long task is finished, however often its worker dies."""
+"""A task that saves checkpoints finishes however often its worker dies."""
 
 import os
 
 import pytest
 from conftest import until
 
-#: A task that gets nowhere is given up after five.
-DEATHS = 20 if os.environ.get("APUS_THOROUGH") else 6
+#: A task that makes no progress fails after five interruptions, so use more than five.
+CRASH_COUNT = 20 if os.environ.get("APUS_THOROUGH") else 6
 
 LONG = """
     import os, signal, sys
@@ -24,19 +24,19 @@ LONG = """
     """
 
 
-def test_a_task_whose_worker_dies_again_and_again_gets_on(run, node):
+def test_a_task_that_saves_progress_survives_repeated_worker_crashes(run, node):
     worker = run(LONG)
-    task = node.submit("long", DEATHS, max_retries=0)
+    task = node.submit("long", CRASH_COUNT, max_retries=0)
 
-    def is_over():
+    def is_finished():
         nonlocal worker
         if worker.process.poll() is not None:
             worker = run(LONG)
         return node.task(task)["status"] in ("completed", "failed")
 
-    until(is_over, "the task has ended", 30 * DEATHS)
+    until(is_finished, "the task has ended", 30 * CRASH_COUNT)
     ended = node.task(task)
-    assert (ended["status"], ended["result"], ended["interruptions"]) == ("completed", DEATHS, DEATHS), ended
+    assert (ended["status"], ended["result"], ended["interruptions"]) == ("completed", CRASH_COUNT, CRASH_COUNT), ended
 
 
 ROWS = """
@@ -56,22 +56,22 @@ ROWS = """
     """
 
 
-@pytest.mark.skipif(not os.environ.get("APUS_THOROUGH"), reason="each death takes the 5 s of a lease")
-def test_a_loop_whose_worker_is_killed_again_and_again_counts_each_row_once(run, node, tmp_path):
-    worker = run(ROWS, beside=True)
+@pytest.mark.skipif(not os.environ.get("APUS_THOROUGH"), reason="each crash waits 5 s for the lease to expire")
+def test_a_resumed_loop_counts_each_row_once_across_worker_kills(run, node, tmp_path):
+    worker = run(ROWS, with_package=True)
     task, saved = node.submit("rows", f"{tmp_path}/end", max_retries=0), 0
 
-    def further():
+    def advanced_row():
         row = (node.task(task)["checkpoint"] or {"resume": [0, 0]})["resume"][1]
         return row > saved and row
 
-    for _ in range(DEATHS):
-        until(further, "the loop is further")
+    for _ in range(CRASH_COUNT):
+        until(advanced_row, "the loop has advanced")
         worker.kill()
-        until(lambda: node.task(task)["status"] != "processing", "the node has missed the worker")
-        saved = further()
-        worker = run(ROWS, beside=True)
+        until(lambda: node.task(task)["status"] != "processing", "the node has detected the lost worker")
+        saved = advanced_row()
+        worker = run(ROWS, with_package=True)
     (tmp_path / "end").touch()
-    ended = node.ended(task)
+    ended = node.wait_for_task(task)
     row, total = ended["result"]
-    assert row >= saved and total == sum(range(row)) and ended["interruptions"] == DEATHS, ended
+    assert row >= saved and total == sum(range(row)) and ended["interruptions"] == CRASH_COUNT, ended

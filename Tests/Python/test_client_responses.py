@@ -1,4 +1,4 @@
-"""What stands between a program and its nodes may say anything: a proxy whose node restarts, a page of somebody else."""
+"""How clients and workers handle unexpected responses, such as a proxy's error page or a reply from an unrelated server."""
 
 import contextlib
 import http.server
@@ -6,16 +6,16 @@ import json
 import threading
 
 
-class Stranger(http.server.ThreadingHTTPServer):
-    """Gives the next of `answers` for each request, the last one for ever. It keeps the requests."""
+class StubServer(http.server.ThreadingHTTPServer):
+    """An HTTP server that records requests and replies with each of `responses` in turn, repeating the last one."""
 
     daemon_threads = True
 
-    def __init__(self, *answers):
+    def __init__(self, *responses):
         super().__init__(("127.0.0.1", 0), Handler)
-        self.answers = list(answers)
+        self.responses = list(responses)
         self.requests = []
-        self.logins = []
+        self.authorization_headers = []
         self.url = f"http://127.0.0.1:{self.server_port}"
         threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
 
@@ -27,60 +27,60 @@ class Stranger(http.server.ThreadingHTTPServer):
 class Handler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
-    def answer(self):
+    def respond(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        self.server.logins.append(self.headers.get("Authorization"))
+        self.server.authorization_headers.append(self.headers.get("Authorization"))
         self.server.requests.append((self.path, json.loads(body) if body else None))
-        answers = self.server.answers
-        status, text = answers.pop(0) if len(answers) > 1 else answers[0]
+        responses = self.server.responses
+        status, text = responses.pop(0) if len(responses) > 1 else responses[0]
         self.send_response(status)
         self.send_header("Content-Length", len(text))
         self.end_headers()
         self.wfile.write(text)
 
-    do_GET = do_POST = do_DELETE = answer
+    do_GET = do_POST = do_DELETE = respond
 
     def log_message(self, *_):
         pass
 
 
-def test_each_answer_is_a_result_a_refusal_or_a_later_time(run):
-    """Of `submit`, `task`, `result` and `call`."""
-    refused, later, nobody = ["Refused"] * 4, ["Unavailable"] * 4, ["Unavailable"] * 3 + ["answer"]
+def test_every_response_yields_a_result_refused_or_unavailable(run):
+    """Each case lists the expected outcome of `submit`, `task`, `result` and `call`."""
+    refused, unavailable, only_call_succeeds = ["Refused"] * 4, ["Unavailable"] * 4, ["Unavailable"] * 3 + ["ok"]
     cases = [
-        (502, b"", later), (503, b"[]", later), (500, b'"oops"', later), (502, b"<html>", later), (301, b"", later),
-        (404, b"404 page not found", later), (404, b"", later), (422, b"{}", later), (413, b"<html>", refused),
+        (502, b"", unavailable), (503, b"[]", unavailable), (500, b'"oops"', unavailable), (502, b"<html>", unavailable), (301, b"", unavailable),
+        (404, b"404 page not found", unavailable), (404, b"", unavailable), (422, b"{}", unavailable), (413, b"<html>", refused),
         (400, b'{"errors": ["x"], "detail": "no"}', refused), (400, b'{"errors": null}', refused),
-        (200, b"<html>", later), (200, b"[" * 100_000, later), (200, b"", nobody), (200, b"[1]", nobody),
-        (200, b'{"id": null, "status": 7}', nobody),
+        (200, b"<html>", unavailable), (200, b"[" * 100_000, unavailable), (200, b"", only_call_succeeds), (200, b"[1]", only_call_succeeds),
+        (200, b'{"id": null, "status": 7}', only_call_succeeds),
     ]
     with contextlib.ExitStack() as stack:
-        servers = [stack.enter_context(Stranger((status, text))) for status, text, _ in cases]
+        servers = [stack.enter_context(StubServer((status, text))) for status, text, _ in cases]
         program = run("""
             import concurrent.futures, sys
             import apus
 
-            def ask(url):
+            def outcomes(url):
                 client = apus.Client(url, timeout=0.3)
                 kinds = []
-                for ask in (lambda: client.submit("echo"), lambda: client.task("1"), lambda: client.result("1", timeout=1),
+                for send in (lambda: client.submit("echo"), lambda: client.task("1"), lambda: client.result("1", timeout=1),
                             lambda: client.call("GET", "/x y/\u00fc")):
                     try:
-                        ask()
-                        kinds.append("answer")
+                        send()
+                        kinds.append("ok")
                     except (apus.Refused, apus.Unavailable) as error:
                         kinds.append(type(error).__name__)
                 return kinds
 
             with concurrent.futures.ThreadPoolExecutor(len(sys.argv)) as pool:
-                print(*pool.map(ask, sys.argv[1:]), sep="\\n")
+                print(*pool.map(outcomes, sys.argv[1:]), sep="\\n")
             """, *[server.url for server in servers[1:]], url=servers[0].url)
-        assert program.code() == 0, program.output
+        assert program.wait_for_exit() == 0, program.output
     assert program.output.splitlines() == [str(kinds) for _, _, kinds in cases]
 
 
-def test_the_path_and_the_login_of_a_proxy_go_with_each_request(run):
-    with Stranger((202, b'{"id": "1"}')) as stranger:
+def test_the_path_prefix_and_credentials_of_a_url_are_sent_with_each_request(run):
+    with StubServer((202, b'{"id": "1"}')) as stub:
         program = run("""
             import sys
             import apus
@@ -92,38 +92,38 @@ def test_the_path_and_the_login_of_a_proxy_go_with_each_request(run):
                 apus.Client("ftp://127.0.0.1")
             except ValueError as error:
                 print(error)
-            """, url=stranger.url)
-        assert program.code() == 0, program.output
-    assert [path for path, _ in stranger.requests] == ["/api/queues", "/api/queues", "/apus/api/queues", "/a/b/api/queues"]
-    assert stranger.logins == [None, None, None, "Basic bWU6cEBzcw=="]
+            """, url=stub.url)
+        assert program.wait_for_exit() == 0, program.output
+    assert [path for path, _ in stub.requests] == ["/api/queues", "/api/queues", "/apus/api/queues", "/a/b/api/queues"]
+    assert stub.authorization_headers == [None, None, None, "Basic bWU6cEBzcw=="]
     assert "is not a valid node address" in program.output
 
 
-def test_an_id_from_a_stranger_leads_to_no_other_route(run):
-    with Stranger((200, b'{"status": "completed", "recorded": true}')) as stranger:
+def test_an_untrusted_task_id_cannot_reach_another_route(run):
+    with StubServer((200, b'{"status": "completed", "recorded": true}')) as stub:
         program = run("""
             import sys
             import apus
 
             client = apus.Client(sys.argv[1])
-            for ask in (client.task, client.cancel, client.complete, client.fail, client.signal, client.download):
+            for send in (client.task, client.cancel, client.complete, client.fail, client.signal, client.download):
                 for id in ("", ".", "..", "../queues/mail", "1/../../export"):
                     try:
-                        sys.exit(f"{id!r}: {ask(id)}")
+                        sys.exit(f"{id!r}: {send(id)}")
                     except apus.Refused as error:
                         assert error.status == 404 and repr(id) in f"{error}"
-                ask("1/why?x#%2e")
-            """, url=stranger.url)
-        assert program.code() == 0, program.output
-    assert [path.split("/")[3].removesuffix("?wait=0") for path, _ in stranger.requests] == ["1%2Fwhy%3Fx%23%252e"] * 6
+                send("1/why?x#%2e")
+            """, url=stub.url)
+        assert program.wait_for_exit() == 0, program.output
+    assert [path.split("/")[3].removesuffix("?wait=0") for path, _ in stub.requests] == ["1%2Fwhy%3Fx%23%252e"] * 6
 
 
-def test_a_worker_goes_on_after_each_answer(run):
+def test_a_worker_keeps_running_after_invalid_responses(run):
     task = {"id": "1", "task_type": "t", "queue": "default", "attempt": 1, "token": "1", "timeout": 9, "metadata": {}, "parents": [], "payload": 1}
     leased = {"leases": [{"lease": "a.b", "task": task}], "stop": []}
-    odd = [(502, b""), (200, b""), (503, b"[]"), (200, b"<html>"), (200, b"{}"), (404, b"")]
+    invalid = [(502, b""), (200, b""), (503, b"[]"), (200, b"<html>"), (200, b"{}"), (404, b"")]
     last = b'{"leases": [], "stop": [], "outcomes": [{"lease": "a.b", "error": null}]}'
-    with Stranger(*odd, (200, json.dumps(leased).encode()), *odd, (200, last)) as stranger:
+    with StubServer(*invalid, (200, json.dumps(leased).encode()), *invalid, (200, last)) as stub:
         program = run("""
             import sys, threading, time
             import apus
@@ -132,11 +132,11 @@ def test_a_worker_goes_on_after_each_answer(run):
 
             acknowledged, handle_verdicts = [], apus.Reporter.handle_verdicts
 
-            def note(reporter, batch, verdicts):
+            def record(reporter, batch, verdicts):
                 acknowledged.extend(verdicts if batch else [])
                 return handle_verdicts(reporter, batch, verdicts)
 
-            apus.Reporter.handle_verdicts = note
+            apus.Reporter.handle_verdicts = record
 
             def wait():
                 while not acknowledged: time.sleep(0.01)
@@ -148,19 +148,19 @@ def test_a_worker_goes_on_after_each_answer(run):
                 return payload
 
             worker.run()
-            """, url=stranger.url)
-        assert program.code() == 0, program.output
-    assert [{"lease": "a.b", "result": 1}] in [body.get("outcomes") if path == "/api/leases" else body for path, body in stranger.requests]
+            """, url=stub.url)
+        assert program.wait_for_exit() == 0, program.output
+    assert [{"lease": "a.b", "result": 1}] in [body.get("outcomes") if path == "/api/leases" else body for path, body in stub.requests]
 
 
-def test_a_large_result_that_cannot_be_fetched_is_no_none(run):
-    """Nodes say so beside a result of null."""
-    away = {"id": "1", "status": "completed", "result": None, "result_bytes": 100_000, "result_holders": ["node-1"]}
-    here, lost = away | {"result": "x"}, away | {"result_holders": []}
+def test_an_unavailable_large_result_is_not_returned_as_none(run):
+    """A node reports such a result as null, together with its size and the nodes that store it."""
+    unreachable = {"id": "1", "status": "completed", "result": None, "result_bytes": 100_000, "result_holders": ["node-1"]}
+    available, lost = unreachable | {"result": "x"}, unreachable | {"result_holders": []}
     with contextlib.ExitStack() as stack:
         servers = [
-            stack.enter_context(Stranger(*[(200, json.dumps(task).encode()) for task in tasks]))
-            for tasks in [(away, away, here), (away,), (lost,), (away | {"result_bytes": 4},)]]
+            stack.enter_context(StubServer(*[(200, json.dumps(task).encode()) for task in tasks]))
+            for tasks in [(unreachable, unreachable, available), (unreachable,), (lost,), (unreachable | {"result_bytes": 4},)]]
         program = run("""
             import sys
             import apus
@@ -171,15 +171,15 @@ def test_a_large_result_that_cannot_be_fetched_is_no_none(run):
                 except (apus.TaskFailed, apus.Unavailable) as error:
                     print(type(error).__name__, error)
             """, *[server.url for server in servers[1:]], url=servers[0].url)
-        assert program.code() == 0, program.output
+        assert program.wait_for_exit() == 0, program.output
     assert program.output.splitlines() == [
         "x", "Unavailable task 1 is completed, but the nodes that store its result do not respond: ['node-1']",
         "TaskFailed task 1 is completed: result_lost: its result (100000 bytes) is no longer stored on any node", "None"]
 
 
-def test_how_long_a_key_is_kept(run):
-    """Nodes have room for a million keys: a day for each submission would be too long."""
-    with Stranger((202, b'{"id": "1"}')) as stranger:
+def test_the_default_idempotency_window_depends_on_the_client_timeout(run):
+    """Nodes store at most a million keys, so keeping each generated key for a day would be too long."""
+    with StubServer((202, b'{"id": "1"}')) as stub:
         program = run("""
             import sys
             import apus
@@ -191,14 +191,14 @@ def test_how_long_a_key_is_kept(run):
             client.submit("t", idempotency_key=None)
             apus.Client(sys.argv[1], timeout=3600).submit("t")
             apus.Client(sys.argv[1], timeout=float("inf")).submit("t")
-            """, url=stranger.url)
-        assert program.code() == 0, program.output
-    bodies = [body for _, body in stranger.requests]
+            """, url=stub.url)
+        assert program.wait_for_exit() == 0, program.output
+    bodies = [body for _, body in stub.requests]
     assert [body.get("idempotency_window") for body in bodies] == [600, 5, None, None, 7200, 31_536_000]
     assert [body["idempotency_key"] for body in bodies[2:4]] == ["mine", None] and len({body["idempotency_key"] for body in bodies}) == 6
 
 
-def test_nodes_take_these_windows(run):
+def test_a_node_accepts_the_default_idempotency_windows(run):
     program = run("""
         import sys
         import apus
@@ -208,4 +208,4 @@ def test_nodes_take_these_windows(run):
             assert client.result(client.submit("echo", 1)) == 1
             assert client.task(client.submit("echo", 1, delay=3600))["status"] == "scheduled"
         """)
-    assert program.code() == 0, program.output
+    assert program.wait_for_exit() == 0, program.output

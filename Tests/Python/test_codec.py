@@ -1,4 +1,4 @@
-"""Payloads, results and checkpoints that nodes cannot read."""
+"""Codecs, which encode payloads, results and checkpoints so that nodes cannot read them."""
 
 import base64
 import contextlib
@@ -21,7 +21,7 @@ SHOP = """
     import apus
     from cryptography.fernet import Fernet
 
-    # It makes other bytes each time.
+    # Fernet produces different ciphertext on every call.
     cipher = Fernet(b"YXB1cy10ZXN0LWtleS1vZi0zMi1ieXRlcy0wMTIzNDU=")
     apus.use_codec(cipher.encrypt, cipher.decrypt, types=["pay.*"])
 
@@ -29,7 +29,7 @@ SHOP = """
     def charge(card: str, times: int = 1) -> str:
         if not apus.current.checkpoint:
             apus.current.save({"card": card})
-            raise OSError("the bank is away")
+            raise OSError("the bank is unavailable")
         return apus.current.checkpoint["card"] * times
 
     @apus.task(task_type="pay.many", chunk=2, within=0.05)
@@ -70,26 +70,26 @@ SHOP = """
 
 @pytest.fixture
 def redis(tmp_path_factory):
-    """Its address, and the folder in which it notes each write."""
-    folder = tmp_path_factory.mktemp("redis")
+    """Starts Redis. Yields its URL and the directory of its append-only file."""
+    directory = tmp_path_factory.mktemp("redis")
     for _ in range(5):
         port = free_port()
         server = subprocess.Popen(
-            ["redis-server", "--bind", "127.0.0.1", "--port", f"{port}", "--dir", folder, "--appendonly", "yes", "--logfile", "log"])
+            ["redis-server", "--bind", "127.0.0.1", "--port", f"{port}", "--dir", directory, "--appendonly", "yes", "--logfile", "log"])
         try:
-            until(lambda server=server: server.poll() is not None or b"Ready to accept" in content(folder), "Redis is ready")
+            until(lambda server=server: server.poll() is not None or b"Ready to accept" in read_all_files(directory), "Redis is ready")
             if server.poll() is None:
-                yield f"redis://127.0.0.1:{port}", folder
+                yield f"redis://127.0.0.1:{port}", directory
                 return
         finally:
             server.kill()
             server.wait()
-    raise AssertionError(content(folder))
+    raise AssertionError(read_all_files(directory))
 
 
-def content(folder):
+def read_all_files(directory):
     parts = []
-    for file in folder.rglob("*"):
+    for file in directory.rglob("*"):
         with contextlib.suppress(OSError):
             parts.append(file.read_bytes())
     return b"".join(parts)
@@ -97,40 +97,42 @@ def content(folder):
 
 def test_no_plain_text_reaches_the_disk_of_a_node_or_redis(redis, tmp_path_factory, monkeypatch):
     monkeypatch.setenv("APUS_REGISTRY", redis[0])
-    with contextlib.ExitStack() as ends:
+    with contextlib.ExitStack() as stack:
         node = Node(tmp_path_factory.mktemp("node"))
-        ends.callback(node.end)
+        stack.callback(node.stop)
         monkeypatch.setenv("APUS_URL", node.url)
-        folder = tmp_path_factory.mktemp("worker")
-        (folder / "shop.py").write_text(textwrap.dedent(SHOP))
-        worker = Program(folder, "import runpy; runpy.run_module('apus', run_name='__main__')", "worker", "shop", "--slots", "1", beside=True)
-        ends.callback(worker.kill)
-        until(lambda: {"open", "pay.raw"} <= {each["name"] for each in node.ask("GET", "/api/task-types")["task_types"]}, "the worker has asked")
-        client = Program(tmp_path_factory.mktemp("client"), SHOP, "client", beside=True)
-        ends.callback(client.kill)
-        assert client.code() == 0, client.output + worker.output
-        assert node.ended(client.says("last").split()[1])["result"] == "everybody reads this"
-        for place in (node.folder, redis[1]):
-            # What is not encoded is found there, so the search can find something.
-            written = until(lambda place=place: b"everybody reads this" in (written := content(place)) and written, f"{place} has the last task")
+        directory = tmp_path_factory.mktemp("worker")
+        (directory / "shop.py").write_text(textwrap.dedent(SHOP))
+        worker = Program(directory, "import runpy; runpy.run_module('apus', run_name='__main__')", "worker", "shop", "--slots", "1",
+                         with_package=True)
+        stack.callback(worker.kill)
+        until(lambda: {"open", "pay.raw"} <= {each["name"] for each in node.request("GET", "/api/task-types")["task_types"]}, "the worker has polled")
+        client = Program(tmp_path_factory.mktemp("client"), SHOP, "client", with_package=True)
+        stack.callback(client.kill)
+        assert client.wait_for_exit() == 0, client.output + worker.output
+        assert node.wait_for_task(client.wait_for_output("last").split()[1])["result"] == "everybody reads this"
+        for location in (node.directory, redis[1]):
+            # Finding the unencoded payload proves that the search works.
+            written = until(lambda location=location: b"everybody reads this" in (written := read_all_files(location)) and written,
+                            f"{location} has the last task")
             assert b"apus:encoded" in written and b"sesame" not in written
         assert "must be str, got ['sesame']" in worker.output
 
 
 @pytest.fixture
 def shop(monkeypatch):
-    """Functions in a cluster in memory. The codec that a test sets ends with it."""
+    """An in-memory cluster. Any codec that the test installs is removed afterwards."""
     monkeypatch.setattr(apus.codec, "_installed_codec", apus.codec.PlainCodec())
     with apus.testing.Cluster() as cluster:
         yield cluster
 
 
-def stored(cluster, id):
-    """A task as nodes have it."""
+def stored_task(cluster, id):
+    """Returns the task as a node stores it, without decoding."""
     return cluster.client._operations._nodes.request("GET", f"/api/tasks/{id}")
 
 
-def test_the_form_is_one_that_other_languages_can_read_and_tests_see_plain_values(shop):
+def test_the_encoded_format_is_portable_and_the_test_cluster_shows_decoded_values(shop):
     @shop.task
     def double(number: int) -> int:
         return 2 * number
@@ -139,9 +141,9 @@ def test_the_form_is_one_that_other_languages_can_read_and_tests_see_plain_value
     apus.use_codec(zlib.compress, zlib.decompress)
     after = double.submit(2)
     assert (before.result(), after.result(), shop.client.result(shop.client.submit("echo", 3))) == (2, 4, 3)
-    assert [json.loads(zlib.decompress(base64.b64decode(stored(shop, after.id)[name]["apus:encoded"]))) for name in ("payload", "result")] == [
+    assert [json.loads(zlib.decompress(base64.b64decode(stored_task(shop, after.id)[name]["apus:encoded"]))) for name in ("payload", "result")] == [
         {"number": 2}, 4]
-    assert stored(shop, shop.tasks[2]["id"])["payload"] == 3
+    assert stored_task(shop, shop.tasks[2]["id"])["payload"] == 3
     assert shop.submitted(double) == [double.call(1), double.call(2)] and shop.tasks[1]["result"] == 4
 
 
@@ -173,7 +175,7 @@ def test_a_worker_that_cannot_decode_leaves_the_task_to_another(shop, has_anothe
     assert shop.client.result(shop.client.submit("after", depends_on=[encoded])) == "not asked"
 
 
-def test_long_loops_and_the_limit_of_checkpoints_count_encoded_bytes(shop, monkeypatch):
+def test_loop_checkpoints_are_encoded_and_the_size_limit_counts_encoded_bytes(shop, monkeypatch):
     monkeypatch.setattr(apus.loops, "_FIRST_SAVE_SECONDS", -1)
     monkeypatch.setattr(apus.loops, "_SAVE_INTERVAL_SECONDS", -1)
     apus.use_codec(bytes, bytes)
@@ -185,7 +187,7 @@ def test_long_loops_and_the_limit_of_checkpoints_count_encoded_bytes(shop, monke
         for number in apus.resume(range(5), sums):
             if (number, apus.current.attempt) == (3, 1):
                 seen.append(json.loads(shop._ledger.tasks[apus.current.id].checkpoint))
-                raise OSError("the disk is away")
+                raise OSError("the disk is unavailable")
             seen.append(number)
             sums["all"] += number
         return sums["all"]
@@ -200,7 +202,7 @@ def test_long_loops_and_the_limit_of_checkpoints_count_encoded_bytes(shop, monke
     assert (save.submit(3055).wait(), save.submit(3056).wait()) == ("completed", "failed")
 
 
-def test_a_key_of_the_user_takes_a_codec_that_repeats_itself(shop):
+def test_an_explicit_idempotency_key_requires_a_deterministic_codec(shop):
     shop.task("pay")(lambda payload: None)
     apus.use_codec(zlib.compress, zlib.decompress)
     assert shop.client.submit("pay", 7, idempotency_key="a") == shop.client.submit("pay", 7, idempotency_key="a")
@@ -210,7 +212,7 @@ def test_a_key_of_the_user_takes_a_codec_that_repeats_itself(shop):
         shop.client.submit("pay", 7, idempotency_key="b")
 
 
-def test_functions_that_do_not_fit_are_refused_at_once(shop):
+def test_use_codec_rejects_invalid_functions(shop):
     with pytest.raises(ValueError, match="decode must undo encode"):
         apus.use_codec(zlib.compress, bytes)
     with pytest.raises(TypeError, match="encode must return bytes, got str"):

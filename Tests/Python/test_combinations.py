@@ -18,31 +18,31 @@ import apus
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
-    made = Nodes(tmp_path_factory.mktemp("nodes"), ["a", "b", "c"])
-    made.start("a", "b", "c")
-    made.settle()
-    yield made
-    made.kill(*made.processes)
+    nodes = Nodes(tmp_path_factory.mktemp("nodes"), ["a", "b", "c"])
+    nodes.start("a", "b", "c")
+    nodes.wait_until_healthy()
+    yield nodes
+    nodes.kill(*nodes.processes)
 
 
-def token(nodes, name, **fields):
+def create_token_headers(nodes, name, **fields):
     secret = nodes.call("POST", f"/api/tokens/{name}", fields)["token"]
     return {"Authorization": f"Bearer {secret}", "Content-Type": "application/json"}
 
 
 def lease(nodes, task_type, headers=None, at=None, **fields):
     body = {"worker": f"for-{task_type}", "task_types": [task_type], "wait": 20, **fields}
-    status, answer, _ = nodes.send("POST", "/api/leases", body, headers=headers, at=at)
-    assert status == 200, answer
-    return answer["leases"][0] if answer["leases"] else None
+    status, response, _ = nodes.send("POST", "/api/leases", body, headers=headers, at=at)
+    assert status == 200, response
+    return response["leases"][0] if response["leases"] else None
 
 
 def submit_workflow(nodes, *steps):
-    answer = nodes.call("POST", "/api/workflows", {"tasks": steps})
-    return answer["id"], {step["ref"]: step["id"] for step in answer["tasks"]}
+    response = nodes.call("POST", "/api/workflows", {"tasks": steps})
+    return response["id"], {step["ref"]: step["id"] for step in response["tasks"]}
 
 
-def wait_for(nodes, id, status):
+def wait_for_status(nodes, id, status):
     until(lambda: nodes.task(id)["status"] == status, f"{id} is {status}")
 
 
@@ -55,18 +55,18 @@ def test_for_each_handles_the_items_of_the_retry(nodes):
         {"ref": "confirm", "task_type": "confirm", "depends_on": ["each"], "max_retries": 0})
     nodes.call("POST", f"/api/leases/{lease(nodes, 'reserve')['lease']}/complete", {"result": [1, 2, 3]})
     nodes.call("POST", f"/api/leases/{lease(nodes, 'confirm')['lease']}/fail", {"message": "sold out"})
-    wait_for(nodes, id, "failed")
+    wait_for_status(nodes, id, "failed")
     nodes.call("POST", f"/api/workflows/{id}/retry")
     nodes.call("POST", f"/api/leases/{lease(nodes, 'reserve')['lease']}/complete", {"result": [8, 9]})
     nodes.call("POST", f"/api/leases/{lease(nodes, 'confirm')['lease']}/complete", {})
-    wait_for(nodes, id, "completed")
+    wait_for_status(nodes, id, "completed")
     steps = [step for step in nodes.call("GET", f"/api/workflows/{id}")["tasks"] if step["task_type"] == "echo"]
     assert [nodes.task(step["id"])["result"] for step in steps] == [8, 9]
 
 
 def test_a_restricted_worker_reads_a_large_result_of_its_parent_and_nothing_else(nodes):
     lease(nodes, "mail", wait=0)
-    worker = token(nodes, "mailer", scopes=["work"], queues=["mail.*"])
+    worker = create_token_headers(nodes, "mailer", scopes=["work"], queues=["mail.*"])
     _, steps = submit_workflow(
         nodes, {"ref": "a", "task_type": "echo", "queue": "billing", "payload": "x" * 100_000},
         {"ref": "other", "task_type": "echo", "queue": "billing"}, {"ref": "b", "task_type": "mail", "queue": "mail.eu", "depends_on": ["a"]})
@@ -78,28 +78,28 @@ def test_a_restricted_worker_reads_a_large_result_of_its_parent_and_nothing_else
 
 
 def test_a_restricted_token_cannot_reach_other_queues_through_a_workflow(nodes):
-    client = token(nodes, "sender", scopes=["submit", "watch"], queues=["mail.*"])
-    mine = {"ref": "mine", "task_type": "noop", "queue": "mail.eu", "delay": 600}
-    _, mixed = submit_workflow(nodes, mine, {"ref": "theirs", "task_type": "sleep", "payload": {"seconds": 60}, "queue": "billing"})
-    wait_for(nodes, mixed["theirs"], "processing")
+    client = create_token_headers(nodes, "sender", scopes=["submit", "watch"], queues=["mail.*"])
+    allowed_step = {"ref": "mine", "task_type": "noop", "queue": "mail.eu", "delay": 600}
+    _, mixed = submit_workflow(nodes, allowed_step, {"ref": "theirs", "task_type": "sleep", "payload": {"seconds": 60}, "queue": "billing"})
+    wait_for_status(nodes, mixed["theirs"], "processing")
     assert nodes.send("DELETE", f"/api/tasks/{mixed['mine']}", headers=client)[0] == 403
     assert nodes.send("POST", f"/api/tasks/{mixed['mine']}/retry", headers=client)[0] == 403
     assert mixed["theirs"] in json.dumps(nodes.call("GET", "/api/workers"))
     assert mixed["theirs"] not in json.dumps(nodes.send("GET", "/api/workers", headers=client)[1])
     nodes.call("DELETE", f"/api/tasks/{mixed['theirs']}")
-    _, own = submit_workflow(nodes, mine)
+    _, own = submit_workflow(nodes, allowed_step)
     assert nodes.send("DELETE", f"/api/tasks/{own['mine']}", headers=client)[0] == 200
 
 
-def test_no_task_reads_the_outbox(nodes):
+def test_a_task_cannot_read_the_email_outbox(nodes):
     id = nodes.submit("data", {"input": {"format": "csv", "file": "outbox/any.eml"}})["id"]
-    wait_for(nodes, id, "failed")
+    wait_for_status(nodes, id, "failed")
     assert "not allowed to read" in nodes.task(id)["error"]["message"]
 
 
-def test_a_task_type_has_no_control_characters(nodes):
+def test_control_characters_in_a_task_type_are_rejected(nodes):
     for character in "\x9b\u202e":
-        assert "control characters" in nodes.refusal("POST", "/api/tasks", {"task_type": f"a{character}"})[1]
+        assert "control characters" in nodes.expect_rejection("POST", "/api/tasks", {"task_type": f"a{character}"})[1]
 
 
 def test_a_computed_unique_key_is_not_a_template(nodes):
@@ -112,7 +112,7 @@ def test_a_computed_unique_key_is_not_a_template(nodes):
     assert ids[0] == ids[1] != ids[2]
 
 
-def test_the_library_gives_a_signal_its_lifetime(nodes):
+def test_a_signal_expires_after_its_ttl(nodes):
     client = apus.Client(*nodes.urls)
     assert client.signal("brief", 1, ttl=1)
     until(lambda: client.signal("brief", 2), "the name is free again")
@@ -138,7 +138,7 @@ def test_a_rolling_restart_behind_haproxy_fails_no_submission(nodes, tmp_path):
             except urllib.error.HTTPError as error:
                 errors.append((error.code, error.read()))
 
-    def is_balanced():
+    def is_proxy_ready():
         try:
             return urllib.request.urlopen(f"http://127.0.0.1:{port}/readyz", timeout=5).status == 200
         except OSError:
@@ -151,14 +151,14 @@ def test_a_rolling_restart_behind_haproxy_fails_no_submission(nodes, tmp_path):
     clients = [threading.Thread(target=submit, args=(client,)) for client in range(4)]
     with subprocess.Popen(["haproxy", "-db", "-f", tmp_path / "haproxy.cfg"], stderr=subprocess.DEVNULL) as proxy:
         try:
-            until(is_balanced, "HAProxy is up")
+            until(is_proxy_ready, "HAProxy is up")
             for client in clients:
                 client.start()
             for name in nodes.names * 2:
                 wait_for_submissions(600)
                 nodes.stop(name)
                 nodes.start(name)
-                nodes.settle()
+                nodes.wait_until_healthy()
         finally:
             is_done.set()
             for client in clients:

@@ -18,8 +18,8 @@ POOL_SIZE = apus.transport.pool.MAX_IDLE_CONNECTIONS
 Parser = apus.transport.http.ResponseParser
 
 
-def in_bursts(count):
-    """Holds the first request of each connection until `count` connections have one."""
+def respond_in_bursts(count):
+    """Returns a connection handler that delays each first response until `count` connections have sent a request."""
     barrier = threading.Barrier(count, timeout=30)
 
     def serve(server, connection):
@@ -31,46 +31,46 @@ def in_bursts(count):
     return serve
 
 
-def close_idle(server):
+def close_server_connections(server):
     for connection in server.connections:
         if connection.fileno() >= 0:
             connection.shutdown(socket.SHUT_RDWR)
     until(lambda: not server.open_connections, "the server has closed its connections")
 
 
-def client_sockets():
+def open_client_socket_count():
     return sum(sock.fileno() >= 0 for sock in apus.forks.fork_guard.sockets)
 
 
-async def burst(client, count):
+async def submit_concurrently(client, count):
     await asyncio.gather(*(client.submit("echo") for _ in range(count)))
 
 
 def test_async_connections_that_the_server_closed_are_released():
     async def main(server):
-        client, before = apus.AsyncClient(server.url), client_sockets()
+        client, before = apus.AsyncClient(server.url), open_client_socket_count()
         for _ in range(3):
-            await burst(client, 10)
-            await asyncio.to_thread(close_idle, server)
-            await asyncio.to_thread(until, lambda: client_sockets() <= before, "the client has closed its sockets", 5)
+            await submit_concurrently(client, 10)
+            await asyncio.to_thread(close_server_connections, server)
+            await asyncio.to_thread(until, lambda: open_client_socket_count() <= before, "the client has closed its sockets", 5)
 
-    with Server(in_bursts(10)) as server:
+    with Server(respond_in_bursts(10)) as server:
         asyncio.run(main(server))
 
 
 def test_the_async_pool_is_bounded_and_closes():
     async def main(server):
         async with apus.AsyncClient(server.url) as client:
-            await burst(client, POOL_SIZE + 1)
+            await submit_concurrently(client, POOL_SIZE + 1)
             await asyncio.to_thread(until, lambda: server.open_connections == POOL_SIZE, "the surplus is closed")
         until(lambda: not server.open_connections, "the pool is closed")
 
-    with Server(in_bursts(POOL_SIZE + 1)) as server:
+    with Server(respond_in_bursts(POOL_SIZE + 1)) as server:
         asyncio.run(main(server))
 
 
 def test_the_blocking_pool_is_bounded_and_closes():
-    with Server(in_bursts(POOL_SIZE + 1)) as server, concurrent.futures.ThreadPoolExecutor(POOL_SIZE + 1) as threads:
+    with Server(respond_in_bursts(POOL_SIZE + 1)) as server, concurrent.futures.ThreadPoolExecutor(POOL_SIZE + 1) as threads:
         with apus.Client(server.url) as client:
             list(threads.map(client.submit, ["echo"] * (POOL_SIZE + 1)))
             until(lambda: server.open_connections == POOL_SIZE, "the surplus is closed")
@@ -89,12 +89,12 @@ def test_a_failover_closes_the_connections_to_the_previous_node():
     async def main(first, second):
         client = apus.AsyncClient(first.url, second.url)
         client._nodes.current = 0
-        await burst(client, 5)
+        await submit_concurrently(client, 5)
         client._nodes.fail(0)
         await client.submit("echo")
         await asyncio.to_thread(until, lambda: not first.open_connections, "the connections to the first node are closed")
 
-    with Server(in_bursts(5)) as first, Server(accepting) as second:
+    with Server(respond_in_bursts(5)) as first, Server(accepting) as second:
         asyncio.run(main(first, second))
 
 
@@ -108,13 +108,13 @@ def test_an_expired_connection_is_not_reused(new_client, monkeypatch):
 
 
 @both_clients
-@pytest.mark.parametrize("farewell", [b"", b"HTTP/1.1 408 Request Timeout\r\nConnection: close\r\n\r\n"])
-def test_a_connection_closed_while_idle_costs_no_retry(new_client, farewell):
+@pytest.mark.parametrize("last_bytes", [b"", b"HTTP/1.1 408 Request Timeout\r\nConnection: close\r\n\r\n"])
+def test_a_connection_closed_while_idle_costs_no_retry(new_client, last_bytes):
     """`timeout=0` allows only one attempt."""
     with Server(accepting) as server, Server(accepting) as spare, new_client(server.url, spare.url, timeout=0) as client:
         start_at_first_node(client).submit("echo")
-        server.connections[0].sendall(farewell)
-        close_idle(server)
+        server.connections[0].sendall(last_bytes)
+        close_server_connections(server)
         assert client.submit("echo") == "1" and len(server.requests) == 2 and not spare.connections
 
 
@@ -200,7 +200,7 @@ def test_a_response_body_has_a_limit(new_client, framing, monkeypatch):
             client.download("200001")
 
 
-def test_the_limit_is_the_most_that_a_node_buffers():
+def test_the_response_body_limit_is_256_mib():
     head = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n"
     assert Parser("GET").take(head % (256 << 20)) is None
     with pytest.raises(ConnectionError, match="exceeds"):

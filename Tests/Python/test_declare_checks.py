@@ -7,10 +7,10 @@ from test_typed_declare import SHOP, declare
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    """Not the shared node, because declarations outlive a test."""
+    """A separate node, because declarations outlive a test."""
     node = Node(tmp_path_factory.mktemp("node"))
     yield node
-    node.end()
+    node.stop()
 
 
 def test_two_apps_that_declare_one_name_are_warned(tmp_path, node):
@@ -35,7 +35,7 @@ def test_several_schedules_keep_their_names_when_reordered(tmp_path, node):
     assert deploy(schedules).endswith("news: 4 added, 0 unchanged\n")
     assert deploy(schedules[::-1]) == "news: no changes, 4 unchanged\n"
     assert deploy(schedules, "check").count(", next at ") == 3
-    fired = until(lambda: [firing["task_id"] for firing in node.ask("GET", "/api/schedules/often")["recent"]], "the schedule fires")
+    fired = until(lambda: [firing["task_id"] for firing in node.request("GET", "/api/schedules/often")["recent"]], "the schedule fires")
     assert node.task(fired[0])["payload"] == {"region": "x"}
     assert deploy(schedules[:2]).endswith("news: 1 removed, 3 unchanged\n")
 
@@ -51,7 +51,7 @@ INVALID_OPTIONS = {
 }
 
 
-def test_check_rejects_without_a_node_what_a_node_rejects(tmp_path, node):
+def test_offline_check_rejects_the_same_options_as_a_node(tmp_path, node):
     source = "import apus\n" + "".join(
         f"@apus.task({options})\ndef f{number}(text: str = ''): pass\n" for number, options in enumerate(INVALID_OPTIONS))
     code, output = declare(tmp_path, source, url="", command="check")
@@ -81,7 +81,7 @@ def test_a_django_module_without_setup_gets_a_hint(tmp_path, command):
         assert code == 78 and error in output and "manage.py apus_worker" in output and "`apus.django_tasks`" in output, output
 
 
-def test_a_second_django_project_is_not_told_to_replace_the_first(tmp_path, node):
+def test_a_second_django_project_is_not_advised_to_replace_the_first(tmp_path, node):
     pytest.importorskip("django")
     first, second = (django_project(tmp_path, name) | {"url": node.url, "module": "apus.django_tasks"} for name in ("blog", "forum"))
     code, output = declare(tmp_path, "import apus\n@apus.task\ndef publish(): pass", **first)

@@ -1,4 +1,4 @@
-"""The Django app: the `APUS` setting, management commands, the migration and the admin page. It needs no task framework."""
+"""The Django app: the `APUS` setting, management commands, the migration and the admin page. The app needs no task framework."""
 
 import pathlib
 import shutil
@@ -45,7 +45,7 @@ def test_an_invalid_setting_is_rejected_by_name(project, setting, message):
     assert message in project.manage("check", code=1)
 
 
-def test_the_setting_yields_to_the_environment_and_follows_override_settings(project):
+def test_environment_variables_take_precedence_and_override_settings_applies(project):
     project.create({}, APUS={"URL": ["http://a.invalid", "http://b.invalid"], "TOKEN": "apus_setting", "TIMEOUT": 2.5})
     project.environment["APUS_TOKEN"] = "apus_environment"
     project.script("""
@@ -109,8 +109,8 @@ def test_worker_and_relay_use_the_given_settings_and_the_supervisor_holds_no_con
     project.manage("apus_relay", "--once", *flags)
     assert "'typo'" in project.manage("apus_relay", "typo", "--once", *flags, code=2)
     worker = project.start("manage.py", "apus_worker", "--slots", "1", *flags)
-    (task,) = until(lambda: node.ask("GET", "/api/tasks?task_type=shop_name")["tasks"], "the task is listed")
-    assert node.ended(task["id"])["result"] == "production"
+    (task,) = until(lambda: node.request("GET", "/api/tasks?task_type=shop_name")["tasks"], "the task is listed")
+    assert node.wait_for_task(task["id"])["result"] == "production"
     with psycopg.connect(f"{postgres.server}/postgres") as connection:
         assert connection.execute("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'").fetchone() == (1,)
     worker.terminate()

@@ -52,7 +52,7 @@ PRELUDE = """
 
 
 @pytest.mark.parametrize("codec", ["", "import zlib; apus.use_codec(zlib.compress, zlib.decompress)"])
-def test_options_of_a_task_override_those_of_the_backend(project, codec):
+def test_task_options_override_backend_options(project, codec):
     project.create({"shop/tasks.py": TASKS}, TASKS=BACKEND)
     project.manage("migrate")
     project.script(PRELUDE + f"""
@@ -118,13 +118,13 @@ def test_signal_receivers_may_use_the_database_and_see_the_outcome(project):
 
 
 def test_a_token_restricted_to_one_type_cannot_run_or_import_other_code(project, node):
-    worker_token = node.ask("POST", "/api/tokens/worker", {"scopes": ["submit", "work", "read"]})["token"]
-    token = node.ask("POST", "/api/tokens/greeter", {"scopes": ["submit"], "types": ["shop.tasks.greet"]})["token"]
+    worker_token = node.request("POST", "/api/tokens/worker", {"scopes": ["submit", "work", "read"]})["token"]
+    token = node.request("POST", "/api/tokens/greeter", {"scopes": ["submit"], "types": ["shop.tasks.greet"]})["token"]
     project.create({"shop/tasks.py": TASKS, "unrelated.py": "open('imported', 'w').close()"}, TASKS=BACKEND,
                    APUS={"URL": node.url, "TOKEN": worker_token})
     project.start("manage.py", "apus_worker", "--slots", "1")
     try:
-        plain = node.ended(node.submit("shop.tasks.greet", {"task": "shop.tasks.greet", "args": [], "kwargs": {}}))["id"]
+        plain = node.wait_for_task(node.submit("shop.tasks.greet", {"task": "shop.tasks.greet", "args": [], "kwargs": {}}))["id"]
         project.script(PRELUDE + f"""
         assert apus.Client().call("GET", "/api/whoami")["name"] == "worker"
         client = apus.Client(token={token!r})
@@ -148,4 +148,4 @@ def test_a_token_restricted_to_one_type_cannot_run_or_import_other_code(project,
         assert not (project.directory / "refunded").exists() and not (project.directory / "imported").exists()
     finally:
         for name in ("worker", "greeter"):
-            node.ask("DELETE", f"/api/tokens/{name}")
+            node.request("DELETE", f"/api/tokens/{name}")

@@ -16,7 +16,7 @@ TASKS = """
     from django.utils import timezone, translation
     from shop.framework import signals, task
 
-    def act(action):
+    def perform(action):
         state = [translation.get_language(), timezone.get_current_timezone_name(), connection.in_atomic_block, len(connection.queries)]
         with connection.cursor() as cursor:
             if action == "atomic":
@@ -37,40 +37,40 @@ TASKS = """
 
     @task
     def django_def(action):
-        return act(action)
+        return perform(action)
 
     @task
     async def django_async(action):
-        return await sync_to_async(act)(action)
+        return await sync_to_async(perform)(action)
 
     @apus.task
     def apus_def(action):
-        return act(action)
+        return perform(action)
 
     @apus.task
     async def apus_async(action):
-        return await sync_to_async(act)(action)
+        return await sync_to_async(perform)(action)
 
     @apus.task(runs="thread")
     def apus_thread(action):
-        return act(action)
+        return perform(action)
 
     @apus.task(chunk=5, within=0.01)
     def apus_chunk(actions: list[str]):
-        return [act(action) for action in actions]
+        return [perform(action) for action in actions]
 
     @apus.task(chunk=5, within=0.01)
     async def apus_async_chunk(actions: list[str]):
-        return [await sync_to_async(act)(action) for action in actions]
+        return [await sync_to_async(perform)(action) for action in actions]
 
     @apus.task
     async def apus_astep(action):
-        return await apus.astep("act", act, action)
+        return await apus.astep("act", perform, action)
 
     @apus.task
     def step_in_transaction(action):
         with transaction.atomic():
-            apus.step("act", act, action)
+            apus.step("act", perform, action)
 
     def report(task_result, **_):
         # One write, because `print` interleaves the output of threads.
@@ -109,7 +109,7 @@ def submit(node, kind, action="query", **options):
 
 
 def result(node, task_id):
-    task = node.ended(task_id, within=20)
+    task = node.wait_for_task(task_id, within=20)
     assert task["status"] == "completed", json.dumps(task)
     return task["result"]
 
@@ -148,9 +148,9 @@ def test_concurrent_async_attempts_have_their_own_connections(start, project, no
         cancelled = submit(node, "django_async", "block")
         until(lambda: count_connections(postgres, "wait_event = 'advisory'") == 3, "three attempts wait in the database")
         assert result(node, submit(node, "apus_async"))["state"] == CLEAN
-        node.ask("DELETE", f"/api/tasks/{cancelled}")
+        node.request("DELETE", f"/api/tasks/{cancelled}")
         # This attempt also needs a slot, and ends while the cancelled query is still running.
-        assert node.ended(submit(node, "django_async", "block", timeout=0.5))["error"]["type"] == "timeout"
+        assert node.wait_for_task(submit(node, "django_async", "block", timeout=0.5))["error"]["type"] == "timeout"
         assert result(node, submit(node, "apus_async"))["state"] == CLEAN
     assert len({result(node, task_id)["process"] for task_id in blocked}) == 2
     until(lambda: count_connections(postgres) == 0, "all connections are closed")
@@ -162,7 +162,7 @@ def test_a_timeout_inside_a_query_sends_task_finished_and_leaves_the_worker_usab
     with psycopg.connect(f"{postgres.server}/postgres") as lock:
         lock.execute("SELECT pg_advisory_xact_lock(1)")
         task_id = submit(node, "django_def", "block", timeout=1)
-        assert node.ended(task_id)["error"]["type"] == "timeout"
+        assert node.wait_for_task(task_id)["error"]["type"] == "timeout"
         until(lambda: count_connections(postgres, "wait_event = 'advisory'") == 0, "the query is cancelled")
         for kind in ("apus_def", "django_def"):
             assert result(node, submit(node, kind))["state"] == CLEAN
@@ -173,7 +173,7 @@ def test_a_timeout_inside_a_query_sends_task_finished_and_leaves_the_worker_usab
 
 def test_a_step_inside_a_transaction_is_rejected(start, node):
     start("threads")
-    assert "put atomic() inside the step" in node.ended(submit(node, "step_in_transaction"))["error"]["message"]
+    assert "put atomic() inside the step" in node.wait_for_task(submit(node, "step_in_transaction"))["error"]["message"]
 
 
 @pytest.mark.parametrize("health_checks", [True, False])
@@ -185,6 +185,6 @@ def test_connections_return_to_the_pool(start, node, postgres, health_checks):
     assert count_connections(postgres, "state = 'idle'") == count_connections(postgres) == 2
     postgres.restart()
     if not health_checks:
-        assert node.ended(submit(node, "apus_def"))["status"] == "failed"
+        assert node.wait_for_task(submit(node, "apus_def"))["status"] == "failed"
     for kind in KINDS:
         assert result(node, submit(node, kind))["state"] == CLEAN, kind

@@ -11,12 +11,12 @@ from django_projects import postgres_database, postgres_fixture, project_fixture
 EXAMPLE = LIBRARY.parent / "examples/django_shop"
 
 
-def test_orders_are_shipped_across_a_rollback_a_database_restart_and_a_node_failure(project, postgres, trio):
+def test_orders_are_shipped_across_a_rollback_a_database_restart_and_a_node_failure(project, postgres, nodes):
     assert sum(len(file.read_text().splitlines()) for file in EXAMPLE.rglob("*.py")) < 150
     shutil.copytree(EXAMPLE, project.directory, dirs_exist_ok=True)
     database = postgres_database(postgres)
     project.environment |= {f"PG{name}": str(database[name]) for name in ("HOST", "PORT", "USER", "PASSWORD")}
-    project.environment |= {"PGDATABASE": database["NAME"], "APUS_URL": ",".join(trio.urls)}
+    project.environment |= {"PGDATABASE": database["NAME"], "APUS_URL": ",".join(nodes.urls)}
     address = f"127.0.0.1:{free_port()}"
 
     def request(path, data=None):
@@ -49,10 +49,10 @@ def test_orders_are_shipped_across_a_rollback_a_database_restart_and_a_node_fail
     place_orders(4)
 
     def completed():
-        tasks = [task for name in ("charge", "ship") for task in trio.call("GET", f"/api/tasks?task_type={name}")["tasks"]]
+        tasks = [task for name in ("charge", "ship") for task in nodes.call("GET", f"/api/tasks?task_type={name}")["tasks"]]
         return all(task["status"] == "completed" for task in tasks) and tasks
 
     # The rolled-back order has no task, and the restart has cost no attempt.
     assert [task["attempt"] for task in until(completed, "all tasks are completed")] == [1] * 16
-    trio.kill("a")
+    nodes.kill("a")
     place_orders(2)

@@ -1,4 +1,4 @@
-"""A project's own tests with the outbox: `TestCase`, `TransactionTestCase` and pytest-django."""
+"""Running a Django project's own tests with the outbox: `TestCase`, `TransactionTestCase` and pytest-django."""
 
 import pytest
 from django_projects import SQLITE, postgres_database, postgres_fixture, project_fixture  # noqa: F401
@@ -164,11 +164,11 @@ def shop(request, project, postgres):
     return project
 
 
-def test_with_the_test_runner_of_django(shop):
+def test_project_tests_pass_with_the_django_test_runner(shop):
     assert "Ran 8 tests" in shop.manage("test", "shop", "--noinput")
 
 
-def test_with_pytest_django(shop, request):
+def test_project_tests_pass_with_pytest_django(shop, request):
     # The model alone must give a usable table.
     flags = [] if "without" in request.node.name else ["--nomigrations"]
     output = shop.run("-m", "pytest", "-q", "--disable-plugin-autoload", "-p", "pytest_django.plugin", "-p", "apus.fixtures", *flags, "test_shop.py")

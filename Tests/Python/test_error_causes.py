@@ -1,4 +1,4 @@
-"""An exception is told with its cause first, then its place, then its trace."""
+"""A task's error message lists the exception's cause, then its source location, then its traceback."""
 
 import re
 import sys
@@ -58,10 +58,10 @@ PAY = """\
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory, node):
-    folder = tmp_path_factory.mktemp("causes")
-    (folder / "shop").mkdir()
-    (folder / "shop/pay.py").write_text(textwrap.dedent(PAY))
-    program = Program(folder, """
+    directory = tmp_path_factory.mktemp("causes")
+    (directory / "shop").mkdir()
+    (directory / "shop/pay.py").write_text(textwrap.dedent(PAY))
+    program = Program(directory, """
         import sys, apus, shop.pay
         worker = apus.Worker(sys.argv[1], app="shop 42")
 
@@ -71,11 +71,11 @@ def shop(tmp_path_factory, node):
 
         worker.run()
         """, node.url)
-    yield lambda *payload: node.ended(node.submit("pay", payload, max_retries=0))
+    yield lambda *payload: node.wait_for_task(node.submit("pay", payload, max_retries=0))
     program.kill()
 
 
-@pytest.mark.parametrize("function, argument, cause, place", [
+@pytest.mark.parametrize("function, argument, cause, location", [
     ("charge", "card expired", "card expired", "7 in charge"),
     ("charge", "", "", "7 in charge"),
     ("charge", "two\r\n  at a.py:1 in lines", "two at a.py:1 in lines", "7 in charge"),
@@ -86,29 +86,29 @@ def shop(tmp_path_factory, node):
                  marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="ExceptionGroup needs Python 3.11")),
     ("circle", None, "one [KeyError]", "34 in circle"),
 ])
-def test_the_cause_and_the_place_come_first(shop, function, argument, cause, place):
+def test_an_error_starts_with_its_cause_and_location(shop, function, argument, cause, location):
     first, second, empty, trace = shop(function, argument)["error"]["message"].split("\n", 3)
-    assert (first, second, empty) == (cause, f"  at shop/pay.py:{place}, shop 42", "")
+    assert (first, second, empty) == (cause, f"  at shop/pay.py:{location}, shop 42", "")
     assert "Traceback (most recent call last):" in trace and "in pay\n" in trace and "apus.py" not in trace
 
 
-def test_frames_of_the_library_below_the_function_are_left_out(shop):
+def test_library_frames_are_omitted_from_the_traceback(shop):
     message = shop("library", None)["error"]["message"]
     assert message.split("\n")[1] == "  at shop/pay.py:44 in library, shop 42" and "apus.py" not in message, message
 
 
-def test_a_long_trace_loses_its_middle_and_events_keep_the_cause(shop, node):
+def test_a_long_traceback_is_truncated_in_the_middle_and_events_keep_the_cause(shop, node):
     task = shop("deep", 200)
     message = task["error"]["message"]
     head = "é" * 148 + " ...\n  at shop/pay.py:7 in charge, shop 42\n\nTraceback (most recent call last):\n"
     assert message.startswith(head) and 4000 < len(message.encode()) < 4096
     assert re.search(r"in pay\n.*\n  \.\.\. .*in charge\n.*PaymentError: é.*é\n$", message, re.DOTALL), message
-    told = [event["error"]["message"] for event in node.ask("GET", f"/api/tasks/{task['id']}/events")["events"] if event["error"]]
-    assert told and all(text.startswith(head) for text in told)
+    messages = [event["error"]["message"] for event in node.request("GET", f"/api/tasks/{task['id']}/events")["events"] if event["error"]]
+    assert messages and all(text.startswith(head) for text in messages)
 
 
 @pytest.mark.parametrize("options, version", [((), ""), (("--app", "shop 43"), ", shop 43")])
-def test_the_program_names_its_version_if_it_has_one(tmp_path, node, options, version):
+def test_the_error_location_includes_the_app_version_if_set(tmp_path, node, options, version):
     names = [f"{kind}{len(options)}" for kind in ("plain", "awaited")]
     worker = Worker(tmp_path, f"""\
         import apus
@@ -123,7 +123,7 @@ def test_the_program_names_its_version_if_it_has_one(tmp_path, node, options, ve
         """, node.url, *options)
     try:
         for name, line in zip(names, (5, 9)):
-            message = node.ended(node.submit(name, {}, max_retries=0))["error"]["message"]
+            message = node.wait_for_task(node.submit(name, {}, max_retries=0))["error"]["message"]
             assert message.startswith(f"no way\n  at tasks.py:{line} in {name}{version}\n\nTraceback"), message
             assert message.count("File") == 1, message
     finally:
@@ -131,13 +131,13 @@ def test_the_program_names_its_version_if_it_has_one(tmp_path, node, options, ve
 
 
 @pytest.mark.parametrize("size", [4096, 4097, 100_000])
-def test_a_node_keeps_both_ends_of_what_any_worker_tells(node, size):
-    ask = {"worker": "other", "task_types": [f"other{size}"]}
-    node.ask("POST", "/api/leases", ask)
+def test_a_node_keeps_the_start_and_end_of_a_long_error_message(node, size):
+    lease_request = {"worker": "other", "task_types": [f"other{size}"]}
+    node.request("POST", "/api/leases", lease_request)
     id = node.submit(f"other{size}", max_retries=0)
-    lease = node.ask("POST", "/api/leases", ask | {"wait": 30})["leases"][0]["lease"]
+    lease = node.request("POST", "/api/leases", lease_request | {"wait": 30})["leases"][0]["lease"]
     text = "the cause\n".ljust(size - 7, "x") + "the end"
-    node.ask("POST", f"/api/leases/{lease}/fail", {"message": text})
-    message = node.ended(id)["error"]["message"]
+    node.request("POST", f"/api/leases/{lease}/fail", {"message": text})
+    message = node.wait_for_task(id)["error"]["message"]
     assert message.startswith("the cause\n") and message.endswith("the end") and len(message) == 4096
     assert (message == text) == (size == 4096)

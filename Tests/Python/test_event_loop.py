@@ -1,9 +1,9 @@
-"""`async` handlers share a loop, and with it what belongs to a loop: connections, locks, sessions."""
+"""`async` handlers share one event loop, and therefore its connections, locks and sessions."""
 
 import time
 
 
-def test_one_loop_for_all(run, node):
+def test_all_async_handlers_share_one_event_loop(run, node):
     program = run("""
         import asyncio, sys
         import apus
@@ -14,20 +14,20 @@ def test_one_loop_for_all(run, node):
         async def keep(number):
             global link
             if link is None:
-                # As the connection to a database: it belongs to the loop that has made it.
+                # Like a database connection, these objects are bound to the loop that created them.
                 link = asyncio.Lock(), asyncio.get_running_loop(), asyncio.Queue()
                 link[0].task = asyncio.create_task(serve(link[2]))
             async with link[0]:
                 assert link[1] is asyncio.get_running_loop()
-                answer = link[1].create_future()
-                await link[2].put((number, answer))
-                return await answer
+                reply = link[1].create_future()
+                await link[2].put((number, reply))
+                return await reply
 
-        async def serve(questions):
+        async def serve(requests):
             while True:
-                number, answer = await questions.get()
+                number, reply = await requests.get()
                 await asyncio.sleep(0.001)
-                answer.set_result(number + 1)
+                reply.set_result(number + 1)
 
         @apus.task("quit")
         async def quit():
@@ -36,12 +36,12 @@ def test_one_loop_for_all(run, node):
         apus.work(sys.argv[1], slots=8)
         """)
     ids = [node.submit("keep", number) for number in range(100)]
-    assert [node.ended(id)["result"] for id in ids] == list(range(1, 101)), program.output
-    assert node.ended(node.submit("quit", max_retries=0))["error"]["type"] == "SystemExit"
-    assert node.ended(node.submit("keep", 7))["result"] == 8, "the loop goes on"
+    assert [node.wait_for_task(id)["result"] for id in ids] == list(range(1, 101)), program.output
+    assert node.wait_for_task(node.submit("quit", max_retries=0))["error"]["type"] == "SystemExit"
+    assert node.wait_for_task(node.submit("keep", 7))["result"] == 8, "the loop is still running"
 
 
-def test_a_handler_that_blocks_the_loop_is_named(run, node):
+def test_a_handler_that_blocks_the_loop_is_logged_and_other_tasks_finish(run, node):
     program = run("""
         import asyncio, logging, sys, time
         import apus
@@ -59,21 +59,21 @@ def test_a_handler_that_blocks_the_loop_is_named(run, node):
 
         apus.work(sys.argv[1], slots=8)
         """)
-    assert node.ended(node.submit("breathe", 0))["result"] == 0
-    begin = time.monotonic()
+    assert node.wait_for_task(node.submit("breathe", 0))["result"] == 0
+    started_at = time.monotonic()
     blocking = node.submit("block", 12)
-    # Some of them come before anybody can know.
+    # Some of these tasks arrive before the worker detects the blocked loop.
     others = [node.submit("breathe", number) for number in range(7)]
-    assert [node.ended(id)["result"] for id in others] == list(range(7))
-    assert time.monotonic() - begin < 8 and node.task(blocking)["status"] == "processing"
-    program.says(f"the handler of 'block' (task {blocking}) blocks the event loop")
-    program.says("time.sleep(seconds)")
-    assert node.ended(node.submit("breathe", 8))["result"] == 8
-    assert node.ended(blocking)["status"] == "completed"
+    assert [node.wait_for_task(id)["result"] for id in others] == list(range(7))
+    assert time.monotonic() - started_at < 8 and node.task(blocking)["status"] == "processing"
+    program.wait_for_output(f"the handler of 'block' (task {blocking}) blocks the event loop")
+    program.wait_for_output("time.sleep(seconds)")
+    assert node.wait_for_task(node.submit("breathe", 8))["result"] == 8
+    assert node.wait_for_task(blocking)["status"] == "completed"
 
 
-def test_an_async_handler_that_goes_on_after_its_attempt_is_cancelled(run, node):
-    """Others are cancelled at once. One with a `Context` may ask that, and has 10 s for it."""
+def test_an_async_handler_that_outlives_its_attempt_is_cancelled(run, node):
+    """A handler with a `Context` gets 10 s to notice the stop. Other async handlers are cancelled immediately."""
     program = run("""
         import asyncio, logging, sys
         import apus
@@ -90,7 +90,7 @@ def test_an_async_handler_that_goes_on_after_its_attempt_is_cancelled(run, node)
         apus.work(sys.argv[1], slots=1)
         """)
     for _ in range(2):
-        assert node.ended(node.submit("await", timeout=1, max_retries=0))["error"]["type"] == "timeout"
-    program.says("after its attempt ended; cancelling it")
-    program.says("its connection is closed")
+        assert node.wait_for_task(node.submit("await", timeout=1, max_retries=0))["error"]["type"] == "timeout"
+    program.wait_for_output("after its attempt ended; cancelling it")
+    program.wait_for_output("its connection is closed")
     assert program.process.poll() is None, program.output

@@ -13,7 +13,7 @@ from conftest import LIBRARY, free_port, until
 from postgres import Postgres
 
 EXAMPLES = LIBRARY.parent / "examples"
-#: For each example: the SQLAlchemy driver, and the arguments of Python that create the tables and start the web server.
+#: For each example: the SQLAlchemy driver, and the Python arguments that create the tables and start the web server.
 COMMANDS = {
     "fastapi_shop": ("asyncpg", "shop.py", "-m uvicorn shop:app --host 127.0.0.1 --port {port}"),
     "flask_shop": ("psycopg", "-m flask --app shop create-tables", "-m gunicorn shop:app --bind 127.0.0.1:{port} --workers 2 --preload"),
@@ -30,13 +30,13 @@ def stop(process):
 
 
 @pytest.mark.parametrize("example", COMMANDS)
-def test_commit_rollback_and_database_restart(example, trio, tmp_path):
+def test_the_example_handles_commits_rollbacks_and_a_database_restart(example, nodes, tmp_path):
     driver, create_tables, serve = COMMANDS[example]
     port, log = free_port(), tmp_path / "log"
     with Postgres() as postgres, contextlib.ExitStack() as stack:
         url = f"{postgres.server}/postgres".replace("postgresql", f"postgresql+{driver}", 1)
         # gunicorn puts its control socket below HOME.
-        environment = os.environ | {"DATABASE_URL": url, "APUS_URL": ",".join(trio.urls), "PYTHONPATH": f"{LIBRARY.parent}", "HOME": f"{tmp_path}"}
+        environment = os.environ | {"DATABASE_URL": url, "APUS_URL": ",".join(nodes.urls), "PYTHONPATH": f"{LIBRARY.parent}", "HOME": f"{tmp_path}"}
         output = stack.enter_context(open(log, "ab"))
         stack.callback(lambda: print(log.read_text()))
         web = stack.enter_context(httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=30, trust_env=False))
@@ -51,31 +51,31 @@ def test_commit_rollback_and_database_restart(example, trio, tmp_path):
             with contextlib.suppress(httpx.TransportError):
                 return web.get("/orders/0").status_code == 404
 
-        def place(reference, quantity):
+        def place_order(reference, quantity):
             return web.post("/orders", json={"reference": reference, "items": [{"price": "19.90", "quantity": quantity}]})
 
         def place_and_wait(prefix):
-            ids = [place(f"{prefix}-{number}", 3).raise_for_status().json()["id"] for number in range(6)]
+            ids = [place_order(f"{prefix}-{number}", 3).raise_for_status().json()["id"] for number in range(6)]
             for id in ids:
                 until(lambda id=id: web.get(f"/orders/{id}").json() == {"id": id, "status": "invoiced", "total": "59.70"}, f"order {id} is invoiced")
             return ids
 
         def task_ids():
-            return [task["id"] for task in trio.call("GET", "/api/tasks?task_type=invoice&limit=100")["tasks"]]
+            return [task["id"] for task in nodes.call("GET", "/api/tasks?task_type=invoice&limit=100")["tasks"]]
 
         earlier_tasks = set(task_ids())
         assert start(create_tables).wait(60) == 0
         processes = [start(serve.format(port=port)), start("-m apus worker shop --slots 2"), start(f"-m apus relay {url}")]
         until(is_serving, "the web server is up")
 
-        assert place("more than the stock", 101).status_code == 409
-        assert place("invalid", 0).status_code == 422
+        assert place_order("more than the stock", 101).status_code == 409
+        assert place_order("invalid", 0).status_code == 422
         ids = place_and_wait("before")
-        assert place("before-0", 1).status_code == 409
+        assert place_order("before-0", 1).status_code == 409
         postgres.restart()
         ids += place_and_wait("after")
 
-        tasks = [trio.end(id) for id in task_ids() if id not in earlier_tasks]
+        tasks = [nodes.wait_for_task(id) for id in task_ids() if id not in earlier_tasks]
         # The rolled-back orders have no task, and no task needed a retry after the restart.
         assert sorted((task["payload"]["order_id"], task["status"], task["attempt"]) for task in tasks) == [(id, "completed", 1) for id in ids]
         with psycopg.connect(f"{postgres.server}/postgres") as connection:

@@ -1,6 +1,6 @@
-"""When clients move to the next node, and when they stay."""
+"""When a client fails over to the next node, and when it must not."""
 
-# ruff: noqa: F811  Fixtures of other modules are imported, and named as parameters.
+# ruff: noqa: F811  Imported fixtures are shadowed by the parameters that request them.
 
 import json
 import signal
@@ -23,7 +23,7 @@ def test_submit_fails_over_within_its_timeout(new_client, broken_url):
 
 
 @both_clients
-def test_a_slow_cluster_succeeds_and_then_gets_each_request_once(new_client):
+def test_a_client_adapts_to_slow_nodes_and_then_sends_each_request_once(new_client):
     def slow(server, connection):
         while server.read_request(connection) and not server.stopped.wait(0.9):
             connection.sendall(ACCEPTED)
@@ -62,7 +62,7 @@ def test_a_response_that_keeps_arriving_is_not_cut_off(new_client):
 
 @both_clients
 @pytest.mark.parametrize("send", [lambda client: client.submit("echo", idempotency_key=None), lambda client: client.call("POST", "/api/topics/a")])
-def test_a_request_that_could_take_effect_twice_stays_with_its_node(new_client, send):
+def test_a_non_idempotent_request_does_not_fail_over(new_client, send):
     with Server(silent) as quiet, Server(accepting) as healthy, new_client(quiet.url, healthy.url, timeout=0.8) as client:
         with pytest.raises(apus.Unavailable):
             send(start_at_first_node(client))
@@ -106,16 +106,16 @@ def test_a_wait_fails_over_and_outlasts_the_timeout_of_the_client(new_client, no
     assert node.task(task)["status"] == "completed" and quiet.connections
 
 
-def test_a_stopped_node_causes_no_duplicate_when_it_resumes(trio):
-    stopped = trio.processes[trio.names[0]]
+def test_a_stopped_node_causes_no_duplicate_when_it_resumes(nodes):
+    stopped = nodes.processes[nodes.names[0]]
     stopped.send_signal(signal.SIGSTOP)
     try:
-        with apus.Client(*trio.urls) as client:
+        with apus.Client(*nodes.urls) as client:
             ids = {start_at_first_node(client).submit("noop", queue="failover")}
-        with CLIENTS["async"](*trio.urls) as client:
+        with CLIENTS["async"](*nodes.urls) as client:
             call = apus.Call(apus.Definition("noop", print), None, {"queue": "failover"})
             ids |= {task.id for task in start_at_first_node(client).submit_many([call] * 20)}
     finally:
         stopped.send_signal(signal.SIGCONT)
-    trio.settle()
-    assert len(ids) == 21 and {task["id"] for task in trio.call("GET", "/api/tasks?queue=failover")["tasks"]} == ids
+    nodes.wait_until_healthy()
+    assert len(ids) == 21 and {task["id"] for task in nodes.call("GET", "/api/tasks?queue=failover")["tasks"]} == ids

@@ -7,7 +7,7 @@ import flask
 import pytest
 from conftest import LIBRARY, until
 from flask_sqlalchemy import SQLAlchemy
-from test_process_worker import serve  # noqa: F401
+from test_process_worker import start_worker  # noqa: F401
 
 sys.path.insert(0, str(LIBRARY.parent))
 import apus.flask
@@ -71,14 +71,14 @@ TASKS = """
 
 
 @pytest.mark.parametrize("worker_kind", ["processes", "threads"])
-def test_each_attempt_has_its_own_context(node, run, serve, worker_kind):  # noqa: F811
-    worker = serve(TASKS, "--slots", "1") if worker_kind == "processes" else run(TASKS, beside=True)
+def test_each_attempt_has_its_own_context(node, run, start_worker, worker_kind):  # noqa: F811
+    worker = start_worker(TASKS, "--slots", "1") if worker_kind == "processes" else run(TASKS, with_package=True)
     ids = {}
     for kind in ("plain", "thread", "async", "chunk", "async_chunk"):
         for name in (f"{kind} fails", f"{kind} 1", f"{kind} 2"):
             ids[name] = node.submit(f"flask_{kind}", name if "chunk" in kind else {"name": name}, max_retries=0)
     for name, id in ids.items():
-        task, fails = node.ended(id), name.endswith("fails")
+        task, fails = node.wait_for_task(id), name.endswith("fails")
         assert (task["status"], task.get("result")) == (("failed", None) if fails else ("completed", f"shop {name}")), task
         line = f"teardown of {name}: {'KeyError' if fails else 'NoneType'}."
         until(lambda line=line: line in worker.output, line)

@@ -1,10 +1,10 @@
-"""Programs that fork: web servers with a process for each core, `multiprocessing`, handlers that start processes."""
+"""Using the library in programs that fork: pre-fork web servers, `multiprocessing`, and handlers that start processes."""
 
 import signal
 
 import pytest
 
-#: Each process submits and waits; what it gets has to be its own. `echo` is a type that nodes have themselves.
+#: Each process submits built-in `echo` tasks and checks that it receives its own results.
 SUBMIT = """
     import ctypes, multiprocessing, os, sys, threading, time
     import apus
@@ -24,11 +24,11 @@ SUBMIT = """
                 tasks = {}
         return wrong
 
-    # Servers in C make copies without telling Python.
-    make_copy = ctypes.PyDLL(None).fork if how == "fork in C" else os.fork
+    # Servers written in C fork without running Python's fork hooks.
+    raw_fork = ctypes.PyDLL(None).fork if how == "fork in C" else os.fork
 
     def fork(number):
-        child = make_copy()
+        child = raw_fork()
         if not child:
             os._exit(1 if work(number) else 0)
         return child
@@ -40,15 +40,15 @@ SUBMIT = """
         with multiprocessing.get_context("fork").Pool(processes) as pool:
             codes = pool.map(work, range(processes))
     elif how == "threads":
-        # Other threads are in the middle of their questions at each fork.
-        is_over, found = threading.Event(), []
-        def go_on(number):
-            while not is_over.is_set():
+        # Other threads have requests in flight at each fork.
+        is_done, found = threading.Event(), []
+        def submit_in_loop(number):
+            while not is_done.is_set():
                 found.append(client.result(client.submit("echo", number)) != number)
-        threads = [threading.Thread(target=go_on, args=[-number]) for number in range(1, 5)]
+        threads = [threading.Thread(target=submit_in_loop, args=[-number]) for number in range(1, 5)]
         for thread in threads: thread.start()
         codes = [os.waitpid(child, 0)[1] for child in [fork(number) for number in range(processes)]]
-        is_over.set()
+        is_done.set()
         for thread in threads: thread.join()
         codes.append(sum(found))
     assert client.result(client.submit("echo", "after")) == "after"
@@ -60,19 +60,19 @@ SUBMIT = """
 @pytest.mark.parametrize("how", ["fork", "fork in C", "multiprocessing", "threads"])
 def test_each_process_gets_its_own_results(run, how):
     program = run(SUBMIT, how, "8", "50")
-    assert program.code(120) == 0, program.output
+    assert program.wait_for_exit(120) == 0, program.output
     print(program.output)
 
 
-def test_errors_come_out_of_other_processes(run):
-    """One that cannot be read by the first process has `multiprocessing` wait for ever."""
+def test_library_exceptions_can_be_passed_between_processes(run):
+    """`multiprocessing` hangs if the parent cannot unpickle an exception."""
     program = run("""
         import multiprocessing, sys
         import apus
 
         client = apus.Client(sys.argv[1], timeout=1)
 
-        def ask(how):
+        def trigger(how):
             if how == "failed": client.result(client.submit("fail", {"message": "no"}, max_retries=0))
             if how == "refused": client.submit("echo", priority=99)
             if how == "no JSON": client.submit("echo", {1})
@@ -83,22 +83,22 @@ def test_errors_come_out_of_other_processes(run):
             for how, kind in [("failed", apus.TaskFailed), ("refused", apus.Refused), ("no JSON", apus.Refused),
                               ("unavailable", apus.Unavailable), ("", apus.Failure)]:
                 try:
-                    pool.apply(ask, [how])
+                    pool.apply(trigger, [how])
                 except kind as error:
                     print(how, error, vars(error))
         """)
-    assert program.code(30) == 0 and len(program.output.splitlines()) == 5, program.output
+    assert program.wait_for_exit(30) == 0 and len(program.output.splitlines()) == 5, program.output
 
 
-def test_nothing_that_is_open_survives_a_fork(run, node):
-    """A child that lives on would keep a node from noticing that its parent is gone, too."""
+def test_a_forked_child_inherits_no_client_sockets(run, node):
+    """A socket left open in the child would also keep the node from noticing that the parent has exited."""
     program = run("""
         import os, sys, threading
         import apus
 
         client = apus.Client(sys.argv[1])
         client.submit("echo")
-        # This one waits for an answer when the process is copied.
+        # This thread is waiting for a response during the fork.
         long = client.submit("sleep", {"seconds": 1})
         waiting = threading.Thread(target=client.result, args=[long])
         waiting.start()
@@ -120,11 +120,11 @@ def test_nothing_that_is_open_survives_a_fork(run, node):
         waiting.join()
         print("the parent has", len(sockets()))
         """)
-    assert program.code() == 0 and "sockets of the child: 0" in program.output, program.output
+    assert program.wait_for_exit() == 0 and "sockets of the child: 0" in program.output, program.output
 
 
-def test_one_worker_in_two_processes_and_one_name_on_two_machines(run, node):
-    """Of one name they would be one worker to the cluster, which takes away what the other one has not named."""
+def test_workers_that_share_a_name_get_distinct_ids(run, node):
+    """With the same id they would be one worker to the cluster, and each poll would release the other's leases."""
     source = """
         import os, sys, time
         import apus
@@ -143,17 +143,17 @@ def test_one_worker_in_two_processes_and_one_name_on_two_machines(run, node):
         worker.run()
         """
     programs = [run(source, "fork"), run(source)]
-    begun = programs[0].folder.parent / "begun"
-    assert programs[1].folder.parent == begun.parent
-    begun.write_text("")
+    start_log = programs[0].directory.parent / "begun"
+    assert programs[1].directory.parent == start_log.parent
+    start_log.write_text("")
     ids = [node.submit("once", number) for number in range(60)]
-    tasks = [node.ended(id) for id in ids]
+    tasks = [node.wait_for_task(id) for id in ids]
     assert len({task["result"] for task in tasks}) == 3, "all three processes have worked"
-    assert sorted(map(int, begun.read_text().split())) == list(range(60)), "each task has begun once"
+    assert sorted(map(int, start_log.read_text().split())) == list(range(60)), "each task started once"
     assert len({task["worker"] for task in tasks}) == 3 and all(task["worker"].startswith("shop-") for task in tasks)
 
 
-def test_the_longest_name(run, node):
+def test_a_name_of_maximum_length_is_truncated_to_fit_its_suffix(run, node):
     program = run("""
         import sys
         import apus
@@ -162,11 +162,11 @@ def test_the_longest_name(run, node):
         worker.task("long-name")(lambda: 1)
         worker.run()
         """)
-    task = node.ended(node.submit("long-name"))
+    task = node.wait_for_task(node.submit("long-name"))
     assert task["result"] == 1 and len(task["worker"]) == 63 and task["worker"].startswith("a" * 50), program.output
 
 
-#: What handlers do with processes of their own.
+#: A worker whose handlers start their own processes.
 POOL = """
     import multiprocessing, os, signal, subprocess, sys, time
     import apus
@@ -194,7 +194,7 @@ POOL = """
 
     @worker.task("forget")
     def forget(payload, context):
-        # Who forks and forgets `os._exit` has two that return.
+        # Without `os._exit` in the child, both processes return from the handler.
         context.progress(0.1)
         child = os.fork()
         if not child:
@@ -213,14 +213,14 @@ POOL = """
     """
 
 
-def test_handlers_may_have_processes_of_their_own(run, node):
+def test_handlers_can_start_their_own_processes(run, node):
     program = run(POOL)
     ids = [node.submit("pool", number) for number in range(12)] + [node.submit("terminate") for _ in range(12)]
-    tasks = [node.ended(id) for id in ids]
+    tasks = [node.wait_for_task(id) for id in ids]
     assert [task["result"] for task in tasks[:12]] == [[number * number, (number + 1) ** 2] for number in range(12)], program.output
     assert [task["result"] for task in tasks[12:]] == [-signal.SIGTERM] * 12, program.output
-    assert {task["attempt"] for task in tasks} == {1}, "the worker has gone on all the time"
-    assert node.ended(node.submit("forget"))["result"] == [0, "of the parent"]
-    assert node.ended(node.submit("leave", 7))["result"] == 7
+    assert {task["attempt"] for task in tasks} == {1}, "no attempt was interrupted"
+    assert node.wait_for_task(node.submit("forget"))["result"] == [0, "of the parent"]
+    assert node.wait_for_task(node.submit("leave", 7))["result"] == 7
     program.process.send_signal(signal.SIGTERM)
-    assert program.code() == 0 and program.output.count("it has ended") == 1, program.output
+    assert program.wait_for_exit() == 0 and program.output.count("it has ended") == 1, program.output

@@ -1,6 +1,6 @@
 """Clients and workers behind a forward proxy, with real nodes over HTTP and HTTPS."""
 
-# ruff: noqa: F811  Fixtures of other modules are imported, and named as parameters.
+# ruff: noqa: F811  Imported fixtures are shadowed by the parameters that request them.
 
 import asyncio
 import json
@@ -11,14 +11,14 @@ import urllib.parse
 import pytest
 from conftest import free_port
 from faulty_servers import CLIENTS, Server, apus, silent
-from test_tls import authority, processes, serve, start  # noqa: F401
+from test_tls import authority, processes, start, start_https_node  # noqa: F401
 
 both_clients = pytest.mark.parametrize("new_client", CLIENTS.values(), ids=CLIENTS)
 LOGIN = "Proxy-Authorization: Basic bWU6cEBzcw==\r\n"
 
 
 def forwarding(server, connection):
-    """Requires the login `me:p@ss`. It tunnels CONNECT, and forwards one plain request per connection."""
+    """Handles a proxy connection: tunnels CONNECT or forwards one plain request. Requires the credentials `me:p@ss`."""
     head, body = server.read_request(connection)
     if LOGIN not in head:
         return connection.sendall(b"HTTP/1.1 407 Proxy Authentication Required\r\nContent-Length: 0\r\n\r\n")
@@ -55,7 +55,7 @@ def url(request, monkeypatch):
     authority = request.getfixturevalue("authority")
     monkeypatch.setenv("SSL_CERT_FILE", f"{authority.root}")
     apus.transport.http.tls_context.cache_clear()
-    yield request.getfixturevalue("serve")(authority.pair("IP:127.0.0.1")).url
+    yield request.getfixturevalue("start_https_node")(authority.pair("IP:127.0.0.1")).url
     apus.transport.http.tls_context.cache_clear()
 
 
@@ -121,7 +121,7 @@ def test_the_standard_variables_are_opt_in(new_client, node, proxy, monkeypatch)
     ("http://ab.test", "b.test", 1), ("http://a.test:81", "a.test:81", None), ("http://a.test:82", "a.test:81", 1),
     ("http://127.0.0.5", "127.0.0.0/8", None), ("http://127.0.0.5", "127.0.0.1", 1), ("http://[::1]", "::1", None)])
 def test_no_proxy_selects_nodes(node_url, no_proxy, proxy_port, monkeypatch):
-    """Nothing is sent."""
+    """Only checks the proxy selection. No request is sent."""
     for name, value in {"APUS_PROXY": "environment", "http_proxy": "127.0.0.1:1", "HTTPS_PROXY": "http://127.0.0.1:2/", "NO_PROXY": no_proxy}.items():
         monkeypatch.setenv(name, value)
     (address,) = apus.transport.nodes.NodeList([node_url]).addresses

@@ -23,4 +23,4 @@ def test_functions_run_concurrently_and_see_no_event_loop(run):
         with worker.running():
             print({client.result(id) for id in [client.submit("green", max_retries=0) for _ in range(40)]})
         """)
-    assert program.code() == 0 and program.output.strip() == "{True}", program.output
+    assert program.wait_for_exit() == 0 and program.output.strip() == "{True}", program.output

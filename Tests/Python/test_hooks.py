@@ -1,4 +1,4 @@
-"""What stands around the functions of a worker, and what they know of the attempt that runs."""
+"""`around` and `lifespan` hooks, `apus.current`, `apus.resume` and tracing."""
 
 import asyncio
 import contextvars
@@ -12,38 +12,38 @@ sys.path.insert(0, str(LIBRARY.parent))
 import apus
 
 
-def test_hooks_are_around_each_attempt_the_first_one_outermost():
-    worker, said = apus.Worker("http://127.0.0.1:1"), []
+def test_around_hooks_wrap_each_attempt_in_registration_order():
+    worker, events = apus.Worker("http://127.0.0.1:1"), []
     scope = contextvars.ContextVar("scope", default="none")
 
     @worker.around
     def outer():
         token = scope.set(apus.current.id)
-        said.append("outer begins")
+        events.append("outer begins")
         try:
             yield
         except ValueError as error:
-            said.append(f"outer saw {error}")
+            events.append(f"outer saw {error}")
             raise
         finally:
             scope.reset(token)
 
     @worker.around
     async def only_async():
-        said.append("async begins")
+        events.append("async begins")
         await asyncio.sleep(0)
         yield
-        said.append("async ends")
+        events.append("async ends")
 
     @worker.around
     def inner():
-        said.append(f"inner begins in {scope.get()}")
+        events.append(f"inner begins in {scope.get()}")
         yield
-        said.append("inner ends")
+        events.append("inner ends")
 
     @worker.task
     def plain(fails: bool = False) -> str:
-        said.append("plain")
+        events.append("plain")
         if fails:
             raise ValueError("it fails")
         return scope.get()
@@ -51,21 +51,21 @@ def test_hooks_are_around_each_attempt_the_first_one_outermost():
     @worker.task
     async def later() -> str:
         await asyncio.sleep(0)
-        said.append("later")
+        events.append("later")
         return scope.get()
 
     assert worker.call("plain", {}, id="7") == "7"
-    assert said == ["outer begins", "inner begins in 7", "plain", "inner ends"]
-    said.clear()
+    assert events == ["outer begins", "inner begins in 7", "plain", "inner ends"]
+    events.clear()
     assert worker.call("later", {}, id="8") == "8"
-    assert said == ["outer begins", "async begins", "inner begins in 8", "later", "inner ends", "async ends"]
-    said.clear()
+    assert events == ["outer begins", "async begins", "inner begins in 8", "later", "inner ends", "async ends"]
+    events.clear()
     with pytest.raises(ValueError, match="it fails"):
         worker.call("plain", {"fails": True})
-    assert said[-2:] == ["plain", "outer saw it fails"] and scope.get() == "none"
+    assert events[-2:] == ["plain", "outer saw it fails"] and scope.get() == "none"
 
 
-def test_where_no_task_runs_a_function_can_be_called_all_the_same():
+def test_a_task_function_can_be_called_outside_a_task():
     def double(width: int) -> int:
         apus.current.progress(0.5, "half")
         apus.current.save({"row": 1})
@@ -77,7 +77,7 @@ def test_where_no_task_runs_a_function_can_be_called_all_the_same():
     assert double(3) == double(3) == 6
 
 
-def test_loops_that_go_on():
+def test_resume_continues_loops_from_the_checkpoint():
     worker, rows = apus.Worker("http://127.0.0.1:1"), []
 
     @worker.task
@@ -115,7 +115,7 @@ def test_loops_that_go_on():
         for _ in apus.resume(range(3)):
             apus.current.save({"row": 1})
 
-    # What was added up before is not lost.
+    # Sums accumulated before the checkpoint are restored.
     assert worker.call("add_up", {}) == worker.call("add_up", {}, checkpoint={"resume": [1, 4], "sums": [{"sum": 45}, {"sum": 6}]}) == [45, 45]
     with pytest.raises(RuntimeError, match="into a dict, as in apus.resume"):
         worker.call("saving", {})
@@ -128,7 +128,7 @@ def test_loops_that_go_on():
         worker.call("nested", {})
 
 
-def test_what_lives_as_long_as_the_worker(run, node):
+def test_lifespan_hooks_run_once_around_the_worker(run, node):
     program = run("""
     import asyncio, sys
     import apus
@@ -156,15 +156,15 @@ def test_what_lives_as_long_as_the_worker(run, node):
     apus.work(sys.argv[1])
     print("work has returned")
     """)
-    first, second = (node.ended(node.submit("put", {"number": number}))["result"] for number in range(2))
+    first, second = (node.wait_for_task(node.submit("put", {"number": number}))["result"] for number in range(2))
     assert first == second
     program.process.send_signal(signal.SIGTERM)
-    assert program.code() == 0, program.output
-    said = [line for line in program.output.splitlines() if " INFO " not in line]
-    assert said == ["the process begins", "the loop begins", "the loop ends", "the process ends", "work has returned"]
+    assert program.wait_for_exit() == 0, program.output
+    lines = [line for line in program.output.splitlines() if " INFO " not in line]
+    assert lines == ["the process begins", "the loop begins", "the loop ends", "the process ends", "work has returned"]
 
 
-def test_a_worker_that_cannot_open_what_it_needs_takes_no_tasks(run):
+def test_a_worker_exits_if_a_lifespan_hook_fails_at_startup(run):
     program = run("""
     import sys
     import apus
@@ -175,14 +175,14 @@ def test_a_worker_that_cannot_open_what_it_needs_takes_no_tasks(run):
         yield
 
     @apus.task
-    async def ask() -> None: pass
+    async def query() -> None: pass
 
     apus.work(sys.argv[1])
     """)
-    assert program.code() == 1 and "ConnectionError: no database" in program.output, program.output
+    assert program.wait_for_exit() == 1 and "ConnectionError: no database" in program.output, program.output
 
 
-def test_one_trace_goes_from_the_submission_to_the_attempt(run):
+def test_one_trace_covers_the_submission_and_the_attempt(run):
     pytest.importorskip("opentelemetry.sdk")
     program = run("""
     import asyncio, os, sys
@@ -209,17 +209,17 @@ def test_one_trace_goes_from_the_submission_to_the_attempt(run):
 
     with apus.default_worker().running():
         with trace.get_tracer("shop").start_as_current_span("order") as order:
-            of = format(order.get_span_context().trace_id, "032x")
-            assert outer.submit(False).result() == of
+            trace_id = format(order.get_span_context().trace_id, "032x")
+            assert outer.submit(False).result() == trace_id
             failed = apus.Client().submit("outer", {"fails": True}, max_retries=0)
             assert apus.TaskHandle(failed).wait() == "failed"
-            assert asyncio.run(inner.submit().aresult()) == of
-    told = spans.get_finished_spans()
-    assert {format(span.context.trace_id, "032x") for span in told} == {of}
-    print(*sorted(f"{span.name}: {span.status.status_code.name}" for span in told), sep="\\n")
-    """, beside=True)
-    assert program.code() == 0, program.output
-    # The log of the failure comes before them.
+            assert asyncio.run(inner.submit().aresult()) == trace_id
+    finished = spans.get_finished_spans()
+    assert {format(span.context.trace_id, "032x") for span in finished} == {trace_id}
+    print(*sorted(f"{span.name}: {span.status.status_code.name}" for span in finished), sep="\\n")
+    """, with_package=True)
+    assert program.wait_for_exit() == 0, program.output
+    # Skip the log lines of the failure, which precede the spans.
     assert [line for line in program.output.splitlines() if line.endswith((": UNSET", ": ERROR"))] == [
         "order: UNSET", *["process inner: UNSET"] * 2, "process outer: ERROR", "process outer: UNSET", *["submit inner: UNSET"] * 2,
         *["submit outer: UNSET"] * 2]

@@ -1,4 +1,4 @@
-"""Nothing of one attempt reaches another."""
+"""No state leaks from one attempt into another."""
 
 import pickle
 import socketserver
@@ -7,7 +7,7 @@ import threading
 
 import pytest
 from conftest import LIBRARY, until
-from test_process_worker import serve  # noqa: F401
+from test_process_worker import start_worker  # noqa: F401
 
 sys.path.insert(0, str(LIBRARY.parent))
 import apus
@@ -15,7 +15,7 @@ import apus
 
 @pytest.fixture
 def bank():
-    """Responds to each line in order, but to "slow" only once another request has arrived on that connection."""
+    """Starts a line server that responds in order, but delays the response to "slow" until the connection's next request."""
 
     class Handler(socketserver.StreamRequestHandler):
         def handle(self):
@@ -67,19 +67,19 @@ BALANCE = """
 
 @pytest.mark.parametrize("task_type, how", [
     ("balance", "timeout"), ("balance", "cancel"), ("balance-async", "timeout"), ("balance-async", "cancel"), ("balance-thread", "timeout")])
-def test_the_next_task_does_not_get_the_response_of_an_interrupted_one(serve, node, bank, task_type, how):  # noqa: F811
-    worker = serve(BALANCE.replace("PORT", str(bank)), "--slots", "1", "--async-slots", "2" if "thread" in task_type else "1")
+def test_the_next_task_does_not_get_the_response_of_an_interrupted_one(start_worker, node, bank, task_type, how):  # noqa: F811
+    worker = start_worker(BALANCE.replace("PORT", str(bank)), "--slots", "1", "--async-slots", "2" if "thread" in task_type else "1")
     slow = node.submit(task_type, "slow", timeout=1 if how == "timeout" else 600, max_retries=0)
-    worker.says("sent slow")
+    worker.wait_for_output("sent slow")
     if how == "cancel":
-        node.ask("DELETE", f"/api/tasks/{slow}")
+        node.request("DELETE", f"/api/tasks/{slow}")
     else:
-        worker.says(f"({slow}) failed")
-    assert node.ended(node.submit(task_type, "bob"))["result"] == "balance of bob", worker.output
+        worker.wait_for_output(f"({slow}) failed")
+    assert node.wait_for_task(node.submit(task_type, "bob"))["result"] == "balance of bob", worker.output
 
 
-def test_except_exception_does_not_swallow_the_interrupt(serve, node):  # noqa: F811
-    worker = serve("""
+def test_except_exception_does_not_swallow_the_interrupt(start_worker, node):  # noqa: F811
+    worker = start_worker("""
         import time
         import apus
 
@@ -97,19 +97,19 @@ def test_except_exception_does_not_swallow_the_interrupt(serve, node):  # noqa: 
                 raise
         """)
     id = node.submit("rows", {})
-    worker.says("working")
-    node.ask("DELETE", f"/api/tasks/{id}")
-    worker.says("caught: cancelled")
+    worker.wait_for_output("working")
+    node.request("DELETE", f"/api/tasks/{id}")
+    worker.wait_for_output("caught: cancelled")
     assert "after the stop" not in worker.output
 
 
-def test_what_check_raises_is_still_an_exception():
+def test_stopped_is_a_picklable_exception():
     stopped = pickle.loads(pickle.dumps(apus.Stopped("lost")))
     assert isinstance(stopped, Exception) and isinstance(stopped, apus.Stopped) and repr(stopped) == "Stopped('lost')"
 
 
-def test_a_thread_that_an_interrupted_task_left_does_not_keep_the_slot(serve, node):  # noqa: F811
-    worker = serve("""
+def test_a_thread_left_by_an_interrupted_task_does_not_block_the_slot(start_worker, node):  # noqa: F811
+    worker = start_worker("""
         import concurrent.futures, time
         import apus
 
@@ -117,8 +117,8 @@ def test_a_thread_that_an_interrupted_task_left_does_not_keep_the_slot(serve, no
         def pooled(seconds):
             return concurrent.futures.ThreadPoolExecutor().submit(time.sleep, seconds).result()
         """, "--slots", "1")
-    node.ended(node.submit("pooled", 600, timeout=1, max_retries=0))
-    assert node.ended(node.submit("pooled", 0), within=20)["status"] == "completed", worker.output
+    node.wait_for_task(node.submit("pooled", 600, timeout=1, max_retries=0))
+    assert node.wait_for_task(node.submit("pooled", 0), within=20)["status"] == "completed", worker.output
 
 
 CHUNKS = """
@@ -135,15 +135,15 @@ CHUNKS = """
 
 
 @pytest.mark.parametrize("flavour", ["processes", "threads"])
-def test_a_chunk_has_only_tasks_that_are_still_wanted(serve, run, node, flavour):  # noqa: F811
+def test_a_chunk_excludes_cancelled_tasks_and_starts_before_the_timeout(start_worker, run, node, flavour):  # noqa: F811
     task_type = f"rows_{flavour}"
-    worker = (serve if flavour == "processes" else run)(CHUNKS.replace("NAME", task_type))
+    worker = (start_worker if flavour == "processes" else run)(CHUNKS.replace("NAME", task_type))
     cancelled = node.submit(task_type, "cancelled", timeout=3600)
-    until(lambda: node.task(cancelled)["status"] == "processing", "it waits in the worker")
-    node.ask("DELETE", f"/api/tasks/{cancelled}")
-    assert node.ended(cancelled)["status"] == "cancelled"
-    # The chunk does not wait for longer than a task's timeout allows.
-    task = node.ended(node.submit(task_type, "hurried", timeout=3))
+    until(lambda: node.task(cancelled)["status"] == "processing", "the worker has leased the task")
+    node.request("DELETE", f"/api/tasks/{cancelled}")
+    assert node.wait_for_task(cancelled)["status"] == "cancelled"
+    # The worker must run a partial chunk before a task's timeout expires.
+    task = node.wait_for_task(node.submit(task_type, "hurried", timeout=3))
     assert (task["status"], task["attempt"]) == ("completed", 1)
     assert [line for line in worker.output.splitlines() if "rows:" in line] == ["rows: ['hurried']"]
 
@@ -175,11 +175,11 @@ def test_exceptions_keep_their_meaning_in_a_task_group(run, node):
         apus.work(sys.argv[1])
         """)
 
-    def fate(*names, max_retries=3):
-        task = node.ended(node.submit("grouped", names, max_retries=max_retries, retry={"base": 0.01}))
+    def outcome(*names, max_retries=3):
+        task = node.wait_for_task(node.submit("grouped", names, max_retries=max_retries, retry={"base": 0.01}))
         return task["status"], task["attempt"], task["status"] == "failed" and task["error"]["type"]
 
-    assert fate("later", "later", max_retries=0) == ("completed", 2, False), program.output
-    assert fate("other") == ("completed", 2, False)
-    assert fate("other", "final") == ("failed", 1, "ExceptionGroup")
-    assert fate("later", "failure") == ("failed", 1, "declined")
+    assert outcome("later", "later", max_retries=0) == ("completed", 2, False), program.output
+    assert outcome("other") == ("completed", 2, False)
+    assert outcome("other", "final") == ("failed", 1, "ExceptionGroup")
+    assert outcome("later", "failure") == ("failed", 1, "declined")

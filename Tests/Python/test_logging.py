@@ -1,4 +1,4 @@
-"""Failures reach people, through the application's own logging configuration."""
+"""Task failures are logged through the application's own logging configuration, and reach Sentry."""
 
 import gzip
 import http.server
@@ -10,7 +10,7 @@ import threading
 
 import pytest
 from conftest import until
-from test_process_worker import serve  # noqa: F401
+from test_process_worker import start_worker  # noqa: F401
 
 TASKS = textwrap.dedent("""
     import logging, os, sys, time
@@ -57,49 +57,49 @@ CONFIGURATIONS = {
 
 
 @pytest.fixture(params=["processes", "threads"])
-def start(request, serve, run):  # noqa: F811
-    return (lambda source: serve(source, "--slots", "1")) if request.param == "processes" else run
+def start(request, start_worker, run):  # noqa: F811
+    return (lambda source: start_worker(source, "--slots", "1")) if request.param == "processes" else run
 
 
 @pytest.mark.parametrize("name", CONFIGURATIONS)
 def test_the_configuration_of_the_application_applies(start, node, name):
     worker = start(textwrap.dedent(CONFIGURATIONS[name]) + TASKS)
-    id = node.ended(node.submit("noisy", max_retries=0))["id"]
+    id = node.wait_for_task(node.submit("noisy", max_retries=0))["id"]
     assert f"mine ERROR {id} task noisy ({id}) failed on attempt 1 and will not be retried: KeyError: 'no such order'\nTraceback" in worker.output
     assert worker.output.count("failed on attempt") == 1, worker.output
 
 
 def test_the_default_format_has_one_time_zone(start, node):
     worker = start("import os, time\nos.environ['TZ'] = 'XXX-9'\ntime.tzset()" + TASKS)
-    task = node.ended(node.submit("noisy", max_retries=0))
-    worker.says(f"INFO shop [{task['id']}]: hello")
+    task = node.wait_for_task(node.submit("noisy", max_retries=0))
+    worker.wait_for_output(f"INFO shop [{task['id']}]: hello")
     hours = set(re.findall(r"^\S+ (\d\d):\S+ UTC ", worker.output, re.MULTILINE))
     assert hours and all((int(task["finished_at"][11:13]) - int(hour)) % 24 <= 1 for hour in hours), worker.output
 
 
-def test_the_log_level_option_overrides_the_application(serve, node):  # noqa: F811
-    worker = serve("import logging; logging.basicConfig(level='INFO')" + TASKS, "--log-level", "ERROR")
-    node.ended(node.submit("noisy", max_retries=1, retry={"base": 0.01}))
+def test_the_log_level_option_overrides_the_application(start_worker, node):  # noqa: F811
+    worker = start_worker("import logging; logging.basicConfig(level='INFO')" + TASKS, "--log-level", "ERROR")
+    node.wait_for_task(node.submit("noisy", max_retries=1, retry={"base": 0.01}))
     assert "hello" not in worker.output and worker.output.count("failed on attempt") == 1, worker.output
 
 
-def test_a_timeout_shows_where_the_function_was(start, node):
+def test_a_timeout_logs_the_stack_of_the_function(start, node):
     worker = start(TASKS)
     node.submit("noisy", "hang", timeout=1, max_retries=0)
-    worker.says("will not be retried: timeout")
-    worker.says("time.sleep(600)")
+    worker.wait_for_output("will not be retried: timeout")
+    worker.wait_for_output("time.sleep(600)")
 
 
-def test_attempts_that_wait_do_not_count_towards_the_last_one(start, node):
+def test_suspended_attempts_do_not_count_when_logging_the_final_failure(start, node):
     worker = start(TASKS.replace('    if how == "hang"', '    if apus.current.attempt < 3: raise apus.Later(0)\n    if how == "hang"'))
-    node.ended(node.submit("noisy", max_retries=1, retry={"base": 0.01}))
-    node.ended(node.submit("noisy", delivery="at_most_once"))
+    node.wait_for_task(node.submit("noisy", max_retries=1, retry={"base": 0.01}))
+    node.wait_for_task(node.submit("noisy", delivery="at_most_once"))
     assert re.findall(r"failed on attempt (\d and .*) retried", worker.output) == ["3 and will be", "4 and will not be"]
 
 
 @pytest.fixture
 def sentry():
-    """A server that receives envelopes. Yields its DSN and the events."""
+    """Starts a fake Sentry server. Yields its DSN and the list of received events."""
     events = []
 
     class Handler(http.server.BaseHTTPRequestHandler):
@@ -139,25 +139,25 @@ def test_sentry_gets_one_event_for_each_final_failure(start, node, sentry):
     pytest.importorskip("sentry_sdk")
     dsn, events = sentry
     worker = start(SENTRY.replace("DSN", dsn) + TASKS)
-    assert node.ended(node.submit("noisy", "once", retry={"base": 0.01}))["status"] == "completed", worker.output
+    assert node.wait_for_task(node.submit("noisy", "once", retry={"base": 0.01}))["status"] == "completed", worker.output
     id = node.submit("noisy", max_retries=1, retry={"base": 0.01})
     (event,) = until(lambda: events, "Sentry has an event")
     assert event["exception"]["values"][0]["type"] == "KeyError" and event["tags"]["task"] == id
     assert (event["extra"]["apus_task_type"], event["extra"]["apus_attempt"]) == ("noisy", 2)
 
 
-def test_sentry_also_hears_of_a_timeout_and_of_a_process_that_died(serve, node, sentry):  # noqa: F811
+def test_sentry_gets_events_for_a_timeout_and_a_crashed_process(start_worker, node, sentry):  # noqa: F811
     pytest.importorskip("sentry_sdk")
     dsn, events = sentry
-    serve(SENTRY.replace("DSN", dsn) + TASKS, "--slots", "1")
-    ids = [node.ended(node.submit("noisy", how, timeout=1, max_retries=0))["id"] for how in ("hang", "crash")]
+    start_worker(SENTRY.replace("DSN", dsn) + TASKS, "--slots", "1")
+    ids = [node.wait_for_task(node.submit("noisy", how, timeout=1, max_retries=0))["id"] for how in ("hang", "crash")]
     until(lambda: len(events) == 2, "Sentry has both events")
     assert [event["extra"]["apus_task"] for event in events] == ids
     assert events[0]["exception"]["values"][0]["type"] == "TimeoutError" and "exited with code 3" in json.dumps(events[1])
 
 
-def test_a_stop_while_a_process_imports_is_no_error(serve, node):  # noqa: F811
-    worker = serve("""
+def test_stopping_while_a_process_imports_logs_no_error(start_worker, node):  # noqa: F811
+    worker = start_worker("""
         import os, threading, time
         import apus
 
@@ -170,9 +170,9 @@ def test_a_stop_while_a_process_imports_is_no_error(serve, node):  # noqa: F811
         def slow_import():
             open("slow", "w").close()
         """, "--slots", "1", "--max-tasks", "1")
-    node.ended(node.submit("slow-import"))
-    worker.says("importing")
+    node.wait_for_task(node.submit("slow-import"))
+    worker.wait_for_output("importing")
     worker.process.send_signal(signal.SIGTERM)
-    until(lambda: all(each["pid"] != worker.pid for each in node.ask("GET", "/api/workers")["workers"]), "the worker has left the cluster")
-    (worker.folder / "proceed").touch()
-    assert worker.code() == 0 and "Traceback" not in worker.output and "ERROR" not in worker.output, worker.output
+    until(lambda: all(each["pid"] != worker.pid for each in node.request("GET", "/api/workers")["workers"]), "the worker has left the cluster")
+    (worker.directory / "proceed").touch()
+    assert worker.wait_for_exit() == 0 and "Traceback" not in worker.output and "ERROR" not in worker.output, worker.output

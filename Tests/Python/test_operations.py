@@ -1,4 +1,4 @@
-"""What operators do with real nodes and the command line: backups, reloads, restarts, and output that holds task data."""
+"""Operator procedures with real nodes and the CLI: backups, reloads, restarts, and escaping of task data in output."""
 
 import json
 import os
@@ -24,88 +24,88 @@ CONTROLS = re.compile("[\x00-\x09\x0b-\x1f\x7f-\x9f\u202e]")
 
 
 @pytest.fixture
-def lone(tmp_path):
+def own_node(tmp_path):
     (tmp_path / "node").mkdir()
-    made = Node(tmp_path / "node")
-    yield made
-    made.end()
+    node = Node(tmp_path / "node")
+    yield node
+    node.stop()
 
 
 @pytest.fixture
 def nodes(tmp_path):
-    made = Nodes(tmp_path, ["a", "b", "c"])
-    yield made
-    made.kill(*made.processes)
+    nodes = Nodes(tmp_path, ["a", "b", "c"])
+    yield nodes
+    nodes.kill(*nodes.processes)
 
 
-def verb(url, *arguments):
+def run_cli(url, *arguments):
     """Returns the exit code and all output, without translating line endings."""
-    done = subprocess.run([BINARY, *map(str, arguments), *(["--node", url] if url else [])], stdout=subprocess.PIPE,
-                          stderr=subprocess.STDOUT, timeout=120, check=False)
-    return done.returncode, done.stdout.decode()
+    completed = subprocess.run([BINARY, *map(str, arguments), *(["--node", url] if url else [])], stdout=subprocess.PIPE,
+                               stderr=subprocess.STDOUT, timeout=120, check=False)
+    return completed.returncode, completed.stdout.decode()
 
 
-def test_no_verb_prints_control_characters_of_task_data(lone):
-    task = lone.submit("fail", {"message": HOSTILE, "retryable": False}, submitted_by=HOSTILE, metadata={"note": HOSTILE})
+def test_no_command_prints_control_characters_from_task_data(own_node):
+    task = own_node.submit("fail", {"message": HOSTILE, "retryable": False}, submitted_by=HOSTILE, metadata={"note": HOSTILE})
     steps = [{"ref": "a", "task_type": "fail", "payload": {"message": HOSTILE, "retryable": False}}]
-    workflow = lone.ask("POST", "/api/workflows", {"name": HOSTILE, "tasks": steps})["id"]
-    lone.ended(task)
-    lone.ended(workflow)
+    workflow = own_node.request("POST", "/api/workflows", {"name": HOSTILE, "tasks": steps})["id"]
+    own_node.wait_for_task(task)
+    own_node.wait_for_task(workflow)
     for arguments in (["get", task], ["events", task], ["dlq"], ["dlq", "list"], ["list"], ["workflow", "list"], ["workflow", "get", workflow],
                       ["submit", "fail", json.dumps({"message": HOSTILE, "retryable": False}), "--wait"], ["get", HOSTILE]):
-        _, output = verb(lone.url, *arguments)
+        _, output = run_cli(own_node.url, *arguments)
         assert "\\u{1b}" in output and not CONTROLS.search(output) and "\nforged" not in output, (arguments, output)
-    _, output = verb(lone.url, "get", task, "--json")
+    _, output = run_cli(own_node.url, "get", task, "--json")
     assert not CONTROLS.search(output) and json.loads(output)["submitted_by"] == HOSTILE
 
     reader, terminal = pty.openpty()
     with open(reader, "rb", buffering=0) as screen, open(terminal, "wb") as end:
-        subprocess.run([BINARY, "get", task, "--node", lone.url], stdout=end, env={"TERM": "xterm"}, timeout=60, check=True)
+        subprocess.run([BINARY, "get", task, "--node", own_node.url], stdout=end, env={"TERM": "xterm"}, timeout=60, check=True)
         shown = screen.read(1 << 16).decode()
     assert "\x1b[31mfailed\x1b[0m" in shown and "\\u{1b}[2J\\u{1b}[31m" in shown and "\x1b[2J" not in shown
 
 
-def test_sighup_does_not_end_a_node_without_files_to_reload(lone):
-    lone.process.send_signal(signal.SIGHUP)
-    assert lone.ended(lone.submit("noop"))["status"] == "completed" and lone.process.poll() is None
+def test_sighup_does_not_stop_a_node_without_files_to_reload(own_node):
+    own_node.process.send_signal(signal.SIGHUP)
+    assert own_node.wait_for_task(own_node.submit("noop"))["status"] == "completed" and own_node.process.poll() is None
 
 
 def test_an_api_that_is_open_to_the_network_is_reported(tmp_path):
-    """The node has a network namespace of its own, so that nobody else can reach it."""
+    """The node runs in its own network namespace, so that its open port is unreachable from outside the test."""
     isolated = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
     if subprocess.run([*isolated, "true"], capture_output=True, check=False).returncode != 0:
         pytest.skip("network namespaces are not permitted")
     with open(tmp_path / "log", "wb") as log:
         node = subprocess.Popen([*isolated, BINARY, "node", "--http", "0.0.0.0:8000", "--data", tmp_path / "data"], stderr=log)
 
-    def inside(*command, token=""):
+    def run_in_namespace(*command, token=""):
         return subprocess.run(["nsenter", f"--net=/proc/{node.pid}/ns/net", *command], capture_output=True, text=True, timeout=60, check=False,
                               env=os.environ | {"APUS_URL": "http://127.0.0.1:8000", "APUS_TOKEN": token}).stdout
 
     try:
         until(lambda: "is unauthenticated, so anyone who can reach it" in (tmp_path / "log").read_text(), "the log warns")
-        token = until(lambda: inside(BINARY, "token", "add", "operator", "--scopes", "admin").strip(), "a token")
-        assert "is unauthenticated" in inside(BINARY, "status")
-        assert "\napus_open 1\n" in inside("curl", "--silent", "--noproxy", "*", "http://127.0.0.1:8000/metrics")
-        assert "Authentication is on" in inside(BINARY, "token", "require", "--yes", token=token)
-        status = inside(BINARY, "status", token=token)
+        token = until(lambda: run_in_namespace(BINARY, "token", "add", "operator", "--scopes", "admin").strip(), "a token")
+        assert "is unauthenticated" in run_in_namespace(BINARY, "status")
+        assert "\napus_open 1\n" in run_in_namespace("curl", "--silent", "--noproxy", "*", "http://127.0.0.1:8000/metrics")
+        assert "Authentication is on" in run_in_namespace(BINARY, "token", "require", "--yes", token=token)
+        status = run_in_namespace(BINARY, "status", token=token)
         assert "1 of 1 node alive" in status and "is unauthenticated" not in status
     finally:
         node.kill()
         node.wait()
 
 
-def test_the_work_directory_is_private(lone):
-    assert [stat.S_IMODE((lone.folder / "data" / name).stat().st_mode) for name in ("work", "work/outbox")] == [0o700, 0o700]
+def test_the_work_directory_is_private(own_node):
+    assert [stat.S_IMODE((own_node.directory / "data" / name).stat().st_mode) for name in ("work", "work/outbox")] == [0o700, 0o700]
 
 
 @pytest.mark.parametrize("writer", ["command", "library"])
-def test_a_backup_follows_links_and_writes_into_pipes(lone, tmp_path, writer):
+def test_a_backup_follows_links_and_writes_into_pipes(own_node, tmp_path, writer):
     def backup(path):
         if writer == "library":
-            apus.Client(lone.url).backup(path)
+            apus.Client(own_node.url).backup(path)
         else:
-            assert verb(lone.url, "backup", path)[0] == 0
+            assert run_cli(own_node.url, "backup", path)[0] == 0
 
     (tmp_path / "nas").mkdir()
     (tmp_path / "latest").symlink_to("nas/x")
@@ -131,74 +131,75 @@ def test_a_terminated_backup_leaves_no_temporary_file(tmp_path):
 
 
 def test_a_dry_run_verifies_a_file_without_a_cluster(tmp_path):
-    whole, file = pathlib.Path(__file__).with_name("backup-1.ndjson").read_bytes(), tmp_path / "file"
-    for saved in (whole, whole + b"\n \n", whole[:-1], b"\xef\xbb\xbf" + whole, whole.replace(b"\n", b"\r\n"), whole.decode().encode("utf-16")):
+    original, file = pathlib.Path(__file__).with_name("backup-1.ndjson").read_bytes(), tmp_path / "file"
+    for saved in (original, original + b"\n \n", original[:-1], b"\xef\xbb\xbf" + original, original.replace(b"\n", b"\r\n"),
+                  original.decode().encode("utf-16")):
         file.write_bytes(saved)
-        code, output = verb(None, "restore", file, "--dry-run")
+        code, output = run_cli(None, "restore", file, "--dry-run")
         assert code == 0 and "3 tasks, 1 workflow," in output and "held" in output, output
-    assert json.loads(verb(None, "restore", file, "--dry-run", "--json")[1])["contents"]["workflows"] == 1
+    assert json.loads(run_cli(None, "restore", file, "--dry-run", "--json")[1])["contents"]["workflows"] == 1
 
     def with_checksum(lines):
         return b"".join(lines) + b'{"kind":"end","crc32":%d}\n' % zlib.crc32(b"".join(lines))
 
-    lines = whole.splitlines(keepends=True)
-    for broken, words in (
+    lines = original.splitlines(keepends=True)
+    for broken, message in (
         (b"".join(lines[:-1]), "is truncated"), (b"".join(lines[:1] + lines[2:]), "checksum mismatch"),
-        (whole.replace(b'","name"', b'" "name"', 1), f"{file}:2:"), (with_checksum(lines[1:-1]), "header line is missing"),
+        (original.replace(b'","name"', b'" "name"', 1), f"{file}:2:"), (with_checksum(lines[1:-1]), "header line is missing"),
         (with_checksum([lines[0], lines[1].replace(b'"data":"AAIA', b'"data":"AAIB')]), 'line 2 has "data" that is corrupt'),
     ):
         file.write_bytes(broken)
-        code, output = verb(None, "restore", file, "--dry-run")
-        assert code == 1 and words in output, output
+        code, output = run_cli(None, "restore", file, "--dry-run")
+        assert code == 1 and message in output, output
 
 
-def test_a_restore_keeps_a_queue_paused_and_apply_resumes_it(lone, tmp_path):
+def test_a_restore_keeps_a_queue_paused_and_apply_resumes_it(own_node, tmp_path):
     file = tmp_path / "file"
-    lone.ask("PATCH", "/api/queues/mail", {"weight": 3})
-    verb(lone.url, "backup", file)
+    own_node.request("PATCH", "/api/queues/mail", {"weight": 3})
+    run_cli(own_node.url, "backup", file)
     file.write_bytes(file.read_bytes().replace(b"\n", b"\r\n") + b"\r\n")
-    lone.ask("PATCH", "/api/queues/mail", {"weight": 4, "paused": True})
-    _, output = verb(lone.url, "restore", file)
+    own_node.request("PATCH", "/api/queues/mail", {"weight": 4, "paused": True})
+    _, output = run_cli(own_node.url, "restore", file)
     assert "Changed settings: queue mail" in output and "stay paused, although they are active in the backup: mail." in output, output
-    assert apus.Client(lone.url).restore(file)["still_paused"] == ["mail"]
-    settings = lone.ask("GET", "/api/queues/mail")["settings"]
+    assert apus.Client(own_node.url).restore(file)["still_paused"] == ["mail"]
+    settings = own_node.request("GET", "/api/queues/mail")["settings"]
     assert (settings["weight"], settings["paused"]) == (3, True)
-    assert verb(lone.url, "apply", file) == (0, "Applied 1 setting; 1 changed.\nResumed queues: mail.\n")
-    assert not lone.ask("GET", "/api/queues/mail")["settings"]["paused"]
+    assert run_cli(own_node.url, "apply", file) == (0, "Applied 1 setting; 1 changed.\nResumed queues: mail.\n")
+    assert not own_node.request("GET", "/api/queues/mail")["settings"]["paused"]
 
 
-def test_errors_in_files_name_the_file_and_the_line(lone, tmp_path):
+def test_errors_in_files_name_the_file_and_the_line(own_node, tmp_path):
     file = tmp_path / "file"
-    lone.ask("PATCH", "/api/queues/mail", {"weight": 3})
-    verb(lone.url, "backup", file)
+    own_node.request("PATCH", "/api/queues/mail", {"weight": 3})
+    run_cli(own_node.url, "backup", file)
     first, queue, more, _ = file.read_text().splitlines(keepends=True)
     trailing_comma = '{"tasks": [\n  {"ref": "é", "task_type": "noop",}\n]}'
-    for arguments, text, words in (
+    for arguments, text, message in (
         (["apply"], first + more + queue.replace('"mail"', '"letters"'), 'line 3 has "name": "letters", but its "data" is for "mail"'),
         (["apply"], first + '{"kind": queue}\n', ":2:10: invalid JSON"),
         (["workflow", "submit"], trailing_comma, ":2:36: invalid JSON"),
         (["workflow", "add", "01980f4e-5b6a-7c3d-8e9f-0123456789ab"], trailing_comma, ":2:36: invalid JSON"),
     ):
         file.write_text(text)
-        code, output = verb(lone.url, *arguments, file)
-        assert code == 1 and str(file) in output and words in output.replace("line 3: ", "line 3 "), output
+        code, output = run_cli(own_node.url, *arguments, file)
+        assert code == 1 and str(file) in output and message in output.replace("line 3: ", "line 3 "), output
 
 
 def test_failing_backups_are_reported_across_failover_and_restart(nodes, tmp_path):
-    folder = tmp_path / "backups"
-    options = ("--backups", folder)
+    directory = tmp_path / "backups"
+    options = ("--backups", directory)
 
     def mount(target):
         (tmp_path / "next").symlink_to(target)
-        (tmp_path / "next").rename(folder)
+        (tmp_path / "next").rename(directory)
 
     (tmp_path / "disk").mkdir()
     mount("disk")
     nodes.start(*nodes.names, options=options)
-    nodes.settle()
+    nodes.wait_until_healthy()
 
     def metric(name):
-        """The node that reports it, and its value."""
+        """Returns the node that reports the metric and its value, or (None, 0)."""
         for node in nodes.processes:
             if found := re.search(rf'apus_backup_{name}{{schedule="hourly"}} (\S+)', nodes.send("GET", "/metrics", at=node)[1].decode()):
                 return node, float(found[1])
@@ -212,23 +213,23 @@ def test_failing_backups_are_reported_across_failover_and_restart(nodes, tmp_pat
 
     schedule(1)
     until(lambda: metric("last_success_timestamp_seconds")[1], "a backup succeeds")
-    assert b"apus.backup" not in min(folder.glob("*.ndjson")).read_bytes()
+    assert b"apus.backup" not in min(directory.glob("*.ndjson")).read_bytes()
     mount("a.log")
     assert "the last successful backup finished at" in until(alert, "the alert")
     schedule(3600)
     until(lambda: not nodes.call("GET", "/api/tasks?status=pending,processing")["tasks"], "no backup runs")
     home, success = until(lambda: (found := metric("last_success_timestamp_seconds"))[0] and found, "the metric")
     assert any("a scheduled backup failed" in (tmp_path / f"{name}.log").read_text() for name in nodes.names)
-    # The outcomes must not depend on tasks that are still there.
-    assert verb(nodes.urls[0], "dlq", "purge", "--all")[0] == 0
+    # The backup metrics must survive the deletion of the tasks that produced them.
+    assert run_cli(nodes.urls[0], "dlq", "purge", "--all")[0] == 0
 
     nodes.kill(home)
     until(lambda: metric("last_success_timestamp_seconds")[1] == success and metric("failures")[1] > 0, "another node reports it")
     nodes.kill(*nodes.processes)
     nodes.start(*nodes.names, options=options)
-    nodes.settle()
+    nodes.wait_until_healthy()
     until(lambda: metric("last_success_timestamp_seconds")[1] == success and alert(), "the restarted cluster reports it")
-    code, output = verb(nodes.urls[0], "status")
+    code, output = run_cli(nodes.urls[0], "status")
     assert code == 1 and "schedule hourly failed" in " ".join(output.split())
 
     mount("disk")
@@ -236,22 +237,22 @@ def test_failing_backups_are_reported_across_failover_and_restart(nodes, tmp_pat
     until(lambda: metric("last_success_timestamp_seconds")[1] > success and not alert(), "the alert ends")
 
 
-def test_an_orderly_stop_is_no_loss_and_key_status_names_the_node(nodes, tmp_path):
-    (tmp_path / "key").write_text(verb(None, "key", "new")[1])
+def test_a_graceful_stop_is_not_reported_as_a_failure_and_key_status_names_the_node(nodes, tmp_path):
+    (tmp_path / "key").write_text(run_cli(None, "key", "new")[1])
     nodes.start(*nodes.names, options=("--cluster-key", tmp_path / "key"))
-    nodes.settle()
-    assert "No action needed" in verb(nodes.urls[1], "key", "status")[1]
+    nodes.wait_until_healthy()
+    assert "No action needed" in run_cli(nodes.urls[1], "key", "status")[1]
     task = nodes.submit("noop", at="a", delay=3600)["id"]
     nodes.stop("a")
     assert nodes.task(task)["node"] != "a"
-    assert "a failed" not in verb(nodes.urls[1], "status")[1]
-    until(lambda: "The keys of a are unknown" in verb(nodes.urls[1], "key", "status")[1], "the stopped node is named")
+    assert "a failed" not in run_cli(nodes.urls[1], "status")[1]
+    until(lambda: "The keys of a are unknown" in run_cli(nodes.urls[1], "key", "status")[1], "the stopped node is named")
 
 
 def test_status_does_not_wait_for_nodes_that_are_back_with_empty_disks(nodes, tmp_path):
     options = ("--on-split", "stop")
     nodes.start(*nodes.names, options=options)
-    nodes.settle()
+    nodes.wait_until_healthy()
     until(lambda: sum(member["voter"] for member in nodes.call("GET", "/api/cluster")["members"]) == 3, "three voters")
     nodes.kill("a", "b")
     for name in "ab":

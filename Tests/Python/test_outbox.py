@@ -26,7 +26,7 @@ sys.path.insert(0, str(LIBRARY.parent))
 import apus
 
 #: Keeps tasks scheduled, so that tests can count them.
-LATER = {"delay": 3600}
+DELAYED = {"delay": 3600}
 
 
 @pytest.fixture(scope="module")
@@ -38,13 +38,13 @@ def postgres():
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     """A separate node, because these tests leave tasks and task types behind."""
-    made = Node(tmp_path_factory.mktemp("node"))
-    yield made
-    made.end()
+    node = Node(tmp_path_factory.mktemp("node"))
+    yield node
+    node.stop()
 
 
 class Shop:
-    """A database with an outbox, and a queue of its own."""
+    """A test database with an outbox table and a unique queue."""
 
     def __init__(self, connect, address, node):
         self.connect, self.address, self.node = connect, address, node
@@ -62,7 +62,7 @@ class Shop:
             connection.commit()
 
     def add(self, cursor, payload, **options):
-        return self.client.submit_in(cursor, "outbox.invoice", payload, **{"queue": self.queue, **LATER, **options})
+        return self.client.submit_in(cursor, "outbox.invoice", payload, **{"queue": self.queue, **DELAYED, **options})
 
     def sql(self, statement):
         with self.transaction() as cursor:
@@ -70,14 +70,14 @@ class Shop:
             return cursor.fetchall() if cursor.description else None
 
     def payloads(self, queue=None):
-        return [self.node.task(task["id"])["payload"] for task in listed(self.node, queue or self.queue)]
+        return [self.node.task(task["id"])["payload"] for task in list_tasks(self.node, queue or self.queue)]
 
 
-def listed(node, queue):
-    """Sorted by id, which on a single node is the order of acceptance."""
+def list_tasks(node, queue):
+    """Returns the queue's tasks sorted by id, which on a single node is the order of acceptance."""
     tasks, cursor = [], ""
     while cursor is not None:
-        page = node.ask("GET", f"/api/tasks?queue={queue}&limit=1000" + (f"&cursor={cursor}" if cursor else ""))
+        page = node.request("GET", f"/api/tasks?queue={queue}&limit=1000" + (f"&cursor={cursor}" if cursor else ""))
         tasks, cursor = tasks + page["tasks"], page["next_cursor"]
     return sorted(tasks, key=lambda task: task["id"])
 
@@ -94,16 +94,16 @@ def shop(request, node, tmp_path):
 each_driver = pytest.mark.parametrize("shop", ["psycopg", "psycopg2", "sqlite3"], indirect=True)
 
 
-def command(*arguments, **environment):
-    done = subprocess.run(
+def run_relay_command(*arguments, **environment):
+    completed = subprocess.run(
         [sys.executable, "-B", "-m", "apus", "relay", *arguments], env=os.environ | {"PYTHONPATH": f"{LIBRARY.parent}"} | environment,
         capture_output=True, text=True, timeout=60, check=False)
-    return done.returncode, done.stdout + done.stderr
+    return completed.returncode, completed.stdout + completed.stderr
 
 
 @each_driver
-def test_a_commit_makes_a_task_and_a_rollback_none(shop):
-    @apus.Registry().task(queue=shop.queue, ordering_key=lambda cursor: cursor, **LATER)
+def test_a_commit_creates_the_task_and_a_rollback_does_not(shop):
+    @apus.Registry().task(queue=shop.queue, ordering_key=lambda cursor: cursor, **DELAYED)
     def typed(cursor: str) -> None: ...
 
     odd = "100 % ? %s '\0 \N{SNOWMAN}"
@@ -116,7 +116,7 @@ def test_a_commit_makes_a_task_and_a_rollback_none(shop):
     assert shop.payloads() == []
     assert apus.Relay(shop.address, shop.node.url).retry() == 0
     assert shop.relay.drain() == 0
-    tasks = {task["task_type"]: shop.node.task(task["id"]) for task in listed(shop.node, shop.queue)}
+    tasks = {task["task_type"]: shop.node.task(task["id"]) for task in list_tasks(shop.node, shop.queue)}
     assert len(shop.payloads()) == 2
     assert (tasks["outbox.invoice"]["payload"], tasks["outbox.invoice"]["idempotency_key"]) == (odd, key)
     assert (tasks["typed"]["payload"], tasks["typed"]["ordering_key"]) == ({"cursor": "ann"}, "ann")
@@ -131,14 +131,14 @@ def test_a_transaction_that_commits_late_is_not_skipped(shop):
     assert shop.relay.drain() == 0 and shop.payloads() == ["quick", "slow"]
 
 
-def test_an_async_cursor_is_awaited_or_refused(shop):
-    @apus.Registry().task(queue=shop.queue, **LATER)
+def test_an_async_cursor_works_with_asubmit_in_and_is_rejected_by_submit_in(shop):
+    @apus.Registry().task(queue=shop.queue, **DELAYED)
     def awaited(order: int) -> None: ...
 
     async def order():
         async with await psycopg.AsyncConnection.connect(shop.address) as connection:
             await awaited.asubmit_in(connection.cursor(), 7)
-            await apus.AsyncClient(shop.node.url).submit_in(connection, "outbox.invoice", 8, queue=shop.queue, **LATER)
+            await apus.AsyncClient(shop.node.url).submit_in(connection, "outbox.invoice", 8, queue=shop.queue, **DELAYED)
             with pytest.raises(TypeError, match="asubmit_in"):
                 awaited.submit_in(connection.cursor(), 9)
 
@@ -160,7 +160,7 @@ def test_invalid_tasks_are_rejected_in_the_transaction(shop):
             shop.add(cursor, 1, ordering_key=7)
         with pytest.raises(TypeError, match="does not support str"):
             shop.client.submit_in("outbox.invoice", "forgotten")
-    assert shop.relay.drain() == 0 and len(listed(shop.node, shop.queue)) == 5
+    assert shop.relay.drain() == 0 and len(list_tasks(shop.node, shop.queue)) == 5
 
 
 @each_driver
@@ -172,7 +172,7 @@ def test_rejected_rows_stay_and_block_no_other_row(shop):
         shop.client.submit_in(cursor, "t" * 64)
         for task in ('{"task_type": "noop", "payload": NaN}', "no JSON", "[]", '{"task_type": "noop", "ordering_key": "ann"}'):
             cursor.execute(f"INSERT INTO apus_outbox (task) VALUES ('{task}')")
-        # As a program in another language writes it.
+        # A row as a program in another language would write it.
         cursor.execute(f"""INSERT INTO apus_outbox (task) VALUES (' {{"task_type": "noop", "queue": "{shop.queue}", "payload": 3}}')""")
         shop.add(cursor, 4, idempotency_key=shop.queue)
         shop.add(cursor, 4, idempotency_key=shop.queue)
@@ -192,15 +192,15 @@ def test_rejected_rows_stay_and_block_no_other_row(shop):
 @each_driver
 def test_a_full_queue_blocks_only_the_ordering_key_of_its_row(shop):
     full = f"{shop.queue}.full"
-    shop.node.ask("PATCH", f"/api/queues/{full}", {"max_length": 1})
-    shop.client.submit("noop", 0, queue=full, **LATER)
+    shop.node.request("PATCH", f"/api/queues/{full}", {"max_length": 1})
+    shop.client.submit("noop", 0, queue=full, **DELAYED)
     with shop.transaction() as cursor:
         shop.add(cursor, "ann 1", ordering_key="ann", queue=full)
         shop.add(cursor, "ann 2", ordering_key="ann")
         shop.add(cursor, "bob", ordering_key="bob")
     assert shop.relay.drain() == 2 and shop.payloads() == ["bob"]
     assert not shop.sql("SELECT id FROM apus_outbox WHERE is_refused")
-    shop.node.ask("PATCH", f"/api/queues/{full}", {"max_length": None})
+    shop.node.request("PATCH", f"/api/queues/{full}", {"max_length": None})
     with shop.relay.running():
         until(lambda: not shop.sql("SELECT id FROM apus_outbox"), "all rows are sent")
     assert (shop.payloads(full), shop.payloads()) == ([0, "ann 1"], ["bob", "ann 2"])
@@ -216,22 +216,22 @@ def test_a_key_with_many_rows_does_not_starve_other_rows(shop, monkeypatch):
     assert shop.relay.drain() == 0 and shop.payloads() == [0, "bob", *range(1, 12)]
 
 
-def test_a_row_that_is_sent_again_makes_no_second_task_whatever_the_token(shop):
+def test_resending_a_row_creates_no_duplicate_task_with_any_token(shop):
     with shop.transaction() as cursor:
         shop.add(cursor, 1)
         cursor.execute("CREATE TABLE copy AS SELECT key, task FROM apus_outbox")
-    token = shop.node.ask("POST", f"/api/tokens/{shop.queue}", {"scopes": ["submit"], "queues": [shop.queue]})["token"]
+    token = shop.node.request("POST", f"/api/tokens/{shop.queue}", {"scopes": ["submit"], "queues": [shop.queue]})["token"]
     narrow = apus.Relay(shop.connect, shop.node.url, token=token, key_window=60)
     for relay in (shop.relay, shop.relay, narrow):
         assert relay.drain() == 0 and shop.payloads() == [1]
         shop.sql("INSERT INTO apus_outbox (key, task) SELECT * FROM copy")
 
-    # A token that lacks permission or is revoked does not get the row rejected.
+    # An error caused by the token (missing permission or revocation) must not mark the row as rejected.
     with shop.transaction() as cursor:
         shop.add(cursor, 2, queue=f"{shop.queue}.other")
     assert narrow.drain() == 1
-    shop.node.ask("POST", f"/api/tokens/{shop.queue}.other", {"scopes": ["watch"]})
-    shop.node.ask("DELETE", f"/api/tokens/{shop.queue}")
+    shop.node.request("POST", f"/api/tokens/{shop.queue}.other", {"scopes": ["watch"]})
+    shop.node.request("DELETE", f"/api/tokens/{shop.queue}")
     assert not shop.sql("SELECT id FROM apus_outbox WHERE is_refused")
     narrow.retry()
     with pytest.raises(apus.Refused, match="revoked"):
@@ -264,7 +264,7 @@ def test_a_relay_reconnects_when_its_connection_is_terminated(shop):
 
 
 @pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
-def test_a_child_of_a_fork_has_a_relay_of_its_own_and_leaves_that_of_its_parent_alone(shop, run, driver):
+def test_a_forked_child_runs_its_own_relay_without_affecting_the_parent(shop, run, driver):
     program = run(f"""
         import gc, os, sys, time
         import apus, {driver} as driver
@@ -299,9 +299,9 @@ def test_a_child_of_a_fork_has_a_relay_of_its_own_and_leaves_that_of_its_parent_
                     os._exit(0)
                 assert os.waitpid(child, 0)[1] == 0
             add(6)
-        assert connections == [os.getpid()], "the connection of the parent has lasted"
-        """, shop.address, shop.queue, url=shop.node.url, beside=True)
-    assert program.code() == 0, program.output
+        assert connections == [os.getpid()], "the parent kept its connection"
+        """, shop.address, shop.queue, url=shop.node.url, with_package=True)
+    assert program.wait_for_exit() == 0, program.output
     assert shop.payloads() == list(range(7))
 
 
@@ -316,23 +316,23 @@ def test_a_relay_that_hangs_loses_the_lock(shop, monkeypatch):
         # On a busy machine the lock may be lost before the query ends.
         with monkeypatch.context() as patch, contextlib.suppress(psycopg.Error):
             patch.setattr("apus.outbox._LOCK_IDLE_SECONDS", 0.1)
-            until(lambda: table.take(10, 1000, ()) or table.settle({}), "it holds the lock")
+            until(lambda: table.take(10, 1000, ()) or table.settle({}), "the relay holds the lock")
         assert shop.relay.drain() == 0 and shop.payloads() == [1]
 
 
-def test_the_command_says_what_is_wrong(node, postgres, tmp_path):
+def test_the_relay_command_reports_errors_clearly(node, postgres, tmp_path):
     address = postgres.database()
-    code, said = command("mysql://ann:sesame@db/shop", "--node", node.url)
-    assert code == 2 and "postgresql://USER@HOST/NAME" in said and "sesame" not in said, said
+    code, output = run_relay_command("mysql://ann:sesame@db/shop", "--node", node.url)
+    assert code == 2 and "postgresql://USER@HOST/NAME" in output and "sesame" not in output, output
     with pytest.raises(sqlite3.OperationalError, match="unable to open"):
         apus.Relay(f"sqlite:{tmp_path}/misspelt.db", node.url).drain()
-    code, said = command(address, "--once", "--node", node.url)
-    assert code == 75 and "--create" in said and "Traceback" not in said, said
-    assert command("--create", "--once", APUS_DATABASE=address, APUS_URL=node.url) == (0, "rows remaining: 0\n")
+    code, output = run_relay_command(address, "--once", "--node", node.url)
+    assert code == 75 and "--create" in output and "Traceback" not in output, output
+    assert run_relay_command("--create", "--once", APUS_DATABASE=address, APUS_URL=node.url) == (0, "rows remaining: 0\n")
     with psycopg.connect(address) as connection:
         apus.Client(node.url).submit_in(connection, "noop", priority=11)
-    code, said = command(address, "--create", "--retry", "--once", "--node", node.url)
-    assert code == 1 and "row 1 of apus_outbox was rejected" in said and "/priority" in said, said
+    code, output = run_relay_command(address, "--create", "--retry", "--once", "--node", node.url)
+    assert code == 1 and "row 1 of apus_outbox was rejected" in output and "/priority" in output, output
     for name, good, bad in (("interval", 3600, 3601), ("interval", 0.001, 0), ("key_window", 1, 0), ("key_window", 31_536_000, 31_536_001)):
         apus.Relay(address, node.url, **{name: good})
         with pytest.raises(ValueError, match=name):
@@ -358,11 +358,11 @@ ORDERS = """
 RELAY = "import runpy; runpy.run_module('apus', run_name='__main__')"
 
 
-class Killed(Node):
+class RestartableNode(Node):
     """A node that restarts on the same ports."""
 
-    def __init__(self, folder):
-        super().__init__(folder)
+    def __init__(self, directory):
+        super().__init__(directory)
         self.arguments = self.process.args
 
     def kill(self):
@@ -373,61 +373,61 @@ class Killed(Node):
         def is_back():
             # Another process may briefly hold one of its ports.
             if self.process.poll() is not None:
-                with open(self.folder / "log", "ab") as log:
+                with open(self.directory / "log", "ab") as log:
                     self.process = subprocess.Popen(self.arguments, stdout=log, stderr=log)
             return self.is_ready()
 
         until(is_back, "the node is back", 60)
 
 
-def test_kills_of_program_relays_and_node_leave_as_many_tasks_as_commits(postgres, tmp_path_factory):
+def test_every_commit_yields_one_task_when_the_program_relays_and_node_are_killed(postgres, tmp_path_factory):
     count = int(os.environ.get("APUS_TEST_TRANSACTIONS", "400"))
-    address, chance, kills = postgres.database(), random.Random(count), collections.Counter()
-    with contextlib.ExitStack() as ends:
-        node = Killed(tmp_path_factory.mktemp("node"))
-        ends.callback(node.end)
-        db = ends.enter_context(psycopg.connect(address, autocommit=True))
+    address, rng, kills = postgres.database(), random.Random(count), collections.Counter()
+    with contextlib.ExitStack() as stack:
+        node = RestartableNode(tmp_path_factory.mktemp("node"))
+        stack.callback(node.stop)
+        db = stack.enter_context(psycopg.connect(address, autocommit=True))
         db.execute("CREATE SEQUENCE numbers; CREATE TABLE orders (id INT PRIMARY KEY)")
         apus.create_outbox(db)
 
-        def one(statement):
+        def query_value(statement):
             return db.execute(statement).fetchone()[0]
 
-        def hold_rows():
+        def lock_rows():
             if db.execute("SELECT id FROM apus_outbox FOR UPDATE SKIP LOCKED").fetchall():
                 return "held"
-            return programs["program"].process.poll() == 0 and "no more come"
+            return programs["program"].process.poll() == 0 and "program finished"
 
         def start(name):
             arguments = (ORDERS, address, f"{count}") if name == "program" else (RELAY, "relay", address, "--node", node.url, "--interval", "0.01")
-            return Program(tmp_path_factory.mktemp("program"), *arguments, beside=True)
+            return Program(tmp_path_factory.mktemp("program"), *arguments, with_package=True)
 
         programs = {name: start(name) for name in ("program", "relay 1", "relay 2")}
-        ends.callback(lambda: [program.kill() for program in programs.values()])
+        stack.callback(lambda: [program.kill() for program in programs.values()])
         for number, victim in zip(range(100, count, 100), itertools.cycle(["relays", "program", "node", "relays", "program"])):
-            moment = number + chance.randrange(50)
-            until(lambda moment=moment: one("SELECT last_value FROM numbers") >= moment, "orders come", 60)
+            kill_at = number + rng.randrange(50)
+            until(lambda kill_at=kill_at: query_value("SELECT last_value FROM numbers") >= kill_at, "more orders are placed", 60)
             kills[victim] += 1
             if victim == "node":
                 node.kill()
                 node.start()
                 continue
             with db.transaction():
-                if victim == "relays" and until(hold_rows, "rows come") == "held":
-                    # The worst moment: a node has accepted rows, and the relay waits for this lock to delete them.
-                    until(lambda: one("SELECT count(*) FROM pg_locks WHERE NOT granted"), "a relay has sent rows")
+                if victim == "relays" and until(lock_rows, "the outbox has rows") == "held":
+                    # The worst time for a kill: a node has accepted the rows, and the relay is waiting for this lock to delete them.
+                    until(lambda: query_value("SELECT count(*) FROM pg_locks WHERE NOT granted"), "a relay has sent rows")
                 for name in [name for name in programs if name[:5] == victim[:5]]:
                     programs[name].kill()
                     programs[name] = start(name)
-        assert programs["program"].code(300) == 0, programs["program"].output
-        until(lambda: not one("SELECT count(*) FROM apus_outbox"), "all rows are sent", 120)
+        assert programs["program"].wait_for_exit(300) == 0, programs["program"].output
+        until(lambda: not query_value("SELECT count(*) FROM apus_outbox"), "all rows are sent", 120)
         for name in ("relay 1", "relay 2"):
-            programs[name].says("relay started")
+            programs[name].wait_for_output("relay started")
             programs[name].process.send_signal(signal.SIGTERM)
-            assert programs[name].code() == 0, programs[name].output
+            assert programs[name].wait_for_exit() == 0, programs[name].output
 
         commits = [order for (order,) in db.execute("SELECT id FROM orders ORDER BY id")]
-        tasks = [node.task(task["id"])["payload"]["order"] for task in listed(node, "orders")]
+        tasks = [node.task(task["id"])["payload"]["order"] for task in list_tasks(node, "orders")]
         print(f"{count} transactions, {len(commits)} commits, {len(tasks)} tasks; kills: {dict(kills)}")
         assert count * 0.9 - kills["program"] <= len(commits) <= count * 0.9
         assert sorted(tasks, key=lambda order: order % 50) == sorted(commits, key=lambda order: order % 50)

@@ -1,4 +1,4 @@
-"""What `submit_in` and `create_outbox` accept as their first argument, with real drivers, PostgreSQL and SQLite."""
+"""The connection types that `submit_in` and `create_outbox` accept, with real drivers, PostgreSQL and SQLite."""
 
 import asyncio
 import contextlib
@@ -26,7 +26,7 @@ import apus
 
 # No call in a transaction may warn about autocommit, or leave a coroutine unawaited.
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning", "error::pytest.PytestUnraisableExceptionWarning")
-#: Looks like the placeholders of every driver.
+#: Text that resembles the parameter placeholders of every driver.
 TEXT = "100% %s ? :p1 $1 {} ' \N{SNOWMAN}"
 
 
@@ -68,7 +68,7 @@ class Database:
             connection.commit()
 
     def committed(self):
-        """The committed rows as (key, payload), read on another connection."""
+        """Returns the committed rows as (key, payload), read on a separate connection."""
         with contextlib.closing(self.connect()) as connection:
             cursor = connection.cursor()
             cursor.execute("SELECT key, task FROM apus_outbox ORDER BY id")
@@ -119,7 +119,7 @@ class ForwardingWrapper:
 
 
 class TransparentProxy(ForwardingWrapper):
-    """Like the proxies of OpenTelemetry's instrumentation, it reports the class of what it wraps."""
+    """A proxy that reports the class of the wrapped object, as OpenTelemetry's instrumentation does."""
 
     __class__ = property(lambda self: self._wrapped.__class__)
 
@@ -143,12 +143,12 @@ class ExecuteOnlyWrapper:
     pytest.param(lambda connection: ExecuteOnlyWrapper(ForwardingWrapper(connection.cursor())), id="nested wrappers"),
     pytest.param(lambda connection: types.SimpleNamespace(execute=connection.cursor().execute), id="bound method"),
 ])
-def test_driver_connections_and_cursors(database, source):
+def test_submit_in_accepts_driver_connections_and_cursors(database, source):
     with contextlib.closing(database.connect()) as connection:
         check_commit_and_rollback(database, source(connection), connection.commit, connection.rollback)
 
 
-def test_a_raw_cursor_of_psycopg(database):
+def test_submit_in_accepts_a_psycopg_raw_cursor(database):
     with database.connect() as connection:
         check_commit_and_rollback(database, psycopg.RawCursor(connection), connection.commit, connection.rollback)
 
@@ -160,7 +160,7 @@ def test_a_raw_cursor_of_psycopg(database):
     pytest.param(lambda engine: engine.connect(), id="Connection"),
     pytest.param(lambda engine: engine.raw_connection(), id="raw_connection"),
 ])
-def test_sqlalchemy(database, open_source):
+def test_submit_in_accepts_sqlalchemy_sessions_and_connections(database, open_source):
     with contextlib.closing(open_source(sqlalchemy.create_engine(database.url, poolclass=sqlalchemy.NullPool))) as source:
         check_commit_and_rollback(database, source, source.commit, source.rollback)
 
@@ -171,7 +171,7 @@ def test_sqlalchemy(database, open_source):
     pytest.param(lambda engine: async_orm.async_scoped_session(async_orm.async_sessionmaker(engine), asyncio.current_task), id="scoped"),
     pytest.param(lambda engine: engine.connect(), id="AsyncConnection"),
 ])
-def test_async_sqlalchemy(database, open_source):
+def test_asubmit_in_accepts_async_sqlalchemy_sessions_and_connections(database, open_source):
     async def main():
         source = open_source(database.async_engine(poolclass=sqlalchemy.NullPool))
         if isinstance(source, async_orm.AsyncConnection):
@@ -185,7 +185,7 @@ def test_async_sqlalchemy(database, open_source):
 
 
 @async_drivers
-def test_sync_calls_inside_run_sync(database):
+def test_submit_in_works_inside_run_sync(database):
     def submit(session):
         return [note.submit_in(source, TEXT) for source in (session, session.connection(), session.connection().connection.cursor())]
 
@@ -215,7 +215,7 @@ def test_a_session_rolls_back_to_a_savepoint_and_writes_to_the_primary(database)
 
 
 @pytest.mark.parametrize("is_pooled", [False, True])
-def test_asyncpg(database, is_pooled):
+def test_asubmit_in_accepts_asyncpg_connections(database, is_pooled):
     async def main():
         async with contextlib.AsyncExitStack() as stack:
             if is_pooled:
@@ -238,7 +238,7 @@ def test_asyncpg(database, is_pooled):
 
 @pytest.mark.parametrize("database", ["postgresql+psycopg", "sqlite+aiosqlite"], indirect=True)
 @pytest.mark.parametrize("uses_cursor", [False, True])
-def test_aiosqlite_and_async_psycopg(database, uses_cursor):
+def test_asubmit_in_accepts_aiosqlite_and_async_psycopg(database, uses_cursor):
     async def main():
         opened = aiosqlite.connect(database.address) if database.is_sqlite else await psycopg.AsyncConnection.connect(database.address)
         async with opened as connection, connection.cursor() as cursor:
@@ -255,7 +255,7 @@ def run_program(source, *arguments):
 
 
 @pytest.mark.parametrize("database", ["postgresql+psycopg", "sqlite"], indirect=True)
-def test_django_with_debug_cursors_and_sentry(database):
+def test_submit_in_accepts_django_connections_with_debug_cursors_and_sentry(database):
     settings = {"ENGINE": "django.db.backends.sqlite3", "NAME": database.address} if database.is_sqlite else {
         "ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "OPTIONS": psycopg.conninfo.conninfo_to_dict(database.address)}
     output = run_program("""

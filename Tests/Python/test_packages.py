@@ -1,4 +1,4 @@
-"""The library as pip installs it, each time into an empty environment: a worker runs there, and the fixtures are known to pytest."""
+"""Installs the library with pip into empty virtual environments, and checks that a worker runs and pytest finds the fixtures."""
 
 import os
 import pathlib
@@ -20,30 +20,30 @@ SHOP = """
 """
 
 
-def run(*command, folder, **environment):
-    """What a program says. It does not see the library of this checkout."""
+def run(*command, directory, **environment):
+    """Runs a command without this checkout's library on PYTHONPATH, and returns its stdout."""
     inherited = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-    done = subprocess.run(
-        [str(part) for part in command], cwd=folder, env=inherited | environment, capture_output=True, text=True, timeout=100, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+    completed = subprocess.run(
+        [str(part) for part in command], cwd=directory, env=inherited | environment, capture_output=True, text=True, timeout=100, check=False)
+    assert completed.returncode == 0, completed.stdout + completed.stderr
+    return completed.stdout
 
 
 @pytest.fixture(scope="session")
 def packages(tmp_path_factory):
-    """Wheel and source archive."""
-    folder = tmp_path_factory.mktemp("packages")
-    return run(PROJECT / "scripts/packaging/python", folder, folder=folder).split()
+    """Builds the packages. Returns the paths of the wheel and the source distribution."""
+    directory = tmp_path_factory.mktemp("packages")
+    return run(PROJECT / "scripts/packaging/python", directory, directory=directory).split()
 
 
 @pytest.fixture
 def environment(tmp_path):
-    """Installs something where nothing is, and returns the Python of that."""
+    """Returns a function that installs packages into a new virtual environment and returns its interpreter."""
 
-    def install(*what):
-        run(sys.executable, "-m", "venv", "--without-pip", tmp_path / "user", folder=tmp_path)
+    def install(*requirements):
+        run(sys.executable, "-m", "venv", "--without-pip", tmp_path / "user", directory=tmp_path)
         python = tmp_path / "user/bin/python"
-        run(*PIP, python, "install", *what, folder=tmp_path)
+        run(*PIP, python, "install", *requirements, directory=tmp_path)
         (tmp_path / "shop.py").write_text(textwrap.dedent(SHOP))
         return python
 
@@ -51,34 +51,34 @@ def environment(tmp_path):
     shutil.rmtree(tmp_path / "user", ignore_errors=True)
 
 
-def works(python, folder, url, **environment):
-    """Whether a worker runs there that somebody can submit to."""
-    with (folder / "worker.log").open("wb") as log:
+def worker_completes_task(python, directory, url, **environment):
+    """Starts a worker with the interpreter `python`, and returns True once it has completed a task."""
+    with (directory / "worker.log").open("wb") as log:
         worker = subprocess.Popen(
-            [python, "-m", "apus", "worker", "shop", "--slots", "1"], cwd=folder, stdout=log, stderr=log,
+            [python, "-m", "apus", "worker", "shop", "--slots", "1"], cwd=directory, stdout=log, stderr=log,
             env={name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | {"APUS_URL": url} | environment)
     try:
-        def says():
-            """Until the worker has asked for tasks the type is not known."""
-            assert worker.poll() is None, (folder / "worker.log").read_text()
+        def try_task():
+            """The node rejects the task type until the worker has polled for it."""
+            assert worker.poll() is None, (directory / "worker.log").read_text()
             program = "import apus, shop\ntry: print(shop.greet.submit('Ann').result())\nexcept apus.Refused as error: print(error)"
-            said = run(python, "-c", program, folder=folder, APUS_URL=url, **environment)
-            assert "hello" in said or "unknown task type" in said, said
-            return "hello Ann" in said
+            output = run(python, "-c", program, directory=directory, APUS_URL=url, **environment)
+            assert "hello" in output or "unknown task type" in output, output
+            return "hello Ann" in output
 
-        return until(says, "the worker answers", 60)
+        return until(try_task, "the worker completes a task", 60)
     finally:
         worker.terminate()
         worker.wait(60)
 
 
-def test_a_wheel(packages, environment, tmp_path, node):
+def test_the_wheel_provides_a_worker_and_the_pytest_fixtures(packages, environment, tmp_path, node):
     python = environment(packages[0], "pytest")
-    found = run(python, "-c", "import apus; print(apus.__file__)", folder=tmp_path)
+    found = run(python, "-c", "import apus; print(apus.__file__)", directory=tmp_path)
     assert found.strip().endswith("apus/__init__.py")
     assert pathlib.Path(found.strip()).with_name("py.typed").exists()
-    assert works(python, tmp_path, node.url)
-    # Pytest knows the fixtures by itself.
+    assert worker_completes_task(python, tmp_path, node.url)
+    # pytest discovers the fixtures through the package's entry point.
     (tmp_path / "test_shop.py").write_text(textwrap.dedent("""
         from shop import greet
 
@@ -88,32 +88,32 @@ def test_a_wheel(packages, environment, tmp_path, node):
         def test_for_real(apus_node):
             assert greet.submit("Ann").result() == "hello Ann"
     """))
-    assert "2 passed" in run(python, "-m", "pytest", "-q", "-p", "no:cacheprovider", folder=tmp_path, APUS_PROGRAM=BINARY)
+    assert "2 passed" in run(python, "-m", "pytest", "-q", "-p", "no:cacheprovider", directory=tmp_path, APUS_PROGRAM=BINARY)
 
 
-def test_a_source_archive(packages, environment, tmp_path, node):
-    assert works(environment(packages[1]), tmp_path, node.url)
+def test_the_source_distribution_provides_a_worker(packages, environment, tmp_path, node):
+    assert worker_completes_task(environment(packages[1]), tmp_path, node.url)
 
 
-def test_a_git_url(environment, tmp_path, node):
+def test_the_library_installs_from_a_git_url_and_as_editable(environment, tmp_path, node):
     repository = tmp_path / "repository"
     shutil.copytree(LIBRARY.parent, repository / "Sources/Clients/python", ignore=shutil.ignore_patterns("__pycache__"))
     author = "-c", "user.name=test", "-c", "user.email=test@localhost"
     for command in (["init", "--quiet"], ["add", "."], [*author, "commit", "--quiet", "--message", "The library"]):
-        run("git", *command, folder=repository)
+        run("git", *command, directory=repository)
     python = environment(f"git+file://{repository}#egg=apus&subdirectory=Sources/Clients/python")
-    assert works(python, tmp_path, node.url)
-    # Who works on it has it from the checkout.
-    run(*PIP, python, "install", "--editable", "Sources/Clients/python", folder=repository)
-    found = run(python, "-c", "import apus, apus.testing; print(apus.__file__)", folder=tmp_path)
+    assert worker_completes_task(python, tmp_path, node.url)
+    # Contributors use an editable install of the checkout.
+    run(*PIP, python, "install", "--editable", "Sources/Clients/python", directory=repository)
+    found = run(python, "-c", "import apus, apus.testing; print(apus.__file__)", directory=tmp_path)
     assert found.strip() == f"{repository}/Sources/Clients/python/apus/__init__.py"
 
 
-def test_a_copy_of_the_file_and_its_folder(tmp_path, node):
+def test_the_library_works_from_its_source_directory(tmp_path, node):
     (tmp_path / "shop.py").write_text(textwrap.dedent(SHOP))
-    assert works(sys.executable, tmp_path, node.url, PYTHONPATH=str(LIBRARY.parent))
+    assert worker_completes_task(sys.executable, tmp_path, node.url, PYTHONPATH=str(LIBRARY.parent))
 
 
-def test_library_and_program_have_one_version(packages):
-    version = run(BINARY, "--version", folder=PROJECT).split()[1]
+def test_the_library_and_the_server_have_the_same_version(packages):
+    version = run(BINARY, "--version", directory=PROJECT).split()[1]
     assert [pathlib.Path(package).name for package in packages] == [f"apus-{version}-py3-none-any.whl", f"apus-{version}.tar.gz"]

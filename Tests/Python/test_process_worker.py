@@ -1,4 +1,4 @@
-"""`python -m apus worker`: handlers run in processes that can be ended, whatever they do."""
+"""`python -m apus worker` runs handlers in child processes, so it can stop any handler."""
 
 import contextlib
 import os
@@ -15,26 +15,26 @@ from conftest import LIBRARY, Program, until
 
 
 class Worker(Program):
-    """The program of a user who has a module `tasks`, and the library with its folder."""
+    """A `python -m apus worker` process that serves `source` as the module `tasks`. `before` is a command prefix."""
 
-    def __init__(self, folder, source, url, *arguments, before=()):
-        self.folder = folder
-        shutil.copy(LIBRARY, folder / "apus.py")
-        shutil.copytree(LIBRARY.parent / "apus", folder / "apus", ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True)
-        (folder / "tasks.py").write_text(textwrap.dedent(source))
-        self.log = folder / "output"
+    def __init__(self, directory, source, url, *arguments, before=()):
+        self.directory = directory
+        shutil.copy(LIBRARY, directory / "apus.py")
+        shutil.copytree(LIBRARY.parent / "apus", directory / "apus", ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True)
+        (directory / "tasks.py").write_text(textwrap.dedent(source))
+        self.log = directory / "output"
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(
                 [*before, sys.executable, "-u", "-B", "-m", "apus", "worker", "tasks", *arguments, "--node", url],
-                cwd=folder, stdout=log, stderr=log, start_new_session=True)
+                cwd=directory, stdout=log, stderr=log, start_new_session=True)
         self.pid = self.process.pid
 
     def processes(self):
-        """All that belong to it, though handlers may have given them groups of their own: their folder is that of the program."""
+        """Returns the worker's process ids. Matches by working directory, because handlers may create their own process groups."""
         found = []
         for entry in pathlib.Path("/proc").iterdir():
             try:
-                if entry.name.isdecimal() and (entry / "cwd").readlink() == self.folder:
+                if entry.name.isdecimal() and (entry / "cwd").readlink() == self.directory:
                     found.append(int(entry.name))
             except OSError:
                 continue
@@ -43,19 +43,19 @@ class Worker(Program):
     def kill(self):
         super().kill()
         for process in self.processes():
-            # It may have exited with its parent since it was listed.
+            # The process may have exited with its parent since it was listed.
             with contextlib.suppress(ProcessLookupError):
                 os.kill(process, signal.SIGKILL)
 
 
 @pytest.fixture
-def serve(tmp_path_factory, node):
-    """Starts workers with the functions of a module."""
+def start_worker(tmp_path_factory, node):
+    """Returns a function that starts a `Worker` from the source of a module."""
     workers = []
 
     def start(source, *arguments, **options):
-        folder = options.pop("folder", None) or tmp_path_factory.mktemp("worker")
-        workers.append(Worker(folder, source, options.pop("url", node.url), *arguments, **options))
+        directory = options.pop("directory", None) or tmp_path_factory.mktemp("worker")
+        workers.append(Worker(directory, source, options.pop("url", node.url), *arguments, **options))
         return workers[-1]
 
     yield start
@@ -125,103 +125,103 @@ TASKS = """
     """
 
 
-def test_functions_run_and_processes_are_used_again(serve, node):
-    worker = serve(TASKS, "--slots", "2")
+def test_functions_run_and_processes_are_reused(start_worker, node):
+    worker = start_worker(TASKS, "--slots", "2")
     ids = [node.submit(name, [number, 1]) for number in range(20) for name in ("add", "add-async")]
-    assert [node.ended(id)["result"] for id in ids] == [number + 1 for number in range(20) for _ in range(2)], worker.output
-    assert len({node.ended(node.submit("pid"))["result"] for _ in range(10)}) <= 2
+    assert [node.wait_for_task(id)["result"] for id in ids] == [number + 1 for number in range(20) for _ in range(2)], worker.output
+    assert len({node.wait_for_task(node.submit("pid"))["result"] for _ in range(10)}) <= 2
 
 
 @pytest.mark.parametrize("name", ["busy", "stubborn"])
-def test_a_slot_is_free_after_7_seconds_whatever_runs_in_it(serve, node, name):
-    worker = serve(TASKS, "--slots", "1")
+def test_a_timed_out_handler_frees_its_slot_within_7_seconds(start_worker, node, name):
+    worker = start_worker(TASKS, "--slots", "1")
     task = node.submit(name, timeout=1, max_retries=0)
-    worker.says("begun")
-    begin = time.monotonic()
-    assert node.ended(node.submit("add", [1, 2]))["result"] == 3, worker.output
-    took = time.monotonic() - begin
-    assert took < 7 and node.ended(task)["error"]["type"] == "timeout", (took, worker.output)
+    worker.wait_for_output("begun")
+    started_at = time.monotonic()
+    assert node.wait_for_task(node.submit("add", [1, 2]))["result"] == 3, worker.output
+    elapsed = time.monotonic() - started_at
+    assert elapsed < 7 and node.wait_for_task(task)["error"]["type"] == "timeout", (elapsed, worker.output)
 
 
 @pytest.mark.parametrize("how, reason", [(signal.SIGKILL, "killed by signal 9 at "), (signal.SIGSEGV, "killed by signal 11 at "), ("exit", "code 3")])
-def test_a_process_that_dies_is_told_at_once(serve, node, how, reason):
-    worker = serve(TASKS, "--slots", "1")
-    begin = time.monotonic()
-    error = node.ended(node.submit("die", how, max_retries=0))["error"]
-    assert reason in error["message"] and "memory" not in error["message"] and time.monotonic() - begin < 4, (error, worker.output)
-    assert node.ended(node.submit("add", [1, 2]))["result"] == 3
+def test_a_crashed_process_is_reported_immediately(start_worker, node, how, reason):
+    worker = start_worker(TASKS, "--slots", "1")
+    started_at = time.monotonic()
+    error = node.wait_for_task(node.submit("die", how, max_retries=0))["error"]
+    assert reason in error["message"] and "memory" not in error["message"] and time.monotonic() - started_at < 4, (error, worker.output)
+    assert node.wait_for_task(node.submit("add", [1, 2]))["result"] == 3
 
 
-def test_handlers_may_use_multiprocessing_and_what_they_leave_ends(serve, node):
-    worker = serve(TASKS, "--slots", "2")
+def test_handlers_can_use_multiprocessing_and_leftover_children_are_killed(start_worker, node):
+    worker = start_worker(TASKS, "--slots", "2")
     ids = [node.submit("pool", number) for number in range(12)]
-    assert [node.ended(id)["result"] for id in ids] == [[number * number, (number + 1) ** 2] for number in range(12)], worker.output
-    left = node.ended(node.submit("leave"))["result"]
-    until(lambda: not os.path.exists(f"/proc/{left}"), "it has ended")
+    assert [node.wait_for_task(id)["result"] for id in ids] == [[number * number, (number + 1) ** 2] for number in range(12)], worker.output
+    left = node.wait_for_task(node.submit("leave"))["result"]
+    until(lambda: not os.path.exists(f"/proc/{left}"), "the leftover process has exited")
 
 
-def test_progress_and_checkpoints(serve, node):
-    worker = serve(TASKS, "--slots", "1")
+def test_progress_and_checkpoints_reach_the_node(start_worker, node):
+    worker = start_worker(TASKS, "--slots", "1")
     id = node.submit("far", timeout=5, max_retries=1, retry={"base": 0.1})
-    until(lambda: (node.task(id).get("progress") or {}).get("note") == "step 100000", "its last word is shown")
-    assert node.ended(id)["result"] == {"page": 3}, worker.output
+    until(lambda: (node.task(id).get("progress") or {}).get("note") == "step 100000", "the latest progress is shown")
+    assert node.wait_for_task(id)["result"] == {"page": 3}, worker.output
 
 
-def test_a_cancelled_task_stops_at_once(serve, node):
-    worker = serve(TASKS)
+def test_a_cancelled_task_stops_immediately(start_worker, node):
+    worker = start_worker(TASKS)
     id = node.submit("rest", 600)
-    worker.says("begun")
-    node.ask("DELETE", f"/api/tasks/{id}")
-    worker.says("finally: cancelled", 5)
+    worker.wait_for_output("begun")
+    node.request("DELETE", f"/api/tasks/{id}")
+    worker.wait_for_output("finally: cancelled", 5)
 
 
 @pytest.mark.parametrize("name, seconds", [("rest", 2), ("stubborn", 3), ("busy", 1)])
-def test_it_ends_when_it_said_so(serve, node, name, seconds):
-    worker = serve(TASKS, "--stop-seconds", str(seconds))
+def test_the_worker_exits_within_stop_seconds(start_worker, node, name, seconds):
+    worker = start_worker(TASKS, "--stop-seconds", str(seconds))
     id = node.submit(name, 600, max_retries=0)
-    worker.says("begun")
-    begin = time.monotonic()
+    worker.wait_for_output("begun")
+    started_at = time.monotonic()
     worker.process.send_signal(signal.SIGTERM)
-    assert worker.code(seconds + 5) == 0
-    took = time.monotonic() - begin
-    assert took < seconds + 1, worker.output
+    assert worker.wait_for_exit(seconds + 5) == 0
+    elapsed = time.monotonic() - started_at
+    assert elapsed < seconds + 1, worker.output
     assert not worker.processes()
-    until(lambda: node.task(id)["status"] == "pending", "it was given back")
+    until(lambda: node.task(id)["status"] == "pending", "the task is released")
 
 
-def test_what_runs_may_end_first(serve, node):
-    worker = serve(TASKS, "--stop-seconds", "60")
+def test_shutdown_lets_running_tasks_finish(start_worker, node):
+    worker = start_worker(TASKS, "--stop-seconds", "60")
     id = node.submit("rest", 1)
-    worker.says("begun")
-    begin = time.monotonic()
+    worker.wait_for_output("begun")
+    started_at = time.monotonic()
     worker.process.send_signal(signal.SIGTERM)
-    assert worker.code(20) == 0 and node.task(id)["status"] == "completed" and time.monotonic() - begin < 3, worker.output
+    assert worker.wait_for_exit(20) == 0 and node.task(id)["status"] == "completed" and time.monotonic() - started_at < 3, worker.output
 
 
 @pytest.mark.parametrize("number, code", [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
-def test_a_second_signal_ends_at_once(serve, node, number, code):
-    worker = serve(TASKS)
+def test_a_second_signal_exits_immediately(start_worker, node, number, code):
+    worker = start_worker(TASKS)
     task = node.submit("stubborn")
-    worker.says("begun")
+    worker.wait_for_output("begun")
     worker.process.send_signal(signal.SIGINT)
-    worker.says("shutting down")
+    worker.wait_for_output("shutting down")
     worker.process.send_signal(number)
-    assert worker.code(2) == code, worker.output
-    until(lambda: not worker.processes(), "nothing is left", 2)
-    until(lambda: node.task(task)["status"] == "pending", "it was given back", 5)
+    assert worker.wait_for_exit(2) == code, worker.output
+    until(lambda: not worker.processes(), "all processes have exited", 2)
+    until(lambda: node.task(task)["status"] == "pending", "the task is released", 5)
 
 
-def test_nothing_is_left_when_the_first_process_is_killed(serve, node):
-    worker = serve(TASKS)
+def test_killing_the_supervisor_kills_all_child_processes(start_worker, node):
+    worker = start_worker(TASKS)
     node.submit("busy")
-    worker.says("begun")
-    until(lambda: len(worker.processes()) == 7, "all are there")
+    worker.wait_for_output("begun")
+    until(lambda: len(worker.processes()) == 7, "all processes have started")
     worker.process.kill()
-    until(lambda: not worker.processes(), "nothing is left", 5)
+    until(lambda: not worker.processes(), "all processes have exited", 5)
 
 
-def test_chunks_run_in_one_call(serve, node):
-    worker = serve("""
+def test_chunks_run_in_one_call(start_worker, node):
+    worker = start_worker("""
         import apus, asyncio
 
         @apus.task(chunk=20, within=0.5)
@@ -234,22 +234,22 @@ def test_chunks_run_in_one_call(serve, node):
             return [len(rows)] * len(rows)
         """)
     ids = [node.submit("insert", number) for number in range(30)]
-    tasks = [node.ended(id) for id in ids]
+    tasks = [node.wait_for_task(id) for id in ids]
     assert [task["status"] for task in tasks] == ["completed", "failed"] * 15, worker.output
     sizes = [task["result"] // 1000 for task in tasks[::2]]
     assert max(sizes) > 1 and all(0 < size <= 20 for size in sizes), sizes
     ids = [node.submit("insert_async", number) for number in range(10)]
-    assert all(1 <= node.ended(id)["result"] <= 5 for id in ids)
+    assert all(1 <= node.wait_for_task(id)["result"] <= 5 for id in ids)
 
 
-def test_each_failed_attempt_is_told_once(serve, node):
-    worker = serve("""
+def test_each_failed_attempt_is_logged_once(start_worker, node):
+    worker = start_worker("""
         import time
         import apus
 
         @apus.task
         def go_wrong() -> None:
-            raise OSError("the bank is away")
+            raise OSError("the bank is unavailable")
 
         @apus.task
         async def go_wrong_async() -> None:
@@ -260,9 +260,9 @@ def test_each_failed_attempt_is_told_once(serve, node):
             time.sleep(600)
         """)
     for task_type in ("go_wrong", "go_wrong_async", "take_long"):
-        node.ended(node.submit(task_type, max_retries=0, timeout=1))
-    for told in ("\nOSError: the bank is away", "\nOSError: the shop is closed", "\nTimeoutError: the attempt exceeded its timeout of 1 s"):
-        worker.says(told.strip())
-        until(lambda told=told: told in worker.output, "its traceback is logged")
-        assert worker.output.count(told) == 1, worker.output
+        node.wait_for_task(node.submit(task_type, max_retries=0, timeout=1))
+    for line in ("\nOSError: the bank is unavailable", "\nOSError: the shop is closed", "\nTimeoutError: the attempt exceeded its timeout of 1 s"):
+        worker.wait_for_output(line.strip())
+        until(lambda line=line: line in worker.output, "its traceback is logged")
+        assert worker.output.count(line) == 1, worker.output
     assert worker.output.count("in go_wrong") == 2, worker.output

@@ -22,7 +22,7 @@ from postgres import Postgres
 sys.path.insert(0, str(LIBRARY.parent))
 import apus
 
-#: Runs the relay command. A first argument of JSON holds the settings of Django's default database.
+#: A program that runs the relay command. If the first argument is JSON, it holds the settings of Django's default database.
 COMMAND = """
     import json, runpy, sys
 
@@ -57,7 +57,7 @@ class Outbox:
             apus.Client(self.node.url).submit_in(connection, "echo", payload, queue=self.queue, **options)
 
     def tasks(self):
-        return [self.node.task(task["id"]) for task in self.node.ask("GET", f"/api/tasks?queue={self.queue}")["tasks"]]
+        return [self.node.task(task["id"]) for task in self.node.request("GET", f"/api/tasks?queue={self.queue}")["tasks"]]
 
     def wait_until_sent(self, *payloads):
         with self.connect() as connection:
@@ -78,7 +78,8 @@ def start_relay(node, tmp_path_factory):
             if connector == "django":
                 options = psycopg.conninfo.conninfo_to_dict(url) | {"prepare_threshold": 1, "server_side_binding": True}
                 database = json.dumps({"ENGINE": "django.db.backends.postgresql", "NAME": options["dbname"], "OPTIONS": options})
-            relay = Program(tmp_path_factory.mktemp("relay"), COMMAND, database, "--node", node.url, "--interval", "0.01", *arguments, beside=True)
+            relay = Program(tmp_path_factory.mktemp("relay"), COMMAND, database, "--node", node.url, "--interval", "0.01", *arguments,
+                            with_package=True)
             stack.callback(relay.kill)
             return relay
 
@@ -145,8 +146,8 @@ def test_a_silent_database_is_logged_and_the_relay_reconnects(outbox, forwarder,
     outbox.wait_until_sent(1)
     forwarder.silence_open_connections()
     outbox.add(2)
-    relay.says("the database did not respond within 1 s")
-    relay.says("the relay has recovered")
+    relay.wait_for_output("the database did not respond within 1 s")
+    relay.wait_for_output("the relay has recovered")
     outbox.wait_until_sent(1, 2)
 
 
@@ -167,17 +168,17 @@ def test_stop_interrupts_a_query_on_a_connection_from_a_function(outbox, forward
 def test_sigterm_ends_a_relay_that_is_stuck_connecting(outbox, forwarder, start_relay):
     forwarder.silences_new_connections = True
     relay = start_relay("psycopg2", f"{forwarder.url(outbox.url)}&connect_timeout=3600")
-    relay.says("relay started")
+    relay.wait_for_output("relay started")
     until(lambda: forwarder.has_dropped_data, "the relay waits for a response")
     relay.process.send_signal(signal.SIGTERM)
-    assert relay.code(30) == 0, relay.output
+    assert relay.wait_for_exit(30) == 0, relay.output
 
 
 def test_connecting_to_a_silent_database_times_out(outbox, forwarder, start_relay):
     forwarder.silences_new_connections = True
     relays = [start_relay(each, forwarder.url(outbox.url), "--once", "--database-timeout", "2") for each in ("psycopg", "psycopg2", "django")]
     for relay in relays:
-        assert relay.code(30) == 75 and "timeout expired" in relay.output, relay.output
+        assert relay.wait_for_exit(30) == 75 and "timeout expired" in relay.output, relay.output
 
 
 def test_the_relay_survives_a_database_restart(postgres, node, start_relay):
@@ -189,7 +190,7 @@ def test_the_relay_survives_a_database_restart(postgres, node, start_relay):
     postgres.stop()
     try:
         for relay in relays:
-            relay.says("cannot send rows and will retry")
+            relay.wait_for_output("cannot send rows and will retry")
     finally:
         postgres.start()
     for outbox in outboxes.values():
@@ -206,14 +207,14 @@ def create_database(postgres, options=""):
 
 @each_connector
 @pytest.mark.parametrize("encoding", ["SQL_ASCII", "LATIN1"])
-def test_databases_that_are_not_utf8(postgres, node, start_relay, connector, encoding):
+def test_the_relay_supports_non_utf8_databases(postgres, node, start_relay, connector, encoding):
     outbox = Outbox(create_database(postgres, f"ENCODING '{encoding}'"), node)
     outbox.add("Zo\N{LATIN SMALL LETTER E WITH DIAERESIS}", ordering_key="caf\N{LATIN SMALL LETTER E WITH ACUTE}")
     if encoding == "SQL_ASCII":
         with outbox.connect() as connection:
             connection.execute(r"INSERT INTO apus_outbox (task) VALUES (convert_from('\x22e922', 'SQL_ASCII'))")
     relay = start_relay(connector, outbox.url, "--once")
-    assert relay.code() == (encoding == "SQL_ASCII"), relay.output
+    assert relay.wait_for_exit() == (encoding == "SQL_ASCII"), relay.output
     assert ("row 2 of apus_outbox was rejected" in relay.output) == (encoding == "SQL_ASCII")
     assert [(task["payload"], task["ordering_key"]) for task in outbox.tasks()] == [("Zo\xeb", "caf\xe9")]
 
@@ -223,17 +224,17 @@ def pgbouncer_port(postgres):
     """PgBouncer in transaction mode, where all clients of a database share one server connection."""
     program = shutil.which("pgbouncer", path=f"{os.environ['PATH']}:/usr/sbin")
     assert program, "PgBouncer is not installed: scripts/setup --all-tests installs it"
-    port, log = free_port(), postgres.folder / "pgbouncer.log"
+    port, log = free_port(), postgres.directory / "pgbouncer.log"
     files = {
         "users.txt": f'"apus" "{psycopg.conninfo.conninfo_to_dict(postgres.server)["password"]}"\n',
         "pgbouncer.ini": f"[databases]\n* = host=127.0.0.1 port={postgres.port}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n"
                          "unix_socket_dir =\nauth_type = plain\nauth_file = users.txt\npool_mode = transaction\ndefault_pool_size = 1\n",
     }
     for name, text in files.items():
-        (postgres.folder / name).write_text(text)
-        (postgres.folder / name).chmod(0o644)
+        (postgres.directory / name).write_text(text)
+        (postgres.directory / name).chmod(0o644)
     with open(log, "wb") as output:
-        # Like PostgreSQL, it refuses to run as root.
+        # Like PostgreSQL, PgBouncer does not run as root.
         process = subprocess.Popen([program, "pgbouncer.ini"], stdout=output, stderr=output, **postgres._popen_options)
     try:
         until(lambda: process.poll() is not None or "process up" in log.read_text(), "PgBouncer is ready")
@@ -245,14 +246,14 @@ def pgbouncer_port(postgres):
 
 
 @each_connector
-def test_pgbouncer_in_transaction_mode(postgres, pgbouncer_port, node, start_relay, connector):
+def test_the_relay_works_through_pgbouncer_in_transaction_mode(postgres, pgbouncer_port, node, start_relay, connector):
     outbox = Outbox(create_database(postgres), node)
     for number in range(2):
         outbox.add(number)
         # A rejected row is updated with `executemany`, which psycopg prepares on first use.
         outbox.add("rejected", priority=11)
         relay = start_relay(connector, outbox.url.replace(f":{postgres.port}/", f":{pgbouncer_port}/"), "--create", "--retry", "--once")
-        assert relay.code() == 1, relay.output
+        assert relay.wait_for_exit() == 1, relay.output
     assert sorted(task["payload"] for task in outbox.tasks()) == [0, 1]
 
 
@@ -262,7 +263,7 @@ def test_libpq_timeouts_are_defaults_that_the_url_overrides(outbox, node):
     assert [settings[name] for name in ("keepalives_idle", "keepalives_count", "connect_timeout", "tcp_user_timeout")] == ["77", "3", "10", "20000"]
 
 
-def test_sqlalchemy_urls(outbox, node, tmp_path):
+def test_the_relay_accepts_sqlalchemy_urls(outbox, node, tmp_path):
     outbox.add(1)
     url = outbox.url.replace("postgresql", "postgresql+asyncpg", 1).replace("-csearch", "-c+search")
     assert apus.Relay(f"{url}&ssl=disable&prepared_statement_cache_size=0", node.url).drain() == 0

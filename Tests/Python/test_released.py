@@ -1,6 +1,6 @@
-"""Programs of earlier versions run unchanged: with the library of today and with theirs, at nodes of today and at theirs.
+"""Programs written for earlier releases run unchanged with the current or the earlier library, on current or earlier nodes.
 
-Nodes of the last release take its program in `APUS_TEST_EARLIER_BINARY`. Its library comes out of the history of this repository.
+`APUS_TEST_EARLIER_BINARY` names the executable of the earlier release. The earlier library is read from git history.
 """
 
 import os
@@ -20,10 +20,10 @@ RELEASE = RELEASES["1.1"]
 @pytest.fixture(scope="module")
 def earlier_node(tmp_path_factory):
     if not (binary := os.environ.get("APUS_TEST_EARLIER_BINARY")):
-        pytest.skip("APUS_TEST_EARLIER_BINARY names no program")
-    made = Node(tmp_path_factory.mktemp("earlier"), os.path.abspath(binary))
-    yield made
-    made.end()
+        pytest.skip("APUS_TEST_EARLIER_BINARY is not set")
+    node = Node(tmp_path_factory.mktemp("earlier"), os.path.abspath(binary))
+    yield node
+    node.stop()
 
 
 @pytest.fixture(scope="module")
@@ -36,29 +36,29 @@ def earlier_library(tmp_path_factory):
     return file
 
 
-@pytest.fixture(params=[("today", "node"), ("today", "earlier_node"), ("earlier", "node")], ids="-at-".join)
-def pair(request):
-    """A library, and the node that it asks."""
+@pytest.fixture(params=[("current", "node"), ("current", "earlier_node"), ("earlier", "node")], ids="-at-".join)
+def library_and_node(request):
+    """Returns a (library, node) combination of the current and the earlier release."""
     library, node = request.param
-    return LIBRARY if library == "today" else request.getfixturevalue("earlier_library"), request.getfixturevalue(node)
+    return LIBRARY if library == "current" else request.getfixturevalue("earlier_library"), request.getfixturevalue(node)
 
 
-def test_a_program_with_every_public_name(run, pair):
-    library, node = pair
+def test_a_program_that_uses_every_released_name_still_runs(run, library_and_node):
+    library, node = library_and_node
     program = run(PROGRAM, url=node.url, library=library)
-    assert program.code() == 0 and "all of it works" in program.output, program.output
+    assert program.wait_for_exit() == 0 and "all of it works" in program.output, program.output
 
 
-def test_the_functions_of_a_module_as_a_program(run, pair):
-    library, node = pair
+def test_module_level_task_functions_still_run_in_a_worker(run, library_and_node):
+    library, node = library_and_node
     program = run(PROGRAM, "work", url=node.url, library=library)
     task = node.submit("total", {"items": [{"name": "a", "price": 2}, {"name": "b"}]})
-    assert node.ended(task)["result"] == 3
-    assert node.ended(node.submit("nothing", queue="released"))["result"] is None
-    wrong = node.ended(node.submit("total", {"items": [{"price": 2}]}, max_retries=0))["error"]
+    assert node.wait_for_task(task)["result"] == 3
+    assert node.wait_for_task(node.submit("nothing", queue="released"))["result"] is None
+    wrong = node.wait_for_task(node.submit("total", {"items": [{"price": 2}]}, max_retries=0))["error"]
     assert wrong["type"] == "invalid_payload" and "payload.items[0].name is missing" in wrong["message"]
     program.process.send_signal(signal.SIGTERM)
-    assert program.code() == 0 and "work has returned" in program.output, program.output
+    assert program.wait_for_exit() == 0 and "work has returned" in program.output, program.output
 
 
 TYPED = """
@@ -91,13 +91,13 @@ else:
 """
 
 
-def test_typed_calls_at_an_earlier_node(run, earlier_node):
+def test_typed_calls_work_with_an_earlier_node(run, earlier_node):
     """A 1.1 node accepts a type only after a worker has requested it. Later nodes accept what a typed call declares."""
-    if "/api/apps" not in earlier_node.ask("GET", "/openapi.json")["paths"]:
-        early = run(TYPED, "call", url=earlier_node.url, beside=True)
-        assert early.code() == 0 and "refused:" in early.output and "worker" in early.output, early.output
-    run(TYPED, "work", url=earlier_node.url, beside=True)
-    earlier_node.ended(earlier_node.submit("add", {"a": 1}))
-    earlier_node.ended(earlier_node.submit("double", {"rows": 1}))
-    caller = run(TYPED, "call", url=earlier_node.url, beside=True)
-    assert caller.code() == 0 and "3 6 [0, 2, 4, 6, 8, 10, 12]" in caller.output, caller.output
+    if "/api/apps" not in earlier_node.request("GET", "/openapi.json")["paths"]:
+        early = run(TYPED, "call", url=earlier_node.url, with_package=True)
+        assert early.wait_for_exit() == 0 and "refused:" in early.output and "worker" in early.output, early.output
+    run(TYPED, "work", url=earlier_node.url, with_package=True)
+    earlier_node.wait_for_task(earlier_node.submit("add", {"a": 1}))
+    earlier_node.wait_for_task(earlier_node.submit("double", {"rows": 1}))
+    caller = run(TYPED, "call", url=earlier_node.url, with_package=True)
+    assert caller.wait_for_exit() == 0 and "3 6 [0, 2, 4, 6, 8, 10, 12]" in caller.output, caller.output

@@ -1,13 +1,13 @@
 """Several waits for the same signal or task in one function, in memory and on a node: each wait gets its own timeout."""
 
-# ruff: noqa: F811  Fixtures of other modules are imported, and named as parameters.
+# ruff: noqa: F811  Imported fixtures are shadowed by the parameters that request them.
 
 import uuid
 import zlib
 
 import pytest
 from conftest import until
-from test_testing_parity import apus, cluster, ended, node_of_module  # noqa: F401
+from test_testing_parity import apus, cluster, module_node, wait_for_task  # noqa: F401
 
 SHORT = 0.02
 
@@ -52,7 +52,7 @@ def waits_then_fails(arrived: str, missing: str) -> None:
     raise LookupError(value)
 
 
-def unique():
+def unique_name():
     return f"{uuid.uuid4()}"
 
 
@@ -60,16 +60,16 @@ def assert_waits_in_attempt(cluster, handle, attempt):
     def settled():
         task = cluster.client.task(handle.id, wait=0.02)
         if task["attempt"] < attempt:
-            cluster.go_on()
+            cluster.advance_clock()
         return (task["finished_at"] or task["attempt"] >= attempt and task["status"] == "blocked") and task
 
-    task = until(settled, "it waits or has ended")
+    task = until(settled, "the task is blocked or has finished")
     assert (task["status"], task["attempt"]) == ("blocked", attempt), task
 
 
 @pytest.mark.parametrize("kind", ["signal", "task"])
-def test_a_wait_after_any_waits_for_the_other_one(cluster, kind):
-    first, second = (unique() if kind == "signal" else cluster.client.submit("apus.wait") for _ in range(2))
+def test_a_wait_after_an_any_wait_blocks_on_the_remaining_one(cluster, kind):
+    first, second = (unique_name() if kind == "signal" else cluster.client.submit("apus.wait") for _ in range(2))
     send = cluster.client.signal if kind == "signal" else cluster.client.complete
     handle = waits_any_then_other.submit(kind, first, second)
     send(first, "a")
@@ -79,7 +79,7 @@ def test_a_wait_after_any_waits_for_the_other_one(cluster, kind):
 
 
 def test_a_second_wait_has_its_own_timeout(cluster):
-    handle = waits_with_timeouts.submit(signal := unique(), [SHORT, 600])
+    handle = waits_with_timeouts.submit(signal := unique_name(), [SHORT, 600])
     assert_waits_in_attempt(cluster, handle, 2)
     cluster.client.signal(signal, "late")
     assert handle.result() == ["late", 3, None]
@@ -87,37 +87,37 @@ def test_a_second_wait_has_its_own_timeout(cluster):
 
 @pytest.mark.parametrize("saved", [None, 7, [1], {"page": 3}, {}])
 def test_each_wait_of_a_loop_suspends_and_the_checkpoint_is_preserved(cluster, saved):
-    assert ended(cluster, waits_with_timeouts.submit(unique(), [SHORT] * 3, saved).id)["result"] == [None, 4, saved]
+    assert wait_for_task(cluster, waits_with_timeouts.submit(unique_name(), [SHORT] * 3, saved).id)["result"] == [None, 4, saved]
 
 
 def test_a_single_wait_leaves_the_checkpoint_as_older_workers_expect_it(cluster):
-    handle = waits_with_timeouts.submit(unique(), [600], 7)
+    handle = waits_with_timeouts.submit(unique_name(), [600], 7)
     assert_waits_in_attempt(cluster, handle, 1)
     assert cluster.client.task(handle.id)["checkpoint"] == 7
     handle.cancel()
 
 
-def test_the_counts_pass_through_a_codec(cluster, monkeypatch):
+def test_wait_counts_survive_a_codec(cluster, monkeypatch):
     monkeypatch.setattr(apus.codec, "_installed_codec", apus.codec.current_codec())
     apus.use_codec(zlib.compress, zlib.decompress)
-    assert ended(cluster, waits_with_timeouts.submit(unique(), [SHORT] * 3, 7).id)["result"] == [None, 4, 7]
+    assert wait_for_task(cluster, waits_with_timeouts.submit(unique_name(), [SHORT] * 3, 7).id)["result"] == [None, 4, 7]
 
 
-def test_waits_in_rows_that_are_skipped_are_not_counted(cluster):
-    assert ended(cluster, waits_in_rows.submit(unique()).id)["result"] == [3, 4, 5, 6]
+def test_waits_in_skipped_loop_iterations_are_not_counted(cluster):
+    assert wait_for_task(cluster, waits_in_rows.submit(unique_name()).id)["result"] == [3, 4, 5, 6]
 
 
 def test_a_wait_inside_a_step_keeps_its_result(cluster):
-    handle = waits_in_steps.submit(signal := unique())
+    handle = waits_in_steps.submit(signal := unique_name())
     assert_waits_in_attempt(cluster, handle, 3)
     cluster.client.signal(signal, "late")
     assert handle.result() == [None, "late"]
 
 
 def test_a_manual_retry_repeats_the_waits_that_timed_out_and_keeps_what_arrived(cluster):
-    cluster.client.signal(arrived := unique(), "here")
-    handle = waits_then_fails.submit(arrived, unique())
-    assert ended(cluster, handle.id)["attempt"] == 5
+    cluster.client.signal(arrived := unique_name(), "here")
+    handle = waits_then_fails.submit(arrived, unique_name())
+    assert wait_for_task(cluster, handle.id)["attempt"] == 5
     cluster.client.retry(handle)
-    task = ended(cluster, handle.id)
+    task = wait_for_task(cluster, handle.id)
     assert (task["run"], task["attempt"], task["error"]["cause"]) == (2, 4, "here")

@@ -51,7 +51,7 @@ def payload_of(value):
 
 
 def snapshot(value, with_fields_set=True):
-    """All state of a value, including types."""
+    """Returns a comparable copy of all state of a value, including its types."""
     inner = functools.partial(snapshot, with_fields_set=with_fields_set)
     if isinstance(value, pydantic.BaseModel):
         return type(value), inner(dict(value)), with_fields_set and sorted(value.model_fields_set), inner(value.__pydantic_private__)
@@ -63,7 +63,7 @@ def snapshot(value, with_fields_set=True):
 
 
 def is_delivered(value, argument, result):
-    """A result does not say which fields were set."""
+    """Compares the argument and result with the original. Results do not record which fields were set."""
     return snapshot(argument) == snapshot(value) and snapshot(result, False) == snapshot(value, False)
 
 
@@ -158,7 +158,7 @@ def with_token(session):
     return session
 
 
-ARRIVING = {
+LOSSLESS_VALUES = {
     "serialization alias": model(limit=(int, Field(10, serialization_alias="maxItems")))(limit=99),
     "validation alias": model(limit=(int, Field(10, validation_alias="maxItems")))(maxItems=99),
     "swapped aliases": model(a=(int, Field(serialization_alias="b")), b=(int, Field(serialization_alias="a")))(a=1, b=2),
@@ -186,9 +186,9 @@ ARRIVING = {
 }
 
 
-@pytest.mark.parametrize("name", ARRIVING)
+@pytest.mark.parametrize("name", LOSSLESS_VALUES)
 def test_a_value_arrives_unchanged(name):
-    value = ARRIVING[name]
+    value = LOSSLESS_VALUES[name]
     assert is_delivered(value, *round_trip(value))
 
 
@@ -244,7 +244,7 @@ def test_documented_conversions_do_not_raise():
 
 
 @pytest.mark.parametrize("default", [{}, {"default": ""}])
-def test_a_result_has_neither_excluded_fields_nor_a_list_of_unset_ones(default):
+def test_a_result_omits_excluded_fields_and_the_list_of_unset_fields(default):
     user = model(name=(str, ...), phone=(str | None, None), password=(str, Field(exclude=True, **default)))(name="Ann", password="made-up")
     assert identity_task(type(user))[1].definition.result.dump(user, "result") == {"name": "Ann", "phone": None}
 
@@ -257,12 +257,12 @@ def test_derived_state_is_rebuilt_and_not_sent():
     assert payload_of(Area(3)) == {"side": 3} and round_trip(Area(3))[0].area == 9
 
 
-def test_a_set_in_a_model_is_sent_in_one_order():
+def test_a_set_in_a_model_is_sent_sorted():
     names = {f"name {number:02}" for number in range(20)}
     assert payload_of(model(names=(set[str], ...))(names=names)) == {"names": sorted(names)}
 
 
-def test_a_default_from_the_clock_is_sent():
+def test_a_time_dependent_default_is_sent():
     value = record(("day", datetime.date, dataclasses.field(init=False, default_factory=datetime.date.today)))()
     assert payload_of(value) == {"day": value.day.isoformat()}
 
@@ -290,7 +290,7 @@ def test_every_member_of_the_released_format_is_still_sent():
     assert payload_of(order) == order.model_dump(mode="json", by_alias=True) | {"limit": 2, "apus:unset": ["state"]}
 
 
-# The property test
+# Property test with generated types
 
 LEAVES = [(int, [0, 7, 10**20]), (str, ["", "ü"]), (float, [0.5, -3.0]), (decimal.Decimal, [decimal.Decimal("1.50")]), (bool, [True, False]),
           (datetime.date, [datetime.date(2026, 1, 2)]), (Status, [Status.OPEN]), (int | None, [None, 1])]

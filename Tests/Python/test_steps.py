@@ -1,6 +1,6 @@
-"""Steps and durable sleep: the same tests for the in-memory cluster and for a node."""
+"""Steps and durable sleep, tested against both the in-memory cluster and a real node."""
 
-# ruff: noqa: F811  Fixtures of other modules are imported, and named as parameters.
+# ruff: noqa: F811  Imported fixtures are shadowed by the parameters that request them.
 
 import asyncio
 import base64
@@ -16,7 +16,7 @@ import uuid
 
 import pytest
 from conftest import until
-from test_testing_parity import apus, cluster, ended, node_of_module  # noqa: F401
+from test_testing_parity import apus, cluster, module_node, wait_for_task  # noqa: F401
 
 effects = collections.Counter()
 observed = []
@@ -67,17 +67,17 @@ def reset():
 
 
 def submit(body, *arguments, **options):
-    """The worker runs in this process, so a test can define the body of its task."""
+    """Submits a task that runs `body`. The worker runs in this process, so a test can pass any function."""
     bodies[key := f"{uuid.uuid4()}"] = body
     return (steps_arun if inspect.iscoroutinefunction(body) else steps_run).with_options(**options).submit(key, *arguments)
 
 
 def run(cluster, body, **options):
-    return ended(cluster, submit(body, **options).id)
+    return wait_for_task(cluster, submit(body, **options).id)
 
 
-def files_of(cluster, task):
-    """The sizes of the task's files."""
+def step_file_sizes(cluster, task):
+    """Returns the size of each of the task's step files, by file id."""
     files = cluster.client.call("GET", f"/api/tasks?queue=files&metadata.name=steps-{task['id']}.json&limit=1000")["tasks"]
     return {file["id"]: len(cluster.client.download(file["id"])) for file in files}
 
@@ -129,11 +129,11 @@ def test_a_retried_dead_letter_keeps_its_steps_even_with_a_new_payload(cluster):
         return [paid[:7], apus.step("ship", {"Bern": "shipped"}.__getitem__, address)]
 
     handle = submit(body, "nowhere")
-    key = ended(cluster, handle.id)["payload"]["body"]
+    key = wait_for_task(cluster, handle.id)["payload"]["body"]
     cluster.client.call("POST", f"/api/dead-letters/{handle.id}/retry")
-    assert ended(cluster, handle.id)["status"] == "failed"
+    assert wait_for_task(cluster, handle.id)["status"] == "failed"
     cluster.client.retry(handle, payload=steps_run.call(key, "Bern"))
-    assert (ended(cluster, handle.id)["result"], effects) == (["nowhere", "shipped"], {"charge": 1})
+    assert (wait_for_task(cluster, handle.id)["result"], effects) == (["nowhere", "shipped"], {"charge": 1})
 
 
 def test_a_retried_workflow_keeps_the_steps_of_the_failed_task_but_not_of_an_undone_one(cluster):
@@ -160,7 +160,7 @@ def test_1000_steps_upload_each_result_once(cluster):
 
     task = run(cluster, body)
     assert (task["result"], task["attempt"], effects) == (sum(range(1000)), 2, dict.fromkeys(range(1000), 1))
-    sizes = files_of(cluster, task).values()
+    sizes = step_file_sizes(cluster, task).values()
     assert 1 <= len(sizes) <= 5 and sum(sizes) < 16_000
 
 
@@ -172,7 +172,7 @@ def test_a_result_of_1_mb_survives_a_sleep(cluster):
         return [text[:11], len(text)]
 
     task = run(cluster, body)
-    assert (task["result"], effects, len(files_of(cluster, task))) == (["ä" * 10 + "x", 1_000_010], {"large": 1, "small": 1}, 1)
+    assert (task["result"], effects, len(step_file_sizes(cluster, task))) == (["ä" * 10 + "x", 1_000_010], {"large": 1, "small": 1}, 1)
 
 
 def test_steps_sleeps_and_signals_mix_without_using_retries(cluster):
@@ -183,7 +183,7 @@ def test_steps_sleeps_and_signals_mix_without_using_retries(cluster):
         try:
             apus.sleep("first", datetime.timedelta(milliseconds=300))
             approval = apus.current.wait(signal)
-        except Exception:  # noqa: BLE001  It must not catch the suspension.
+        except Exception:  # noqa: BLE001  This clause must not catch the suspension.
             return "swallowed"
         finally:
             apus.step("clean up", effect, f"clean up in attempt {apus.current.attempt}")
@@ -192,10 +192,10 @@ def test_steps_sleeps_and_signals_mix_without_using_retries(cluster):
         return approval
 
     handle = submit(body, max_retries=0)
-    until(lambda: cluster.go_on() or cluster.client.task(handle.id)["status"] == "blocked", "it waits for the signal")
+    until(lambda: cluster.advance_clock() or cluster.client.task(handle.id)["status"] == "blocked", "the task waits for the signal")
     waiting = cluster.client.task(handle.id)["attempt"]
     cluster.client.signal(signal, "yes")
-    assert (ended(cluster, handle.id)["result"], effects) == ("yes", {"ask": 1, f"clean up in attempt {waiting + 1}": 1})
+    assert (wait_for_task(cluster, handle.id)["result"], effects) == ("yes", {"ask": 1, f"clean up in attempt {waiting + 1}": 1})
 
 
 def test_concurrent_steps_have_their_own_keys_and_each_runs_once(cluster):
@@ -318,11 +318,11 @@ def test_no_step_starts_after_a_cancellation_or_timeout(cluster, reason):
                 observed.append(apus.current.stopped)
 
     handle = submit(body, max_retries=0, timeout=1 if reason == "timeout" else 60)
-    assert ended(cluster, handle.id)["status"] == ("failed" if reason == "timeout" else "cancelled")
+    assert wait_for_task(cluster, handle.id)["status"] == ("failed" if reason == "timeout" else "cancelled")
     until(lambda: observed, "the function has ended")
     assert effects == {"first": 1, "interrupted": 1}
     cluster.client.retry(handle)
-    assert (ended(cluster, handle.id)["status"], effects) == ("completed", {"first": 1, "interrupted": 1, "last": 1})
+    assert (wait_for_task(cluster, handle.id)["status"], effects) == ("completed", {"first": 1, "interrupted": 1, "last": 1})
 
 
 def test_a_codec_encodes_the_checkpoint_and_the_files(cluster, monkeypatch):
@@ -336,12 +336,12 @@ def test_a_codec_encodes_the_checkpoint_and_the_files(cluster, monkeypatch):
     task = run(cluster, body, max_retries=0)
     with monkeypatch.context() as patch:
         patch.setattr(apus.codec, "_installed_codec", plain)
-        (file,) = files_of(cluster, task)
+        (file,) = step_file_sizes(cluster, task)
         stored = f"{cluster.client.task(task['id'])['checkpoint']} {cluster.client.download(file)}"
     assert stored.count("apus:encoded") == 2 and "sesame" not in stored and "large" not in stored
     observed.append("fixed")
     cluster.client.retry(task["id"])
-    assert (ended(cluster, task["id"])["result"], effects) == (True, {"large": 1, "small": 1})
+    assert (wait_for_task(cluster, task["id"])["result"], effects) == (True, {"large": 1, "small": 1})
 
 
 def in_loop():
@@ -363,8 +363,8 @@ def test_misuse_raises_before_the_call(cluster, first, second, message):
     assert (error["type"], effects) == ("RuntimeError", {}) and message in error["message"]
 
 
-def test_a_chunk_has_no_steps(cluster):
-    error = ended(cluster, steps_chunk.submit(1).id)["error"]
+def test_steps_are_rejected_in_a_chunk_function(cluster):
+    error = wait_for_task(cluster, steps_chunk.submit(1).id)["error"]
     assert (error["type"], effects) == ("RuntimeError", {}) and "`chunk`" in error["message"]
 
 

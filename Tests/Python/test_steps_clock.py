@@ -1,4 +1,4 @@
-"""Steps over days and years, on the clock of the in-memory cluster."""
+"""Steps and sleeps that last days or years, on the simulated clock of the in-memory cluster."""
 
 import asyncio
 import collections
@@ -13,8 +13,8 @@ LARGE = "x" * 5000
 
 @pytest.fixture
 def cluster():
-    with Cluster(now=datetime.datetime(2030, 1, 1, tzinfo=datetime.timezone.utc)) as made:
-        yield made
+    with Cluster(now=datetime.datetime(2030, 1, 1, tzinfo=datetime.timezone.utc)) as cluster:
+        yield cluster
 
 
 def start(cluster, function, **options):
@@ -28,7 +28,7 @@ def files(cluster):
     return [task for task in cluster.tasks if task["queue"] == "files"]
 
 
-def test_ten_steps_with_a_failure_after_each_and_a_sleep_of_a_week(cluster):
+def test_each_step_runs_once_across_failures_and_a_week_long_sleep(cluster):
     effects = []
 
     def job(_):

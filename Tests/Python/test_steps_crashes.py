@@ -1,6 +1,6 @@
 """Steps in worker processes: crashes, shutdown, backups and restricted tokens."""
 
-# ruff: noqa: F811  Fixtures of other modules are imported, and named as parameters.
+# ruff: noqa: F811  Imported fixtures are shadowed by the parameters that request them.
 
 import collections
 import contextlib
@@ -11,7 +11,7 @@ import threading
 import pytest
 from clusters import Nodes
 from conftest import free_port, until
-from test_process_worker import serve  # noqa: F401
+from test_process_worker import start_worker  # noqa: F401
 from test_testing_parity import apus
 from test_tokens import token  # noqa: F401
 
@@ -101,10 +101,10 @@ def submit(nodes, task_type, payload):
     return until(lambda: (response := nodes.send("POST", "/api/tasks", body))[0] < 300 and response[1]["id"], "a worker serves the type")
 
 
-def test_each_effect_happens_once_although_worker_and_node_are_killed_after_each_save(run, counter, tmp_path):
+def test_each_step_runs_once_when_worker_and_node_are_killed_after_each_save(run, counter, tmp_path):
     with single_node(tmp_path / "nodes") as nodes:
         def start_worker():
-            # A restarted node waits for the old lease to expire, and only `apus.work` can shorten that.
+            # A restarted node waits for the old lease to expire, and only `apus.work` can configure a shorter lease.
             return run(TASKS + "\n    apus.work(sys.argv[1], slots=1, lease_seconds=5)", url=nodes.urls[0])
 
         worker = start_worker()
@@ -119,43 +119,43 @@ def test_each_effect_happens_once_although_worker_and_node_are_killed_after_each
                 # Letting each lease expire would take five seconds per step.
                 nodes.call("POST", f"/api/leases/{(tmp_path / 'lease').read_text()}/release", {})
             worker = start_worker()
-        task = nodes.end(id)
+        task = nodes.wait_for_task(id)
     assert (task["result"], counter.counts) == (1_009_000, {f"{n}": 1 for n in range(10)}) and task["attempt"] >= 11
 
 
-def test_a_crash_before_the_save_repeats_the_step_with_the_same_key(serve, node, counter):
-    serve(TASKS, "--slots", "1")
-    task = node.ended(node.submit("dies_before_the_save", {"url": counter.url}, retry={"base": 0.01}))
+def test_a_crash_before_the_save_repeats_the_step_with_the_same_key(start_worker, node, counter):
+    start_worker(TASKS, "--slots", "1")
+    task = node.wait_for_task(node.submit("dies_before_the_save", {"url": counter.url}, retry={"base": 0.01}))
     assert (task["status"], counter.counts, counter.keys) == ("completed", {"only": 2}, {f"/{task['id']}/only"})
 
 
-def test_a_stopping_worker_hands_the_task_over_between_two_steps(serve, node, counter):
-    worker = serve(TASKS, "--slots", "1")
+def test_a_stopping_worker_hands_the_task_over_between_two_steps(start_worker, node, counter):
+    worker = start_worker(TASKS, "--slots", "1")
     id = node.submit("until_shutdown", {"url": counter.url}, max_retries=0)
     until(lambda: counter.counts, "the first step runs")
     worker.process.send_signal(signal.SIGTERM)
-    assert (worker.code(), counter.counts) == (0, {"first": 1})
-    serve(TASKS, "--slots", "1")
-    assert (node.ended(id)["status"], counter.counts) == ("completed", {"first": 1, "second": 1})
+    assert (worker.wait_for_exit(), counter.counts) == (0, {"first": 1})
+    start_worker(TASKS, "--slots", "1")
+    assert (node.wait_for_task(id)["status"], counter.counts) == ("completed", {"first": 1, "second": 1})
 
 
-def test_steps_and_their_files_are_restored_into_another_cluster(serve, node, counter, tmp_path):
-    worker = serve(TASKS, "--slots", "1")
+def test_steps_and_their_files_are_restored_into_another_cluster(start_worker, node, counter, tmp_path):
+    worker = start_worker(TASKS, "--slots", "1")
     id = node.submit("sleeper", {"url": counter.url, "size": 100_000})
-    until(lambda: node.task(id)["status"] == "blocked", "it waits for the signal")
+    until(lambda: node.task(id)["status"] == "blocked", "the task waits for the signal")
     apus.Client(node.url).backup(tmp_path / "backup")
     worker.kill()
     with single_node(tmp_path / "nodes") as nodes:
         client = apus.Client(*nodes.urls)
         client.restore(tmp_path / "backup", keep_settings=True)
-        serve(TASKS, "--slots", "1", url=nodes.urls[0])
+        start_worker(TASKS, "--slots", "1", url=nodes.urls[0])
         client.signal(f"continue {id}")
         assert (client.result(id), counter.counts) == (100_001, {"first": 1, "second": 1})
 
 
-def test_a_token_with_patterns_can_save_small_results_only(serve, node, counter, token):
-    worker = serve(TASKS, "--slots", "1", "--queues", "shop", before=("env", f"APUS_TOKEN={token}"))
-    small, large = (node.ended(node.submit("one_step", {"url": counter.url, "size": size}, queue="shop")) for size in (2000, 5000))
+def test_a_restricted_token_can_save_only_small_step_results(start_worker, node, counter, token):
+    worker = start_worker(TASKS, "--slots", "1", "--queues", "shop", before=("env", f"APUS_TOKEN={token}"))
+    small, large = (node.wait_for_task(node.submit("one_step", {"url": counter.url, "size": size}, queue="shop")) for size in (2000, 5000))
     worker.kill()
     assert (small["result"], large["status"], large["attempt"], large["error"]["type"]) == (2000, "failed", 1, "step_storage_refused")
     assert "step 'only'" in large["error"]["message"] and "token that is not restricted" in large["error"]["message"]

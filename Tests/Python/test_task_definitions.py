@@ -1,4 +1,4 @@
-"""What the `task` decorator accepts: callables other than functions, lazy annotations, and schedules."""
+"""Inputs that the `task` decorator accepts: callables other than functions, lazy annotations, and schedules."""
 
 import datetime
 import functools
@@ -110,9 +110,9 @@ class Size:
 with __import__("apus.testing").testing.Cluster():
     assert [task.submit(Size(1)).result() for task in (typed, chunked, cached)] == [Size(1)] * 3 and raw.submit({"width": 1}).result() == 1
 """)
-    done = subprocess.run(
+    completed = subprocess.run(
         [sys.executable, "-B", "shop.py"], cwd=tmp_path, env={"PYTHONPATH": str(LIBRARY.parent)}, capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (completed.returncode, completed.stderr) == (0, "")
 
 
 @pytest.fixture
@@ -152,7 +152,7 @@ def schedules_of(schedule, task_type="Report"):
     return declare.parts(registry)["schedules"]
 
 
-def test_schedule_names():
+def test_schedule_names_are_stable_unique_and_bounded():
     hourly, weekly = apus.every(3600), apus.every(3600, args=[7])
     assert list(schedules_of(hourly)) == list(schedules_of([weekly])) == ["report"]
     assert schedules_of([hourly, weekly]) == schedules_of([weekly, hourly]) and len(schedules_of([hourly, weekly])) == 2

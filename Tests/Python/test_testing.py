@@ -1,4 +1,4 @@
-"""What only a cluster in memory has: a time that the test moves, what it tells of the past, and stand-ins. And the fixtures, as users have them."""
+"""Features specific to the in-memory cluster (the manual clock, task inspection and stub handlers), and the pytest fixtures."""
 
 import asyncio
 import concurrent.futures
@@ -25,7 +25,7 @@ runs = []
 def memory_pay(order: int, fails: int = 0) -> int:
     runs.append(order)
     if apus.current.attempt <= fails:
-        raise OSError("the bank is away")
+        raise OSError("the bank is unavailable")
     return order
 
 
@@ -37,11 +37,11 @@ def memory_report() -> str:
 @pytest.fixture
 def cluster():
     runs.clear()
-    with Cluster(now=datetime.datetime(2030, 1, 31, 12, tzinfo=datetime.timezone.utc)) as made:
-        yield made
+    with Cluster(now=datetime.datetime(2030, 1, 31, 12, tzinfo=datetime.timezone.utc)) as cluster:
+        yield cluster
 
 
-def test_time_stands_still_until_the_test_moves_it(cluster):
+def test_time_advances_only_when_the_test_advances_it(cluster):
     task = memory_pay.submit(7, fails=2)
     cluster.run()
     cluster.run()
@@ -54,21 +54,21 @@ def test_time_stands_still_until_the_test_moves_it(cluster):
     assert (runs, task.result()) == ([7, 7, 7], 7)
     assert [(failure.task_type, failure.attempt, failure.type) for failure in cluster.failures] == [
         ("memory_pay", 1, "OSError"), ("memory_pay", 2, "OSError")]
-    assert "the bank is away" in repr(cluster.failures)
+    assert "the bank is unavailable" in repr(cluster.failures)
     assert cluster.now == datetime.datetime(2030, 1, 31, 12, 3, tzinfo=datetime.timezone.utc)
 
 
-def test_who_waits_in_vain_hears_of_it_at_once(cluster):
+def test_waiting_for_a_delayed_task_times_out_immediately(cluster):
     task = memory_pay.with_options(delay=datetime.timedelta(minutes=5)).submit(7)
-    begin = time.monotonic()
+    started_at = time.monotonic()
     with pytest.raises(TimeoutError, match=r"still scheduled after 60 s: .* The test clock does not move by itself; call advance\(\)"):
         task.result()
-    assert time.monotonic() - begin < 10
+    assert time.monotonic() - started_at < 10
     cluster.advance(minutes=5)
     assert task.result() == 7
 
 
-def test_it_tells_what_was_submitted(cluster):
+def test_submitted_lists_the_calls_of_a_task(cluster):
     memory_pay.submit(7)
     memory_pay.submit(8, fails=1)
     cluster.client.submit("memory_pay", {"order": 9})
@@ -82,7 +82,7 @@ def test_it_tells_what_was_submitted(cluster):
         ("memory_pay", "completed"), ("memory_pay", "scheduled"), ("memory_pay", "completed")]
 
 
-def test_schedules_of_the_code_fire(cluster):
+def test_schedules_defined_in_code_fire(cluster):
     cluster.advance(hours=17)
     assert len(cluster.submitted(memory_report)) == 1
     cluster.advance(days=7)
@@ -90,29 +90,29 @@ def test_schedules_of_the_code_fire(cluster):
     assert cluster.tasks[0]["scheduled_for"] == "2030-02-01T05:00:00.000Z"
 
 
-def test_what_the_code_says_holds_for_all(cluster):
-    """Also for tasks that are submitted by their type, as by other programs."""
-    told = cluster.client.task(cluster.client.submit("memory_pay", {"order": 7}, max_retries=5))
-    assert (told["queue"], told["timeout"], told["retry"]["base"], told["max_retries"]) == ("bank", 7, 60, 5)
+def test_options_defined_in_code_apply_to_all_submissions(cluster):
+    """This includes tasks submitted by type name, as other programs do."""
+    task = cluster.client.task(cluster.client.submit("memory_pay", {"order": 7}, max_retries=5))
+    assert (task["queue"], task["timeout"], task["retry"]["base"], task["max_retries"]) == ("bank", 7, 60, 5)
     assert cluster.client.call("GET", "/api/queues/bank")["settings"]["rate_limit"] == 2.5
     cluster.client.call("PATCH", "/api/queues/bank", {"timeout": 9, "max_retries": 1})
-    told = cluster.client.task(cluster.client.submit("memory_pay", {"order": 7}))
-    assert (told["timeout"], told["max_retries"]) == (7, 1)
+    task = cluster.client.task(cluster.client.submit("memory_pay", {"order": 7}))
+    assert (task["timeout"], task["max_retries"]) == (7, 1)
 
 
-def test_a_test_says_what_others_return(cluster):
+def test_a_test_can_stub_built_in_and_registered_task_types(cluster):
     id = cluster.client.submit("http", {"url": "https://example.org"})
     with pytest.raises(NotInMemory, match="@apus_cluster.task"):
         cluster.run()
 
     @cluster.task("http")
-    def answer(payload):
+    def fake_http(payload):
         return {"status": 200, "url": payload["url"]}
 
     assert cluster.client.result(id)["url"] == "https://example.org"
 
     @cluster.task("memory_pay")
-    def refuse(payload):
+    def decline(payload):
         raise apus.Failure("no money", retryable=False)
 
     memory_pay.submit(7)
@@ -120,7 +120,7 @@ def test_a_test_says_what_others_return(cluster):
     assert (runs, [failure.message for failure in cluster.failures]) == ([], ["no money"])
 
 
-def test_what_it_does_not_know_is_no_answer(cluster):
+def test_unsupported_features_raise_not_in_memory(cluster):
     for method, path, body in (("POST", "/api/cluster/drain", None), ("GET", "/api/cluster", None), ("PATCH", "/api/queues/a", {"max_bytes": 7})):
         with pytest.raises(NotInMemory, match="apus_node"):
             cluster.client.call(method, path, body)
@@ -128,16 +128,16 @@ def test_what_it_does_not_know_is_no_answer(cluster):
         cluster.client.submit("echo", callback_url="https://example.org/done")
 
 
-def test_a_full_queue_is_told_without_delay(cluster):
+def test_a_full_queue_raises_immediately(cluster):
     cluster.client.call("PATCH", "/api/queues/small", {"max_length": 1})
     cluster.client.submit("echo", queue="small")
-    begin = time.monotonic()
+    started_at = time.monotonic()
     with pytest.raises(apus.Unavailable, match="limit: 1 unfinished task"):
         cluster.client.submit("echo", queue="small")
-    assert time.monotonic() - begin < 10
+    assert time.monotonic() - started_at < 10
 
 
-def test_tasks_of_threads_are_all_there(cluster):
+def test_concurrent_submissions_from_threads_all_run(cluster):
     threads = [threading.Thread(target=lambda: [memory_pay.submit(order) for order in range(50)]) for _ in range(4)]
     for thread in threads:
         thread.start()
@@ -147,8 +147,8 @@ def test_tasks_of_threads_are_all_there(cluster):
     assert sorted(runs) == sorted(list(range(50)) * 4)
 
 
-def test_functions_wait_for_others(cluster):
-    """In the same thread, in threads of their own, and on the loop that they share."""
+def test_a_task_can_wait_for_other_tasks(cluster):
+    """Covers waits in the task's own thread, in other threads, and on the shared event loop."""
 
     @cluster.task("parent")
     def parent(payload):
@@ -166,14 +166,14 @@ def test_functions_wait_for_others(cluster):
         ids = [await client.submit("double", number) for number in payload]
         return sum(await asyncio.gather(*map(client.result, ids)))
 
-    begin = time.monotonic()
+    started_at = time.monotonic()
     assert cluster.client.result(cluster.client.submit("parent")) == [0, 1, 2, 3, 4]
     assert cluster.client.result(cluster.client.submit("sum", [1, 2, 3])) == 12
     assert not cluster.failures
-    assert time.monotonic() - begin < 10
+    assert time.monotonic() - started_at < 10
 
 
-def test_a_worker_with_functions_of_its_own():
+def test_the_cluster_serves_the_functions_of_a_given_worker():
     worker = apus.Worker("http://127.0.0.1:1")
 
     @worker.task("own")
@@ -186,7 +186,7 @@ def test_a_worker_with_functions_of_its_own():
         cluster.client.submit("own", 1)
 
 
-def test_nothing_is_left_of_it(cluster):
+def test_a_nested_cluster_leaves_no_state_behind(cluster):
     before = apus.operations.time
     with Cluster() as inner:
         inner.client.submit("echo")
@@ -235,13 +235,13 @@ TESTS = """
 """
 
 
-def test_fixtures_in_a_project(tmp_path):
+def test_the_pytest_fixtures_work_in_a_user_project(tmp_path):
     (tmp_path / "shop.py").write_text(textwrap.dedent(SHOP))
     (tmp_path / "test_shop.py").write_text(textwrap.dedent(TESTS))
     program = os.path.abspath(os.environ.get("APUS_TEST_BINARY", ".build/debug/apus"))
-    done = subprocess.run(
+    completed = subprocess.run(
         check=False, args=[sys.executable, "-m", "pytest", "-q", "-p", "apus.fixtures", "-p", "no:cacheprovider"], cwd=tmp_path,
         capture_output=True, text=True, timeout=120,
         env=os.environ | {"PYTHONPATH": str(pathlib.Path(apus.__file__).parents[1]), "APUS_PROGRAM": program})
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "3 passed" in done.stdout
+    assert completed.returncode == 0, completed.stdout + completed.stderr
+    assert "3 passed" in completed.stdout

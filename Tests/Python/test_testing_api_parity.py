@@ -1,4 +1,4 @@
-"""The same requests to a cluster in memory and to a node: their answers have to be the same, down to the sentence about a field."""
+"""The in-memory cluster and a real node must return identical responses to the same requests, including error messages."""
 
 import json
 import pathlib
@@ -12,13 +12,13 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Sources/Cl
 import apus
 from apus.testing import Cluster
 
-NOBODY = "01a29967-ed9a-755c-8000-0cc7218ee5ae"
+UNKNOWN_ID = "01a29967-ed9a-755c-8000-0cc7218ee5ae"
 LONG = "x" * 300
 PAST, FUTURE = "2020-01-01T00:00:00Z", "2999-01-01T00:00:00Z"
 
 
 def task(**fields):
-    """One that waits for as long as a test takes."""
+    """Returns a request that submits a task delayed beyond the end of the test."""
     return "POST", "/api/tasks", {"task_type": "echo", "delay": 600} | fields
 
 
@@ -34,9 +34,9 @@ MISSPELT = {"task_type": "apus.workflow", "payload": {"tasks": [step("a", task_t
 REPLACING = {"task_type": "fail", "max_retries": 0, "unique": {"key": "replaced", "on_repeat": "replace"}}
 
 
-#: In a path or a body `#0` stands for the first id that was answered, `#1` for the second.
+#: Request sequences by scenario. In a path or body, `#0` stands for the first id returned, `#1` for the second, and so on.
 REQUESTS = {
-    "fields that are wrong": [
+    "invalid fields": [
         ("POST", "/api/tasks", body) for body in (
             {}, [], "echo", 7, {"task_type": None}, {"task_type": ""}, {"task_type": LONG}, {"task_type": "a\nb"}, {"task_type": "apus.x"},
             {"task_type": 7}, {"name": "echo", "type": "echo"}, {"type": ""}, {"task_type": "eccho"}, {"task_type": "nothing at all"},
@@ -49,7 +49,7 @@ REQUESTS = {
             "expires_in": (0, -1, 1e9), "expires_at": ("2020-01-01", "2999-01-01T00:00:00Z"), "delivery": ("once", 1), "result_ttl": (0, 1e9),
             "metadata": (7, {"a": 1}, {"a": None}, {"": "b"}, {LONG: "b"}, {"a": LONG + LONG}, {f"{n}": "" for n in range(17)}),
             "idempotency_key": ("", LONG, "\0x", 7), "idempotency_window": (0, 10), "ordering_key": ("", LONG, 7), "fairness_key": ("", LONG),
-            "submitted_by": ("", LONG), "depends_on": (7, ["x"], [None], [7], [NOBODY], [NOBODY, NOBODY.upper()], [NOBODY] * 101),
+            "submitted_by": ("", LONG), "depends_on": (7, ["x"], [None], [7], [UNKNOWN_ID], [UNKNOWN_ID, UNKNOWN_ID.upper()], [UNKNOWN_ID] * 101),
             "on_dependency_failure": ("run", "stop"),
         }.items() for value in values] + [
         ("POST", "/api/tasks", {"task_type": "echo"} | more) for more in (
@@ -67,10 +67,10 @@ REQUESTS = {
         ("POST", "/api/tasks/#0/retry", None), ("DELETE", "/api/tasks/#0", None), ("DELETE", "/api/tasks/#0", None),
         ("PATCH", "/api/tasks/#0", {"priority": 1}), get("/api/tasks/#0"), get("/api/tasks/#0/why"), get("/api/tasks/#0/events"),
         ("POST", "/api/tasks/#0/retry", None), ("PATCH", "/api/queues/mail", {"paused": False}), get("/api/tasks/#0?wait=20")],
-    "who is not there": [
-        get(f"/api/tasks/{NOBODY}"), get("/api/tasks/7"), ("DELETE", f"/api/tasks/{NOBODY}", None), get(f"/api/workflows/{NOBODY}"),
-        get("/api/schedules/nobody"), ("DELETE", "/api/schedules/nobody", None), get("/api/queues/nobody"), get(f"/api/tasks/{NOBODY}/why"),
-        ("POST", f"/api/tasks/{NOBODY}/retry", None)],
+    "unknown resources": [
+        get(f"/api/tasks/{UNKNOWN_ID}"), get("/api/tasks/7"), ("DELETE", f"/api/tasks/{UNKNOWN_ID}", None), get(f"/api/workflows/{UNKNOWN_ID}"),
+        get("/api/schedules/nobody"), ("DELETE", "/api/schedules/nobody", None), get("/api/queues/nobody"), get(f"/api/tasks/{UNKNOWN_ID}/why"),
+        ("POST", f"/api/tasks/{UNKNOWN_ID}/retry", None)],
     "tasks that run": [
         ("POST", "/api/tasks?wait=20", {"task_type": "echo", "payload": {"a": 1}}), get("/api/tasks/#0"), get("/api/tasks/#0/events"),
         ("POST", "/api/tasks?wait=20", {"task_type": "fail", "max_retries": 0, "queue": "failing"}), get("/api/tasks/#1"), get("/api/tasks/#1/why"),
@@ -161,13 +161,13 @@ REQUESTS = {
             {"topic": "a", "task": {"task_type": "eccho"}}, {"topic": "a", "task": {"task_type": "echo", "run_at": "2030-01-31T23:59:59Z"}},
             {"topic": "a", "task": {"task_type": "echo", "ordering_key": "a"}}, {"topic": "a", "task": {"task_type": "echo", "payload": "{{b}}"}})),
         ("DELETE", "/api/subscriptions/paid", None)],
-    "workflows that are wrong": [("POST", "/api/workflows", body) for body in (
+    "invalid workflows": [("POST", "/api/workflows", body) for body in (
         {}, 7, {"tasks": []}, {"tasks": 7}, {"tasks": [7]}, {"tasks": [{"task_type": "echo"}]}, {"tasks": [{"ref": "", "task_type": "echo"}]},
         {"tasks": [{"ref": "a", "task_type": "eccho"}]}, {"tasks": [step("a")] * 2},
         {"tasks": [step("a", depends_on=["b"])]}, {"tasks": [step("a", depends_on=["a"])]},
         {"tasks": [step("a", depends_on=["b"]), step("b", depends_on=["a"])]},
         {"tasks": [step("a", gather="any")]}, {"tasks": [step("a", priority=0)]},
-        {"tasks": [step("a", idempotency_key="a")]}, {"tasks": [step("a", depends_on=[NOBODY])]},
+        {"tasks": [step("a", idempotency_key="a")]}, {"tasks": [step("a", depends_on=[UNKNOWN_ID])]},
         {"chain": [{"task_type": "echo"}], "tasks": [step("a")]}, {"chain": [{"task_type": "echo", "depends_on": ["1"]}]},
         {"task": []}, {"chain": [{"task_type": "echo"}], "on_task_failure": "go"},
         {"chain": [{"task_type": "echo"}], "always": {"task_type": "eccho"}},
@@ -203,14 +203,14 @@ REQUESTS = {
         task(unique="k", ordering_key="k"), task(unique="k", depends_on=["#0"]), task(unique="{{payload}}", payload=LONG),
         ("PUT", "/api/schedules/unique", {"interval": 5, "task": {"task_type": "echo", "unique": "k"}}),
         ("POST", "/api/workflows", {"tasks": [step("a", unique="k")]})],
-    "people and signals": [
+    "approvals and signals": [
         ("POST", "/api/tasks", {"task_type": "apus.wait", "payload": "may I?"}), get("/api/tasks/#0"), get("/api/tasks/#0/why"),
         ("POST", "/api/tasks", {"task_type": "apus.wait", "depends_on": ["#0"], "expires_in": 600}), get("/api/tasks/#1"),
         ("POST", "/api/tasks/#1/complete", {}), ("POST", "/api/tasks/#0/complete", {"reslt": 1}), ("POST", "/api/tasks/#0/complete", {"result": 1}),
         ("POST", "/api/tasks/#0/fail", {}), ("POST", "/api/tasks/#1/fail", {"message": "no"}),
-        ("POST", "/api/tasks", {"task_type": "gather", "depends_on": [{"signal": "answers"}]}), get("/api/tasks/#2/why"),
-        ("POST", "/api/tasks/#2/complete", {}), ("POST", "/api/signals/answers", {"a": 1}), ("POST", "/api/signals/answers", 2),
-        get("/api/tasks/#2?wait=20"), get("/api/tasks/#2/parents"), ("POST", f"/api/signals/{LONG}", 1), get(f"/api/files/{NOBODY}"),
+        ("POST", "/api/tasks", {"task_type": "gather", "depends_on": [{"signal": "reply"}]}), get("/api/tasks/#2/why"),
+        ("POST", "/api/tasks/#2/complete", {}), ("POST", "/api/signals/reply", {"a": 1}), ("POST", "/api/signals/reply", 2),
+        get("/api/tasks/#2?wait=20"), get("/api/tasks/#2/parents"), ("POST", f"/api/signals/{LONG}", 1), get(f"/api/files/{UNKNOWN_ID}"),
         get("/api/files/#0"), ("POST", "/api/files?ttl=0", 1), ("POST", "/api/files?name=a", [1]),
         *(task(depends_on=value) for value in ([{}], [{"signal": ""}], [{"signal": 7}], [{"signl": "a"}], [{"signal": "a"}] * 2)),
         task(task_type="apus.wait", unique="k"), ("PUT", "/api/schedules/wait", {"interval": 5, "task": {"task_type": "apus.wait"}}),
@@ -246,7 +246,7 @@ REQUESTS = {
         ("DELETE", "/api/tasks/#1", None), ("POST", "/api/tasks/#0/retry?until=accepted", None), get("/api/tasks/#0?wait=20"),
         task(**REPLACING, delay=0, payload={"times": 0}), get("/api/tasks/#2?wait=20"), ("POST", "/api/tasks/#0/retry", None),
         ("POST", "/api/tasks/#0/retry?until=accepted", {"payload": {"times": 0}}), get("/api/tasks/#0?wait=20")],
-    "mending": [
+    "workflow retries": [
         ("POST", "/api/workflows", {"on_failure": {"task_type": "noop"}, "tasks": [
             step("pay", compensate={"task_type": "noop"}), step("send", task_type="fail", max_retries=0, depends_on=["pay"])]}),
         get("/api/workflows/#0?until=over"),
@@ -256,64 +256,64 @@ REQUESTS = {
 }
 
 
-class Asker:
-    """Sends requests in their order, and tells ids and times by places: those of two clusters differ."""
+class RequestRunner:
+    """Sends requests in order, and replaces ids, times and other values that differ between clusters with placeholders."""
 
-    def __init__(self, ask):
-        self.ask = ask
+    def __init__(self, send):
+        self.send = send
         self.ids = []
 
-    def answers(self, requests):
+    def run_all(self, requests):
         return [
-            (f"{method} {path} {json.dumps(body)[:100]}", self._plain(*self._answer(method, path, body), body))
+            (f"{method} {path} {json.dumps(body)[:100]}", self._normalize(*self._send_scripted(method, path, body), body))
             for method, path, body in requests]
 
-    def _answer(self, method, path, body):
+    def _send_scripted(self, method, path, body):
         for number, id in reversed(list(enumerate(self.ids))):
             path = path.replace(f"#{number}", id)
             body = json.loads(json.dumps(body).replace(f"#{number}", id))
         path, _, until = path.partition("?until=")
         while True:
-            status, answer = self.ask(method, path, body)
+            status, response = self.send(method, path, body)
             if method == "DELETE" and "/workflows/" in path and status == 200:
-                # A node answers while its steps are being cancelled.
-                return status, {name: answer[name] for name in ("id", "cancel_requested")}
+                # A node responds while the steps are still being cancelled.
+                return status, {name: response[name] for name in ("id", "cancel_requested")}
             if path.endswith("/retry") and "/workflows/" in path and status == 200:
-                # And while they begin anew.
-                return status, {"id": answer["id"]}
+                # A node responds while the steps are still being restarted.
+                return status, {"id": response["id"]}
             if until == "accepted" and status == 200:
                 # The task may already have moved on when a node responds.
-                return status, {"id": answer["id"]}
-            if until != "over" or answer["finished_at"]:
-                return status, answer
+                return status, {"id": response["id"]}
+            if until != "over" or response["finished_at"]:
+                return status, response
 
-    def _plain(self, status, answer, body):
-        if status == 200 and answer and len(answer.get("id") or "") == len(NOBODY) and answer["id"] not in self.ids:
-            self.ids += [answer["id"], *(task["id"] for task in answer.get("tasks", []))]
-        if status == 200 and answer:
+    def _normalize(self, status, response, body):
+        if status == 200 and response and len(response.get("id") or "") == len(UNKNOWN_ID) and response["id"] not in self.ids:
+            self.ids += [response["id"], *(task["id"] for task in response.get("tasks", []))]
+        if status == 200 and response:
             # The id of a signal's task appears only among the dependencies of the tasks that wait for it.
-            self.ids += [id for id in answer.get("depends_on", []) if id not in self.ids]
+            self.ids += [id for id in response.get("depends_on", []) if id not in self.ids]
         if status == 200 and isinstance(body, dict) and body.keys() & {"ordering_key", "unique"}:
-            # Whether others come first is known to the home of the key alone.
-            del answer["status"]
-        # A cluster of one that wants two copies.
-        text = json.dumps(answer, sort_keys=True, indent=1).replace('"degraded"', '"local"')
+            # Only the key's home node knows whether other tasks come first, so the status may differ.
+            del response["status"]
+        # The single real node reports "degraded", because it is configured for two copies.
+        text = json.dumps(response, sort_keys=True, indent=1).replace('"degraded"', '"local"')
         for number, id in enumerate(self.ids):
             text = text.replace(id, f"#{number}")
         text = re.sub(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", "TIME", text)
-        # A cluster in memory has no groups of errors, and does not follow a retry.
+        # The in-memory cluster has no error groups and does not track bulk retries.
         text = re.sub(r'("group": |"id": )"([0-9a-f]{8}|[0-9a-f]+-\d+)"', r"\1null", text)
         # Time passes between two requests to a node.
         text = re.sub(r"\bin \d+[smhd]\b", "in DURATION", text)
-        # It rises with each change of any setting.
+        # The version increases with every change to any setting.
         text = re.sub(r'"version": \d+', '"version": 1', text)
         return status, re.sub(r'"(node-[^"]*|memory)"', '"NODE"', re.sub(r"\b[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f-]{21}\b", "ID", text))
 
 
-def asker(client, run=lambda: None):
-    """`run`: what has to be done so that workflows go on."""
+def make_runner(client, run=lambda: None):
+    """Returns a runner for `client`. `run` is called before each workflow query, to let workflows make progress."""
 
-    def ask(method, path, body):
+    def send(method, path, body):
         if method == "GET" and "/workflows/" in path:
             run()
         try:
@@ -321,11 +321,11 @@ def asker(client, run=lambda: None):
         except apus.Refused as error:
             return error.status, error.problem
 
-    return Asker(ask)
+    return RequestRunner(send)
 
 
 @pytest.mark.parametrize("name", REQUESTS)
-def test_a_cluster_in_memory_answers_as_a_node_does(name, node):
-    expected = asker(apus.Client(node.url)).answers(REQUESTS[name])
+def test_the_in_memory_cluster_responds_like_a_real_node(name, node):
+    expected = make_runner(apus.Client(node.url)).run_all(REQUESTS[name])
     with Cluster() as cluster:
-        assert asker(cluster.client, cluster.run).answers(REQUESTS[name]) == expected
+        assert make_runner(cluster.client, cluster.run).run_all(REQUESTS[name]) == expected

@@ -37,12 +37,12 @@ def test_a_task_uses_a_stream_of_the_test(worker, how, in_thread):
     async def main():
         async with echo_connection() as (reader, writer), Cluster(worker) as cluster:
             @worker.task(max_retries=0)
-            async def ask(text: str) -> str:
+            async def echo_line(text: str) -> str:
                 writer.write(f"{text}\n".encode())
                 return (await reader.readline()).decode()
 
             client = apus.AsyncClient()
-            handle = await ask.with_options(delay=60 if how == "aadvance" else 0).asubmit("hello")
+            handle = await echo_line.with_options(delay=60 if how == "aadvance" else 0).asubmit("hello")
             await {
                 "aresult": handle.aresult, "client": lambda: client.result(handle.id), "wait": lambda: client.task(handle.id, wait=1),
                 "arun": cluster.arun, "aadvance": lambda: cluster.aadvance(minutes=1)}[how]()
@@ -143,7 +143,7 @@ def test_concurrent_waits_see_tasks_that_another_coroutine_runs(worker):
         return double.submit(number).result()
 
     @worker.task
-    async def wait_in_vain() -> None:
+    async def wait_for_delayed_task() -> None:
         with pytest.raises(TimeoutError):
             await (await double.with_options(delay=60).asubmit(0)).aresult()
 
@@ -151,7 +151,7 @@ def test_concurrent_waits_see_tasks_that_another_coroutine_runs(worker):
         first = await double.asubmit(1)
         second = await double.with_options(depends_on=[first]).asubmit(2)
         assert await asyncio.gather(first.aresult(), first.aresult(), second.aresult()) == [2, 2, 4]
-        assert await asyncio.gather(nested.submit(3).aresult(), *(wait_in_vain.submit().aresult() for _ in range(2))) == [6, None, None]
+        assert await asyncio.gather(nested.submit(3).aresult(), *(wait_for_delayed_task.submit().aresult() for _ in range(2))) == [6, None, None]
 
     with Cluster(worker):
         asyncio.run(asyncio.wait_for(main(), 30))
@@ -180,7 +180,7 @@ def test_a_cancelled_wait_releases_the_task(worker):
         asyncio.run(main())
 
 
-def test_the_deadline_is_the_timeout_ahead_in_each_task_and_sleep_uses_it_up(worker):
+def test_each_task_gets_its_own_deadline_and_sleep_counts_against_it(worker):
     @worker.task(timeout=3000)
     def left() -> list[int]:
         before = [apus.current.deadline - time.monotonic(), apus.current.seconds_left]

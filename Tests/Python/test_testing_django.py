@@ -111,7 +111,7 @@ FILES = {
 
 @pytest.fixture(scope="module", params=["installed", "Django 6"])
 def python(request, tmp_path_factory):
-    """This interpreter, and one with Django 6, which needs Python 3.12."""
+    """Yields this interpreter, or one with Django 6, which needs Python 3.12."""
     if request.param == "installed":
         yield sys.executable
         return
@@ -130,11 +130,11 @@ def python(request, tmp_path_factory):
     shutil.rmtree(directory)
 
 
-def test_a_project(python, node, project):
+def test_the_backend_works_without_the_django_app(python, node, project):
     project.python = python
     project.write(FILES | {"shop/framework.py": PROJECT_FILES["shop/framework.py"]})
     project.environment |= {"DJANGO_SETTINGS_MODULE": "settings", "APUS_URL": node.url}
     worker = project.start("-m", "apus", "worker", "apus.django_tasks", "--slots", "1")
-    until(lambda: worker.poll() is not None or "shop.tasks.add" in [each["name"] for each in node.ask("GET", "/api/task-types")["task_types"]],
+    until(lambda: worker.poll() is not None or "shop.tasks.add" in [each["name"] for each in node.request("GET", "/api/task-types")["task_types"]],
           "the worker has requested tasks")
     assert "3 passed" in project.run("-m", "pytest", "-q", "--disable-plugin-autoload", "-p", "apus.fixtures", "test_shop.py")

@@ -1,4 +1,4 @@
-"""One set of tests for a cluster in memory and for a node: what a program sees of both has to be the same."""
+"""Tests that run against both the in-memory cluster and a real node, because programs must see the same behavior in both."""
 
 import asyncio
 import dataclasses
@@ -16,7 +16,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Sources/Cl
 import apus
 from apus.testing import Cluster, Node
 
-ENDS = ("completed", "failed", "cancelled", "expired")
+FINAL_STATUSES = ("completed", "failed", "cancelled", "expired")
 seen = []
 
 
@@ -34,7 +34,7 @@ def both_resize(photo: pathlib.Path, width: int = 640) -> Size:
 @apus.task(retry=apus.exponential(0.01))
 def both_charge(order: int, amount: decimal.Decimal, fails: int = 0) -> str:
     if apus.current.attempt <= fails:
-        raise OSError("the bank is away")
+        raise OSError("the bank is unavailable")
     return f"{order}: {amount}"
 
 
@@ -50,8 +50,8 @@ async def both_greet(name: str) -> str:
 
 
 @apus.task("both_note")
-def note(payload, context):
-    """Tells what it was given, and what a payload wants."""
+def record_payload(payload, context):
+    """Records its payload, performs the actions that the payload requests, and returns details of the attempt."""
     seen.append(payload)
     payload = payload if isinstance(payload, dict) else {}
     if "sleep" in payload:
@@ -74,20 +74,20 @@ def both_sum(rows: list[int]) -> list[int]:
     return [row + 1 for row in rows]
 
 
-class Memory:
+class InMemoryBackend:
     def __init__(self, cluster):
         self.client = cluster.client
-        self.go_on = lambda: cluster.advance(seconds=1)
+        self.advance_clock = lambda: cluster.advance(seconds=1)
 
 
-class Real:
+class RealNodeBackend:
     def __init__(self, node):
         self.client = node.client
-        self.go_on = lambda: None
+        self.advance_clock = lambda: None
 
 
 @pytest.fixture(scope="module")
-def node_of_module(tmp_path_factory):
+def module_node(tmp_path_factory):
     with Node(tmp_path_factory.mktemp("both")) as node:
         yield node
 
@@ -96,27 +96,27 @@ def node_of_module(tmp_path_factory):
 def cluster(request, monkeypatch):
     seen.clear()
     if request.param == "memory":
-        with Cluster() as made:
-            yield Memory(made)
+        with Cluster() as cluster:
+            yield InMemoryBackend(cluster)
     else:
-        node = request.getfixturevalue("node_of_module")
+        node = request.getfixturevalue("module_node")
         monkeypatch.setenv("APUS_URL", node.url)
-        yield Real(node)
+        yield RealNodeBackend(node)
 
 
-def ended(cluster, id):
-    """The task, once it has ended."""
+def wait_for_task(cluster, id):
+    """Waits for the task to finish and returns it."""
 
-    def look():
+    def poll():
         task = cluster.client.task(id, wait=1)
-        if task["status"] not in ENDS:
-            cluster.go_on()
-        return task["status"] in ENDS and task
+        if task["status"] not in FINAL_STATUSES:
+            cluster.advance_clock()
+        return task["status"] in FINAL_STATUSES and task
 
-    return until(look, f"task {id} has ended")
+    return until(poll, f"task {id} has ended")
 
 
-def time_of(text):
+def parse_timestamp(text):
     return datetime.datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()
 
 
@@ -127,12 +127,12 @@ def test_calls_and_results_keep_their_types(cluster):
 
 
 def test_async_functions_and_clients(cluster):
-    async def ask():
+    async def greet_twice():
         handle = await both_greet.asubmit("Ann")
         client = apus.AsyncClient()
         return await handle.aresult(), await client.result(await client.submit("both_greet", {"name": "Bob"}))
 
-    assert asyncio.run(ask()) == ("Hello Ann", "Hello Bob")
+    assert asyncio.run(greet_twice()) == ("Hello Ann", "Hello Bob")
 
 
 def test_a_chunk_is_run_together(cluster):
@@ -140,49 +140,49 @@ def test_a_chunk_is_run_together(cluster):
     assert [cluster.client.result(handle.id) for handle in handles] == list(range(1, 26))
 
 
-def test_a_task_begins_when_it_is_to(cluster):
+def test_a_delayed_task_starts_on_time(cluster):
     soon = cluster.client.submit("both_note", 1, delay=1)
     assert cluster.client.task(soon)["status"] == "scheduled"
-    created = time_of(cluster.client.task(soon)["created_at"])
+    created = parse_timestamp(cluster.client.task(soon)["created_at"])
     at = datetime.datetime.fromtimestamp(created + 1.5, datetime.timezone.utc)
     later = cluster.client.submit("both_note", 2, run_at=at.isoformat())
-    assert time_of(ended(cluster, later)["started_at"]) >= created + 1.499
-    assert time_of(ended(cluster, soon)["started_at"]) >= created + 1
+    assert parse_timestamp(wait_for_task(cluster, later)["started_at"]) >= created + 1.499
+    assert parse_timestamp(wait_for_task(cluster, soon)["started_at"]) >= created + 1
     assert seen == [1, 2]
 
 
-def test_a_failed_attempt_is_made_again(cluster):
+def test_a_failed_attempt_is_retried(cluster):
     task = both_charge.submit(7, decimal.Decimal("12.50"), fails=2)
-    told = ended(cluster, task.id)
-    assert (told["status"], told["attempt"], told["result"]) == ("completed", 3, "7: 12.50")
+    finished = wait_for_task(cluster, task.id)
+    assert (finished["status"], finished["attempt"], finished["result"]) == ("completed", 3, "7: 12.50")
     events = cluster.client.call("GET", f"/api/tasks/{task.id}/events")["events"]
     failures = [event["error"] for event in events if event["event"] == "attempt_failed"]
     assert [failure["type"] for failure in failures] == ["OSError", "OSError"]
-    assert "the bank is away" in failures[0]["message"]
+    assert "the bank is unavailable" in failures[0]["message"]
 
 
-def test_what_cannot_succeed_ends(cluster):
-    told = ended(cluster, cluster.client.submit("fail", {"message": "no such order", "retryable": False}))
-    assert (told["status"], told["attempt"], told["error"]["retryable"]) == ("failed", 1, False)
+def test_a_task_fails_on_a_permanent_error_or_when_retries_are_exhausted(cluster):
+    finished = wait_for_task(cluster, cluster.client.submit("fail", {"message": "no such order", "retryable": False}))
+    assert (finished["status"], finished["attempt"], finished["error"]["retryable"]) == ("failed", 1, False)
     with pytest.raises(apus.TaskFailed, match="no such order"):
-        cluster.client.result(told["id"])
-    told = ended(cluster, both_find.submit(7).id)
-    assert (told["status"], told["attempt"], told["error"]["type"], told["error"]["retryable"]) == ("failed", 1, "KeyError", False)
-    told = ended(cluster, cluster.client.submit("both_note", {"nan": 1}))
-    assert (told["attempt"], told["error"]["type"]) == (1, "result_not_json")
-    told = ended(cluster, cluster.client.submit("both_resize", "wide"))
-    assert told["error"]["type"] == "invalid_payload" and told["attempt"] == 1
-    used_up = ended(cluster, cluster.client.submit("fail", {"retry_after": 0.01}, max_retries=2))
+        cluster.client.result(finished["id"])
+    finished = wait_for_task(cluster, both_find.submit(7).id)
+    assert (finished["status"], finished["attempt"], finished["error"]["type"], finished["error"]["retryable"]) == ("failed", 1, "KeyError", False)
+    finished = wait_for_task(cluster, cluster.client.submit("both_note", {"nan": 1}))
+    assert (finished["attempt"], finished["error"]["type"]) == (1, "result_not_json")
+    finished = wait_for_task(cluster, cluster.client.submit("both_resize", "wide"))
+    assert finished["error"]["type"] == "invalid_payload" and finished["attempt"] == 1
+    used_up = wait_for_task(cluster, cluster.client.submit("fail", {"retry_after": 0.01}, max_retries=2))
     assert (used_up["status"], used_up["attempt"]) == ("failed", 3)
 
 
-def test_an_attempt_has_a_time(cluster):
-    told = ended(cluster, cluster.client.submit("both_note", {"sleep": 60}, timeout=0.2, max_retries=0))
+def test_an_attempt_times_out(cluster):
+    finished = wait_for_task(cluster, cluster.client.submit("both_note", {"sleep": 60}, timeout=0.2, max_retries=0))
     cause = "the attempt timed out after 0.2s"
-    assert told["error"].items() >= {"type": "timeout", "message": cause, "cause": cause, "retryable": True}.items()
+    assert finished["error"].items() >= {"type": "timeout", "message": cause, "cause": cause, "retryable": True}.items()
 
 
-def test_a_key_stands_for_one_task(cluster):
+def test_an_idempotency_key_identifies_one_task(cluster):
     def submit(payload, window=1000):
         return cluster.client.submit("both_note", payload, idempotency_key="one", idempotency_window=window, queue="default")
 
@@ -194,7 +194,7 @@ def test_a_key_stands_for_one_task(cluster):
     once = cluster.client.submit("noop", idempotency_key="short", idempotency_window=0.5)
 
     def is_new():
-        cluster.go_on()
+        cluster.advance_clock()
         return cluster.client.submit("noop", idempotency_key="short", idempotency_window=0.5) != once
 
     until(is_new, "the key is free again")
@@ -204,72 +204,72 @@ def test_an_ordering_key_keeps_the_order(cluster):
     ids = [cluster.client.submit("both_note", number, ordering_key="ann", delay=0.2 if number == 0 else 0) for number in range(5)]
     assert cluster.client.task(ids[1])["status"] == "blocked"
     for id in ids:
-        ended(cluster, id)
+        wait_for_task(cluster, id)
     assert seen == [0, 1, 2, 3, 4]
 
 
-def test_what_is_late_expires(cluster):
+def test_a_task_that_does_not_start_in_time_expires(cluster):
     cluster.client.call("PATCH", "/api/queues/closed", {"paused": True})
     id = cluster.client.submit("both_note", 1, queue="closed", expires_in=0.5)
-    assert ended(cluster, id)["status"] == "expired"
+    assert wait_for_task(cluster, id)["status"] == "expired"
     assert not seen
 
 
-def test_a_paused_queue_waits_and_priority_decides(cluster):
+def test_a_paused_queue_holds_tasks_and_then_runs_them_by_priority(cluster):
     cluster.client.call("PATCH", "/api/queues/turns", {"paused": True, "concurrency": 1})
     ids = [cluster.client.submit("both_note", priority, priority=priority, queue="turns") for priority in (1, 9, 5)]
     assert [cluster.client.task(id, wait=0.1)["status"] for id in ids] == ["pending"] * 3
     cluster.client.call("PATCH", "/api/queues/turns", {"paused": False})
     for id in ids:
-        ended(cluster, id)
+        wait_for_task(cluster, id)
     assert seen == [9, 5, 1]
 
 
-def test_customers_take_turns(cluster):
+def test_fairness_keys_are_served_round_robin(cluster):
     cluster.client.call("PATCH", "/api/queues/fair", {"paused": True, "concurrency": 1})
     ids = [cluster.client.submit("both_note", key, fairness_key=key[0], queue="fair") for key in ("a1", "a2", "a3", "b1", "b2")]
     cluster.client.call("PATCH", "/api/queues/fair", {"paused": False})
     for id in ids:
-        ended(cluster, id)
+        wait_for_task(cluster, id)
     assert seen == ["a1", "b1", "a2", "b2", "a3"]
 
 
-def test_a_function_knows_its_attempt(cluster):
+def test_the_context_describes_the_attempt(cluster):
     parent = cluster.client.submit("echo", {"paid": 12.5})
     failed = cluster.client.submit("fail", max_retries=0)
     id = cluster.client.submit(
         "both_note", {"save": [7]}, metadata={"customer": "7"}, depends_on=[parent, failed], on_dependency_failure="run", queue="mail")
-    assert ended(cluster, id)["result"] == {
+    assert wait_for_task(cluster, id)["result"] == {
         "attempt": 2, "metadata": {"customer": "7"}, "results": [{"paid": 12.5}, None], "checkpoint": [7], "queue": "mail", "type": "both_note"}
-    never = ended(cluster, cluster.client.submit("both_note", 1, depends_on=[failed]))
+    never = wait_for_task(cluster, cluster.client.submit("both_note", 1, depends_on=[failed]))
     assert (never["status"], never["error"]["type"]) == ("failed", "dependency_failed")
 
 
 def test_cancelled_tasks_stop(cluster):
     waits = cluster.client.submit("both_note", 1, delay=600)
     cluster.client.cancel(waits)
-    assert ended(cluster, waits)["status"] == "cancelled"
+    assert wait_for_task(cluster, waits)["status"] == "cancelled"
     with pytest.raises(apus.Refused, match="cannot be cancelled"):
         cluster.client.cancel(waits)
-    assert ended(cluster, cluster.client.submit("both_note", {"cancel": True}))["status"] == "cancelled"
+    assert wait_for_task(cluster, cluster.client.submit("both_note", {"cancel": True}))["status"] == "cancelled"
 
 
-def test_a_dead_letter_runs_again(cluster):
+def test_dead_letters_can_be_listed_retried_and_purged(cluster):
     id = cluster.client.submit("fail", {"times": 0}, max_retries=0, queue="letters")
-    assert ended(cluster, id)["status"] == "completed"
+    assert wait_for_task(cluster, id)["status"] == "completed"
     dead = cluster.client.submit("fail", {"message": "no such account"}, max_retries=0, queue="letters")
-    ended(cluster, dead)
-    letters = cluster.client.call("GET", "/api/dead-letters?queue=letters&error=such%20account")["tasks"]
-    assert [letter["id"] for letter in letters] == [dead]
+    wait_for_task(cluster, dead)
+    dead_letters = cluster.client.call("GET", "/api/dead-letters?queue=letters&error=such%20account")["tasks"]
+    assert [dead_letter["id"] for dead_letter in dead_letters] == [dead]
     assert cluster.client.call("POST", "/api/dead-letters/retry", {"queue": "letters"})["count"] == 1
-    assert (ended(cluster, dead)["run"], ended(cluster, dead)["status"]) == (2, "failed")
+    assert (wait_for_task(cluster, dead)["run"], wait_for_task(cluster, dead)["status"]) == (2, "failed")
     assert cluster.client.call("POST", "/api/dead-letters/purge", {"ids": [dead, id]})["skipped"] == [id]
 
 
-def test_tasks_are_found(cluster):
+def test_tasks_can_be_listed_and_cancelled_by_filter(cluster):
     ids = [cluster.client.submit("both_note", number, metadata={"of": "search"}, delay=600 * (number % 2)) for number in range(4)]
     for id in ids[::2]:
-        ended(cluster, id)
+        wait_for_task(cluster, id)
 
     def found(query):
         return [task["id"] for task in cluster.client.call("GET", f"/api/tasks?task_type=both_note&metadata.of=search{query}")["tasks"]]
@@ -281,37 +281,38 @@ def test_tasks_are_found(cluster):
     assert found("&status=cancelled") == [ids[3], ids[1]]
 
 
-def flow(cluster, body):
-    """A workflow, once it has ended: its status, and what became of each of its tasks."""
+def run_workflow(cluster, body):
+    """Runs a workflow to its end. Returns its status, and the status of each task by (role, ref)."""
     id = cluster.client.call("POST", "/api/workflows", body)["id"]
 
-    def look():
-        cluster.go_on()
+    def poll():
+        cluster.advance_clock()
         workflow = cluster.client.call("GET", f"/api/workflows/{id}")
         return workflow["finished_at"] and workflow
 
-    workflow = until(look, f"workflow {id} has ended")
+    workflow = until(poll, f"workflow {id} has ended")
     return workflow["status"], {(task["role"], task["ref"]): task["status"] for task in workflow["tasks"]}
 
 
-def test_workflows(cluster):
-    assert flow(cluster, {"chain": [{"task_type": "both_note"}] * 3, "gather": {"task_type": "gather"}, "on_success": {"task_type": "noop"}}) == (
+def test_workflows_run_chains_compensations_joins_and_for_each(cluster):
+    assert run_workflow(cluster, {
+        "chain": [{"task_type": "both_note"}] * 3, "gather": {"task_type": "gather"}, "on_success": {"task_type": "noop"}}) == (
         "completed", {("step", "1"): "completed", ("step", "2"): "completed", ("step", "3"): "completed", ("step", "gather"): "completed",
                       ("callback", "on_success"): "completed"})
     undone = {"task_type": "both_note", "payload": "undone"}
     seen.clear()
-    assert flow(cluster, {
+    assert run_workflow(cluster, {
         "tasks": [{"ref": "pay", "task_type": "echo", "compensate": undone}, {"ref": "pack", "task_type": "noop", "delay": 600},
                   {"ref": "send", "task_type": "fail", "max_retries": 0, "depends_on": ["pay"]}],
         "on_failure": {"task_type": "noop"}}) == (
         "failed", {("step", "pay"): "completed", ("step", "pack"): "cancelled", ("step", "send"): "failed", ("compensation", "pay"): "completed",
                    ("callback", "on_failure"): "completed"})
     assert seen == ["undone"]
-    assert flow(cluster, {"on_task_failure": "continue", "tasks": [
+    assert run_workflow(cluster, {"on_task_failure": "continue", "tasks": [
         {"ref": "a", "task_type": "fail", "max_retries": 0}, {"ref": "b", "task_type": "noop", "delay": 0.2},
         {"ref": "any", "task_type": "noop", "depends_on": ["a", "b"], "gather": "any"}]}) == (
         "completed", {("step", "a"): "failed", ("step", "b"): "completed", ("step", "any"): "completed"})
-    status, tasks = flow(cluster, {"tasks": [
+    status, tasks = run_workflow(cluster, {"tasks": [
         {"ref": "orders", "task_type": "echo", "payload": {"open": [1, 2]}},
         {"ref": "each", "task_type": "for_each", "depends_on": ["orders"], "payload": {"task_type": "both_note", "from": "open", "then": "gather"}}]})
     assert status == "completed" and set(tasks) == {("step", ref) for ref in ("orders", "each", "each-0", "each-1", "each-then")}
@@ -323,17 +324,17 @@ def test_a_schedule_fires(cluster, timing):
     cluster.client.call("PUT", f"/api/schedules/{name}", timing | {"task": {"task_type": "both_note", "payload": name}})
 
     def tasks():
-        cluster.go_on()
+        cluster.advance_clock()
         found = cluster.client.call("GET", f"/api/tasks?schedule={name}&status=completed")["tasks"]
         return len(found) >= 2 and found
 
-    latest, before = until(tasks, "it has fired twice")[:2]
-    assert time_of(latest["scheduled_for"]) - time_of(before["scheduled_for"]) == 1
+    latest, before = until(tasks, "the schedule has fired twice")[:2]
+    assert parse_timestamp(latest["scheduled_for"]) - parse_timestamp(before["scheduled_for"]) == 1
     assert seen[:2] == [name, name]
     cluster.client.call("DELETE", f"/api/schedules/{name}")
 
 
-def test_wrong_requests_name_the_field(cluster):
+def test_an_invalid_request_names_the_field(cluster):
     with pytest.raises(apus.Refused) as refused:
         cluster.client.submit("both_note", prioritty=3, queue="Mail")
     assert refused.value.status == 422

@@ -1,4 +1,4 @@
-"""Client timeouts. A bound that does not hold makes a test hang."""
+"""Client timeouts. If a timeout is not enforced, its test hangs."""
 
 import asyncio
 import contextlib

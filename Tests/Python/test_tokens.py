@@ -1,4 +1,4 @@
-"""Clients and workers at a node that is sent tokens: it checks each one, also where it needs none."""
+"""Clients and workers with API tokens. A node verifies every token that it receives, even if it does not require one."""
 
 import pytest
 from test_process_worker import Worker
@@ -14,14 +14,14 @@ TASKS = """
 
 @pytest.fixture
 def token(node):
-    # A node that needs no token, and knows none, would overlook one that was revoked.
-    node.ask("POST", "/api/tokens/other", {"scopes": ["watch"]})
-    yield node.ask("POST", "/api/tokens/shop", {"scopes": ["submit", "work"], "queues": ["shop"]})["token"]
-    for left in node.ask("GET", "/api/tokens")["tokens"]:
-        node.ask("DELETE", f"/api/tokens/{left['name']}")
+    # Keep a second token: a node that requires no token and has none would ignore a revoked one.
+    node.request("POST", "/api/tokens/other", {"scopes": ["watch"]})
+    yield node.request("POST", "/api/tokens/shop", {"scopes": ["submit", "work"], "queues": ["shop"]})["token"]
+    for left in node.request("GET", "/api/tokens")["tokens"]:
+        node.request("DELETE", f"/api/tokens/{left['name']}")
 
 
-def test_clients_and_a_worker_send_the_token_that_they_are_given(node, run, token):
+def test_clients_and_workers_send_their_token(node, run, token):
     program = run("""
         import asyncio, os, sys
         import apus
@@ -42,16 +42,16 @@ def test_clients_and_a_worker_send_the_token_that_they_are_given(node, run, toke
             apus.Client(url).submit("echo")
         except apus.Refused as error:
             print("refused", error.status)
-        """, token, beside=True)
-    assert program.code() == 0, program.output
+        """, token, with_package=True)
+    assert program.wait_for_exit() == 0, program.output
     assert all(line in program.output for line in ("result shop", "async shop", "refused 403")), program.output
 
 
-def test_the_program_takes_it_from_its_environment_and_ends_when_it_is_revoked(node, token, tmp_path):
+def test_a_worker_reads_its_token_from_the_environment_and_exits_when_it_is_revoked(node, token, tmp_path):
     worker = Worker(tmp_path, TASKS, node.url, "--queues", "shop", "--slots", "1", before=("env", f"APUS_TOKEN={token}"))
     try:
-        assert node.ended(node.submit("tokens.double", {"number": 21}, queue="shop"))["result"] == 42
-        node.ask("DELETE", "/api/tokens/shop")
-        assert worker.code() != 0 and "token shop was revoked" in worker.output and "Traceback" not in worker.output, worker.output
+        assert node.wait_for_task(node.submit("tokens.double", {"number": 21}, queue="shop"))["result"] == 42
+        node.request("DELETE", "/api/tokens/shop")
+        assert worker.wait_for_exit() != 0 and "token shop was revoked" in worker.output and "Traceback" not in worker.output, worker.output
     finally:
         worker.kill()

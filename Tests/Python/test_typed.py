@@ -1,4 +1,4 @@
-"""Calls of functions as tasks: what annotations do to arguments and results, and what is refused where it is written."""
+"""Typed tasks: how annotations convert arguments and results, and which mistakes are rejected at the call or definition."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class Point(typing.NamedTuple):
 
 UTC = datetime.timezone.utc
 EAST = datetime.timezone(datetime.timedelta(hours=5, minutes=30))
-#: What values of a type may be. The property test makes lists, unions and mappings of them.
+#: Sample values for each type. The property test combines them into lists, unions and mappings.
 VALUES: dict[typing.Any, list[typing.Any]] = {
     int: [0, -1, 2**62, 10**30], float: [0.0, -1.5, 1e300, 5e-324, 3.0], bool: [True, False],
     str: ["", "a", "Zürich \U0001f600", "2026-01-02", "null", "1"],
@@ -78,17 +78,17 @@ VALUES: dict[typing.Any, list[typing.Any]] = {
 }
 
 
-def made(random: random.Random, depth: int) -> tuple[typing.Any, collections.abc.Callable[[], typing.Any]]:
-    """An annotation, and what makes values of it."""
+def random_type(random: random.Random, depth: int) -> tuple[typing.Any, collections.abc.Callable[[], typing.Any]]:
+    """Returns a random annotation and a function that generates values for it."""
     kind = random.choice([*VALUES, "list", "tuple", "pair", "set", "dict", "optional"] if depth else list(VALUES))
     if not isinstance(kind, str):
         return kind, lambda: random.choice(VALUES[kind])
-    inner, value = made(random, depth - 1)
+    inner, value = random_type(random, depth - 1)
     if kind in ("list", "tuple"):
         many = list if kind == "list" else tuple
         return (list[inner] if kind == "list" else tuple[inner, ...]), lambda: many(value() for _ in range(random.randrange(4)))
     if kind == "pair":
-        other, another = made(random, depth - 1)
+        other, another = random_type(random, depth - 1)
         return tuple[inner, other], lambda: (value(), another())
     if kind == "optional":
         return inner | None if inner is not typing.Any else typing.Any, lambda: random.choice([None, value()])
@@ -99,8 +99,8 @@ def made(random: random.Random, depth: int) -> tuple[typing.Any, collections.abc
     return dict[key, inner], lambda: {name: value() for name in random.choices(VALUES[key], k=2)}
 
 
-def passed(kind: typing.Any, value: typing.Any) -> typing.Any:
-    """A value after it was an argument, and the result."""
+def round_trip(kind: typing.Any, value: typing.Any) -> typing.Any:
+    """Passes a value to a task as an argument, and returns it as read back from the result."""
 
     def same(value: typing.Any, *more: typing.Any) -> typing.Any:
         assert value == more[0] and type(value) is type(more[0]), (kind, value)
@@ -114,26 +114,26 @@ def passed(kind: typing.Any, value: typing.Any) -> typing.Any:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_values_come_back_as_they_were(seed: int) -> None:
-    chance = random.Random(seed)
+def test_values_survive_a_round_trip(seed: int) -> None:
+    rng = random.Random(seed)
     for _ in range(100):
-        kind, make = made(chance, 3)
+        kind, make = random_type(rng, 3)
         value = make()
-        result = passed(kind, value)
+        result = round_trip(kind, value)
         assert result == value and type(result) is type(value), (kind, value, result)
 
 
-def test_models_of_pydantic_travel() -> None:
+def test_pydantic_models_survive_a_round_trip() -> None:
     pydantic = pytest.importorskip("pydantic")
     item = pydantic.create_model("Item", price=(decimal.Decimal, ...), at=(datetime.datetime, pydantic.Field(alias="when")))
     value = item(price="12.50", when="2026-01-02T03:04:05Z")
-    assert passed(item, value) == value and passed(list[item], [value]) == [value]
+    assert round_trip(item, value) == value and round_trip(list[item], [value]) == [value]
     with pytest.raises(apus.Failure, match=r"same\(value\): 1 validation error for Item\nprice"):
-        passed_as_json(item, {"price": "x", "when": "2026-01-02T03:04:05Z"})
+        receive_json(item, {"price": "x", "when": "2026-01-02T03:04:05Z"})
 
 
-def passed_as_json(kind: typing.Any, payload: typing.Any) -> typing.Any:
-    """A value that a client in another language has sent."""
+def receive_json(kind: typing.Any, payload: typing.Any) -> typing.Any:
+    """Returns the argument that a task receives when a client in another language sends `payload`."""
     seen = []
 
     def same(value: typing.Any) -> None:
@@ -152,8 +152,8 @@ def passed_as_json(kind: typing.Any, payload: typing.Any) -> typing.Any:
     (float, 3, 3.0), (datetime.timedelta, 1.5, datetime.timedelta(seconds=1.5)), (collections.abc.Sequence[int], [1], [1]),
     (int | float, 3, 3), (Size | None, {"width": 3}, Size(3)), (dict[int, Size], {"7": {"width": 3}}, {7: Size(3)}),
 ])
-def test_what_other_languages_send(kind: typing.Any, payload: typing.Any, value: typing.Any) -> None:
-    given = passed_as_json(kind, payload)
+def test_json_from_other_languages_is_converted(kind: typing.Any, payload: typing.Any, value: typing.Any) -> None:
+    given = receive_json(kind, payload)
     assert given == value and type(given) is type(value)
 
 
@@ -189,7 +189,7 @@ def test_an_error_names_the_field(kind: typing.Any, value: typing.Any, message: 
     (float | datetime.timedelta, "f(value): JSON cannot distinguish"), (set[int] | list[int], "f(value): JSON cannot distinguish set from list"),
     (dict[tuple[int, int], str], "f(value): tuple cannot be the key of a JSON object"),
 ])
-def test_what_cannot_travel_is_refused_at_the_import(kind: typing.Any, message: str) -> None:
+def test_an_unserializable_annotation_is_rejected_at_import(kind: typing.Any, message: str) -> None:
     def f(value: typing.Any) -> None:
         pass
 
@@ -199,7 +199,7 @@ def test_what_cannot_travel_is_refused_at_the_import(kind: typing.Any, message: 
     assert f"{raised.value}".startswith(message)
 
 
-def test_each_form_of_the_decorator() -> None:
+def test_every_form_of_the_decorator_works_and_misuse_is_rejected() -> None:
     worker = apus.Worker("http://127.0.0.1:1")
 
     @worker.task
@@ -229,9 +229,9 @@ def test_each_form_of_the_decorator() -> None:
         (plain.call, "plain(): missing a required argument: 'a'"),
         (lambda: resize.call("a", wide=1), "resize(): got an unexpected keyword"),
         (lambda: resize.with_options(prioriti=1), "unknown option 'prioriti', did you mean 'priority'?"),
-        (lambda: worker.task(timout=1)(passed), "unknown option 'timout', did you mean 'timeout'?"),
+        (lambda: worker.task(timout=1)(round_trip), "unknown option 'timout', did you mean 'timeout'?"),
         (lambda: worker.task(lambda: 1), "has no name: set the task type"), (lambda: worker.task(7), "must be a string"),
-        (lambda: worker.task(schedule=apus.every(60))(passed_as_json), "passed_as_json(kind): this parameter needs a default"),
+        (lambda: worker.task(schedule=apus.every(60))(receive_json), "receive_json(kind): this parameter needs a default"),
     ]:
         with pytest.raises(TypeError) as raised:
             wrong()
@@ -258,8 +258,8 @@ class Positive:
             raise ValueError("the number must be positive")
 
 
-def test_what_a_class_refuses_by_itself() -> None:
-    """A typed function reports an invalid payload. For a raw payload, the error counts as one of the function."""
+def test_a_validation_error_of_a_dataclass_is_reported() -> None:
+    """A typed function reports an invalid payload. With a raw payload, the error is attributed to the function."""
     worker = apus.Worker("http://127.0.0.1:1")
 
     @worker.task
@@ -276,7 +276,7 @@ def test_what_a_class_refuses_by_itself() -> None:
         worker.call("free", {"number": 0})
 
 
-def test_functions_of_the_module_can_be_called_by_any_worker() -> None:
+def test_any_worker_can_call_module_level_functions() -> None:
     worker = apus.Worker("http://127.0.0.1:1")
     assert worker.call("ship", {"order": 3}) == {"width": 3, "height": 480}
     with pytest.raises(apus.Failure, match=r"ship\(order\): must be int, got 'x'"):
@@ -298,7 +298,7 @@ def test_a_chunk_can_be_called() -> None:
     assert first == 7 and f"{second}" == "it is empty" and f"{third}" == "insert(rows).width is missing; insert(rows) has no field 'widht'"
 
 
-def test_a_call_has_the_results_that_it_names() -> None:
+def test_worker_call_passes_the_given_parent_results() -> None:
     worker = apus.Worker("http://127.0.0.1:1")
 
     @worker.task("sum")
@@ -308,7 +308,7 @@ def test_a_call_has_the_results_that_it_names() -> None:
     assert worker.call("sum", results=[1, 2, 3]) == 6
 
 
-def test_options_of_one_need_no_tuple():
+def test_former_and_final_do_not_require_a_tuple():
     worker = apus.Worker("http://127.0.0.1:1")
 
     @worker.task(former="scale", final=[LookupError])
@@ -317,4 +317,4 @@ def test_options_of_one_need_no_tuple():
 
     assert set(worker.handlers) == {"resize", "scale"} and worker.definitions["scale"].final == (LookupError,)
     with pytest.raises(TypeError, match="final must list exception classes"):
-        worker.task(final=["LookupError"])(test_options_of_one_need_no_tuple)
+        worker.task(final=["LookupError"])(test_former_and_final_do_not_require_a_tuple)

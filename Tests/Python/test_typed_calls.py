@@ -1,10 +1,10 @@
-"""Functions that are submitted as they are called, beside a real node."""
+"""Submitting typed function calls to a real node."""
 
 import json
 import signal
 
 from conftest import until
-from test_client_responses import Handler, Stranger
+from test_client_responses import Handler, StubServer
 
 SHOP = """
     import dataclasses, datetime, decimal, os, pathlib, sys, time
@@ -32,14 +32,14 @@ SHOP = """
     """
 
 
-def test_calls_and_their_results(run):
+def test_typed_calls_return_typed_results(run):
     program = run(SHOP + """
     with apus.default_worker(slots=20).running():
         task = resize.submit(pathlib.Path("a.png"), width=100)
         assert task.result(timeout=30) == Size(100, 50) and task.wait() == task.status() == "completed"
         client = apus.Client()
-        told = client.task(task.id)
-        assert (told["timeout"], told["max_retries"], told["metadata"]) == (60, 2, {"shop": "7"}), told
+        document = client.task(task.id)
+        assert (document["timeout"], document["max_retries"], document["metadata"]) == (60, 2, {"shop": "7"}), document
         assert resize.handle(task.id).result() == Size(100, 50)
         assert resize.submit(pathlib.Path("a.png"), 1).result() == Size(1, 0)
         assert charge.submit(decimal.Decimal("12.50"), due=datetime.date(2026, 1, 2)).result() == 25
@@ -62,12 +62,12 @@ def test_calls_and_their_results(run):
         many = apus.submit_many(resize.call(pathlib.Path("a"), width) for width in range(2, 1203))
         assert [task.result().width for task in many[::100]] == list(range(2, 1203, 100)) and len({task.id for task in many}) == 1201
         print("all of it works")
-    """, beside=True)
-    assert program.code() == 0 and "all of it works" in program.output, program.output
+    """, with_package=True)
+    assert program.wait_for_exit() == 0 and "all of it works" in program.output, program.output
 
 
-def test_the_first_submission_comes_before_the_first_worker(run):
-    """A misspelt type is refused as ever."""
+def test_a_typed_call_is_accepted_before_any_worker_has_started(run):
+    """A misspelled task type is still rejected."""
     program = run("""
     import os, sys
     import apus
@@ -90,11 +90,11 @@ def test_the_first_submission_comes_before_the_first_worker(run):
         assert refused.status == 422 and "smaller" in str(refused), refused
     with apus.default_worker().running():
         print(first.result(), *(task.result() for task in others))
-    """, beside=True)
-    assert program.code() == 0 and program.output.strip() == "2 4 4", program.output
+    """, with_package=True)
+    assert program.wait_for_exit() == 0 and program.output.strip() == "2 4 4", program.output
 
 
-def test_without_nodes_the_variable_is_named(run):
+def test_a_missing_node_url_error_mentions_apus_url(run):
     program = run("""
     import os
     import apus
@@ -105,14 +105,14 @@ def test_without_nodes_the_variable_is_named(run):
     os.environ.pop("APUS_URL", None)
     resize.submit(7)
     """)
-    assert program.code() == 1 and "or set APUS_URL" in program.output, program.output
+    assert program.wait_for_exit() == 1 and "or set APUS_URL" in program.output, program.output
 
 
-def test_a_batch_whose_answer_is_lost_is_repeated_under_the_same_keys(run):
-    taken, full = {"id": "1"}, {"error": {"status": 503, "detail": "no room"}}
-    answers = [(502, b""), (207, json.dumps({"results": [taken, full]}).encode()), (202, json.dumps({"results": [{"id": "2"}]}).encode()),
-               (207, json.dumps({"results": [{"error": {"status": 422, "detail": "no such queue"}}]}).encode())]
-    with Stranger(*answers) as stranger:
+def test_a_batch_whose_response_is_lost_is_resent_with_the_same_keys(run):
+    accepted, full = {"id": "1"}, {"error": {"status": 503, "detail": "queue is full"}}
+    responses = [(502, b""), (207, json.dumps({"results": [accepted, full]}).encode()), (202, json.dumps({"results": [{"id": "2"}]}).encode()),
+                 (207, json.dumps({"results": [{"error": {"status": 422, "detail": "no such queue"}}]}).encode())]
+    with StubServer(*responses) as stub:
         program = run("""
         import os, sys
         import apus
@@ -126,11 +126,11 @@ def test_a_batch_whose_answer_is_lost_is_repeated_under_the_same_keys(run):
             apus.submit_many([größe.call(3)])
         except apus.Refused as refused:
             print(refused)
-        """, url=stranger.url, beside=True)
-        assert program.code() == 0, program.output
+        """, url=stub.url, with_package=True)
+        assert program.wait_for_exit() == 0, program.output
     assert program.output.splitlines() == ["['1', '2']", "größe.call({'width': 3}): no such queue"]
-    assert {path for path, _ in stranger.requests} == {"/api/tasks/batch"}
-    lost, first, second, _ = [[(task["payload"]["width"], task["idempotency_key"]) for task in body] for _, body in stranger.requests]
+    assert {path for path, _ in stub.requests} == {"/api/tasks/batch"}
+    lost, first, second, _ = [[(task["payload"]["width"], task["idempotency_key"]) for task in body] for _, body in stub.requests]
     assert lost == first and second == first[1:] and len({key for _, key in first}) == 2
 
 
@@ -149,22 +149,22 @@ def test_a_chunk_of_tasks_is_one_call(run, node):
         print("alone")
 
     apus.work(sys.argv[1], slots=1)
-    """, beside=True)
+    """, with_package=True)
     node.submit("alone")
     first = node.submit("insert", 0)
     tasks = [first, *(node.submit("insert", number) for number in range(1, 120)), node.submit("insert", "x", max_retries=0)]
-    ended = [node.ended(task) for task in tasks]
+    ended = [node.wait_for_task(task) for task in tasks]
     assert [task["result"] for task in ended[:120:2]] == list(range(0, 1200, 20))
     assert {task["error"]["message"] for task in ended[1:120:2]} == {"it is odd"}
     assert ended[120]["error"]["type"] == "invalid_payload" and "insert(rows): must be int, got 'x'" in ended[120]["error"]["message"]
     chunks = [int(line.rsplit(" ", 1)[1]) for line in program.output.splitlines() if "a chunk of" in line]
     assert sum(chunks) == 120 and max(chunks) <= 50 and len(chunks) < 30, chunks
     program.process.send_signal(signal.SIGTERM)
-    assert program.code() == 0, program.output
+    assert program.wait_for_exit() == 0, program.output
 
 
-def test_a_loop_goes_on_where_the_last_attempt_was(run, node):
-    """The first worker is killed, the second one told to end: a second is repeated at most, and nothing after a good end."""
+def test_a_resumed_loop_continues_where_the_last_attempt_stopped(run, node):
+    """A killed worker causes at most about a second of work to be repeated. A graceful shutdown causes none."""
     source = """
     import sys, time
     import apus
@@ -184,35 +184,35 @@ def test_a_loop_goes_on_where_the_last_attempt_was(run, node):
     """
 
     def rows(program):
-        whole = program.output.rpartition("\n")[0]
-        return [(int(line.split()[1]), float(line.split()[2])) for line in whole.splitlines() if line.startswith("row ")]
+        complete_lines = program.output.rpartition("\n")[0]
+        return [(int(line.split()[1]), float(line.split()[2])) for line in complete_lines.splitlines() if line.startswith("row ")]
 
-    killed = run(source, beside=True)
+    killed = run(source, with_package=True)
     task = node.submit("load", {})
-    until(lambda: len(rows(killed)) > 400, "it works")
+    until(lambda: len(rows(killed)) > 400, "the first worker makes progress")
     killed.kill()
-    ended = run(source, beside=True)
-    until(lambda: len(rows(ended)) > 50, "the second one works")
-    ended.process.send_signal(signal.SIGTERM)
-    assert ended.code() == 0, ended.output
-    last = run(source, beside=True)
-    assert node.ended(task)["status"] == "completed"
-    assert "first" not in ended.output + last.output
-    before, between, after = rows(killed), rows(ended), rows(last)
-    again = [at for row, at in before if row >= between[0][0]]
-    assert between[0][0] > 0 and (not again or before[-1][1] - again[0] < 3), (again[:1], before[-1])
+    terminated = run(source, with_package=True)
+    until(lambda: len(rows(terminated)) > 50, "the second worker makes progress")
+    terminated.process.send_signal(signal.SIGTERM)
+    assert terminated.wait_for_exit() == 0, terminated.output
+    last = run(source, with_package=True)
+    assert node.wait_for_task(task)["status"] == "completed"
+    assert "first" not in terminated.output + last.output
+    before, between, after = rows(killed), rows(terminated), rows(last)
+    repeated = [at for row, at in before if row >= between[0][0]]
+    assert between[0][0] > 0 and (not repeated or before[-1][1] - repeated[0] < 3), (repeated[:1], before[-1])
     assert after[0][0] == between[-1][0] + 1 and after[-1][0] == 999
 
 
-class Listener(Handler):
+class WorkerHeaderRecorder(Handler):
     def do_POST(self):
         self.server.workers.append(self.headers.get("Apus-Worker"))
-        self.answer()
+        self.respond()
 
 
-def test_a_worker_says_who_it_is(run):
-    with Stranger((200, b'{"leases": [], "stop": []}')) as stranger:
-        stranger.workers, stranger.RequestHandlerClass = [], Listener
+def test_a_worker_identifies_itself_in_a_header(run):
+    with StubServer((200, b'{"leases": [], "stop": []}')) as stub:
+        stub.workers, stub.RequestHandlerClass = [], WorkerHeaderRecorder
         program = run("""
         import os, sys, threading, time
         import apus
@@ -224,31 +224,32 @@ def test_a_worker_says_who_it_is(run):
         worker.task(nothing)
         with worker.running():
             print(os.getpid())
-        """, url=stranger.url)
-        assert program.code() == 0, program.output
-    first, *others = (body for _, body in stranger.requests)
-    # The request that the stop has abandoned may be read after the last one, which uses another connection.
-    assert first["max"] == 8 and (0, [], first["worker"]) in [(body["max"], body["holding"], body["worker"]) for body in others], "it deregisters"
-    assert f'pid={program.output.strip()}, slots=8, stuck=0, app="shop \\"41\\"", library="python ' in stranger.workers[0]
+        """, url=stub.url)
+        assert program.wait_for_exit() == 0, program.output
+    first, *others = (body for _, body in stub.requests)
+    # The request aborted by the stop may arrive after the final one, which uses another connection.
+    assert first["max"] == 8 and (0, [], first["worker"]) in [(body["max"], body["holding"], body["worker"]) for body in others], (
+        "the worker deregisters")
+    assert f'pid={program.output.strip()}, slots=8, stuck=0, app="shop \\"41\\"", library="python ' in stub.workers[0]
 
 
-def test_calls_of_one_meaning_are_one_request(run, node):
-    """Whoever names a default gets it, also of a worker with another one; and workers may not know each parameter yet."""
+def test_equivalent_calls_produce_the_same_request(run, node):
+    """The caller's default applies even if the worker has a different one, and a worker that lacks the parameter ignores the default."""
     program = run("""
         import os, sys
         import apus
 
         os.environ["APUS_URL"] = sys.argv[1]
 
-        def made(registry, default):
+        def define_scale(registry, default):
             @registry.task(idempotency_key=lambda photo, width: f"{photo}-{width}")
             def scale(photo: str, width: int = default) -> int:
                 return width
             return scale
 
         mine, later, earlier = apus.Registry(), apus.Worker(sys.argv[1]), apus.Worker(sys.argv[1])
-        scale = made(mine, 640)
-        made(later, 800)
+        scale = define_scale(mine, 640)
+        define_scale(later, 800)
 
         @earlier.task(task_type="scale")
         def scale_before(photo: str) -> int:
@@ -264,4 +265,4 @@ def test_calls_of_one_meaning_are_one_request(run, node):
         except apus.Failure as error:
             print(error)
         """)
-    assert (program.code(), program.output) == (0, "scale() has no parameter 'width'\n")
+    assert (program.wait_for_exit(), program.output) == (0, "scale() has no parameter 'width'\n")

@@ -1,4 +1,4 @@
-"""What mypy says of typed calls: of right ones nothing, and of each wrong one that it is wrong."""
+"""mypy accepts correct typed calls and reports every incorrect one."""
 
 import os
 import pathlib
@@ -10,7 +10,7 @@ import sys
 import pytest
 from conftest import LIBRARY, PROJECT
 
-#: A line that ends with `# wrong` has to be found, and no other.
+#: mypy must report exactly the lines that end with `# wrong`.
 SAMPLE = '''
 import asyncio
 import dataclasses
@@ -145,15 +145,15 @@ asyncio.run(main())
 '''
 
 
-def test_mypy_finds_planted_mistakes(tmp_path: pathlib.Path) -> None:
-    places = [pathlib.Path(sys.executable).with_name("mypy"), PROJECT / ".build/venv/bin/mypy", shutil.which("mypy")]
-    mypy = next((place for place in places if place and os.access(place, os.X_OK)), None)
+def test_mypy_reports_exactly_the_marked_lines(tmp_path: pathlib.Path) -> None:
+    candidates = [pathlib.Path(sys.executable).with_name("mypy"), PROJECT / ".build/venv/bin/mypy", shutil.which("mypy")]
+    mypy = next((path for path in candidates if path and os.access(path, os.X_OK)), None)
     if not mypy:
-        pytest.skip("mypy is not there: `scripts/format --check` installs it")
+        pytest.skip("mypy is not installed: `scripts/format --check` installs it")
     (tmp_path / "sample.py").write_text(SAMPLE)
-    answer = subprocess.run(
+    completed = subprocess.run(
         [mypy, "--strict", "--no-error-summary", "--cache-dir", tmp_path / "cache", "--python-version", "3.10", "sample.py"],
         cwd=tmp_path, env=os.environ | {"MYPYPATH": str(LIBRARY.parent)}, capture_output=True, text=True, timeout=300, check=False)
-    found = {int(line) for line in re.findall(r"^sample\.py:(\d+): error", answer.stdout, re.MULTILINE)}
-    planted = {number for number, line in enumerate(SAMPLE.splitlines(), 1) if line.endswith("# wrong")}
-    assert found == planted, answer.stdout + answer.stderr
+    found = {int(line) for line in re.findall(r"^sample\.py:(\d+): error", completed.stdout, re.MULTILINE)}
+    marked = {number for number, line in enumerate(SAMPLE.splitlines(), 1) if line.endswith("# wrong")}
+    assert found == marked, completed.stdout + completed.stderr

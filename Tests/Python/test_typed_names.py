@@ -1,4 +1,4 @@
-"""The types of tasks of functions: whose they are, and how they are named."""
+"""How functions are mapped to task type names, and how name conflicts are handled."""
 
 import pathlib
 import subprocess
@@ -13,13 +13,13 @@ from apus.testing import Cluster, NotInMemory
 from conftest import LIBRARY
 
 
-def test_types_of_nodes(node):
-    """The library knows what a node runs itself. Programs, which are `exec`, need a folder."""
-    served = {known["name"] for known in node.ask("GET", "/api/task-types")["task_types"] if known["nodes"]}
+def test_the_library_lists_the_same_built_in_types_as_a_node(node):
+    """`exec` is the exception, because a node serves it only if it has a directory of programs."""
+    served = {known["name"] for known in node.request("GET", "/api/task-types")["task_types"] if known["nodes"]}
     assert served == apus.limits.BUILTIN_TASK_TYPES - {"exec"}
 
 
-def test_a_function_never_runs_whose_type_is_of_nodes():
+def test_a_function_named_like_a_built_in_type_is_rejected():
     registry = apus.Registry()
 
     def send_email(to: str) -> None: ...
@@ -32,7 +32,7 @@ def test_a_function_never_runs_whose_type_is_of_nodes():
     registry.task(task_type="mails.send")(send_email)
     assert send_email.call("ann").body == {"task_type": "mails.send", "payload": {"to": "ann"}}
     assert list(registry.handlers) == ["mails.send"]
-    # This form is allowed, as ever. The node is first all the same.
+    # The raw form stays allowed for compatibility, but the built-in handler takes precedence.
     worker = apus.Registry()
     worker.task("echo")(lambda payload: "mine")
     worker.task("http")(lambda payload: "mine")
@@ -49,25 +49,25 @@ def test_a_function_never_runs_whose_type_is_of_nodes():
             cluster.run()
 
 
-def test_two_functions_of_one_name():
+def test_two_functions_with_the_same_name_are_rejected():
     registry = apus.Registry()
 
-    def made(module):
+    def define_send(module):
         def send() -> None: ...
         send.__module__, send.__qualname__ = module, "send"
         return send
 
-    registry.task(made("orders"))
+    registry.task(define_send("orders"))
     message = r"'send' is already registered \(orders\.send\), so mails\.send cannot be added: .*@apus\.task\(task_type=\"mails\.send\"\)"
     with pytest.raises(ValueError, match=message):
-        registry.task(made("mails"))
-    registry.task(task_type="mails.send")(made("mails"))
+        registry.task(define_send("mails"))
+    registry.task(task_type="mails.send")(define_send("mails"))
     with pytest.raises(TypeError, match="named twice"):
-        registry.task("send", task_type="mails.send")(made("mails"))
+        registry.task("send", task_type="mails.send")(define_send("mails"))
 
 
-def test_a_program_that_is_imported_by_its_name(tmp_path):
-    """As modules do that need each other. What is around attempts is there once."""
+def test_a_main_module_that_is_imported_again_registers_its_hooks_once(tmp_path):
+    """Circular imports cause this second import."""
     (tmp_path / "shop.py").write_text("""
 import apus
 
@@ -86,12 +86,12 @@ if __name__ == "__main__":
     worker = apus.default_worker("http://127.0.0.1:1")
     print(worker.call("first", {}), worker.call("first", {}))
 """)
-    done = subprocess.run(
+    completed = subprocess.run(
         [sys.executable, "-B", "shop.py"], cwd=tmp_path, env={"PYTHONPATH": str(LIBRARY.parent)}, capture_output=True, text=True, check=False)
-    assert (done.stdout, done.stderr) == ("around\naround\n__main__ __main__\n", "")
+    assert (completed.stdout, completed.stderr) == ("around\naround\n__main__ __main__\n", "")
 
 
-def test_what_is_no_function():
+def test_methods_and_generators_are_rejected():
     registry = apus.Registry()
     with pytest.raises(TypeError, match="pay is a method"):
 

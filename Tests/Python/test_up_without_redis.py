@@ -10,13 +10,13 @@ from conftest import BINARY, until
 
 @pytest.fixture
 def apus(tmp_path):
-    """Runs a command of the CLI. redis-server is in its PATH only with `redis=True`."""
+    """Returns a function that runs a CLI command. redis-server is on its PATH only with `redis=True`."""
 
     def run(*arguments, redis=False, code=0, **variables):
         environment = {"APUS_HOME": str(tmp_path / "cluster"), "PATH": os.environ["PATH"] if redis else str(tmp_path)} | variables
-        done = subprocess.run([BINARY, *arguments], env=environment, capture_output=True, text=True, timeout=120, check=False)
-        assert code in (None, done.returncode), f"{arguments}: {done.stdout}{done.stderr}"
-        return done.stdout + done.stderr
+        completed = subprocess.run([BINARY, *arguments], env=environment, capture_output=True, text=True, timeout=120, check=False)
+        assert code in (None, completed.returncode), f"{arguments}: {completed.stdout}{completed.stderr}"
+        return completed.stdout + completed.stderr
 
     yield run
     run("down", "--wipe")

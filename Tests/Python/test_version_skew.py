@@ -1,4 +1,4 @@
-"""During a deploy or a rollback, a worker gets payloads from another version of the code. It retries them, and names the field."""
+"""During a deploy or rollback, a worker gets payloads from another code version. Such tasks are retried, and the error names the field."""
 
 import dataclasses
 import enum
@@ -85,7 +85,7 @@ def test_a_payload_that_no_version_sends_is_final(worker):
     assert not raised.value.retryable
 
 
-def test_a_new_model_in_a_union_is_not_taken_for_an_old_one(worker):
+def test_a_new_model_in_a_union_is_not_mistaken_for_an_old_one(worker):
     pydantic = pytest.importorskip("pydantic")
     cat, dog = pydantic.create_model("Cat", name=(str, ...)), pydantic.create_model("Dog", name=(str, ...), breed=(str, ...))
 
@@ -98,7 +98,7 @@ def test_a_new_model_in_a_union_is_not_taken_for_an_old_one(worker):
 
 
 def test_a_new_worker_completes_what_an_old_one_could_not_read(node, monkeypatch):
-    """The old caller ignores a field that the result has gained, and names one that it cannot read."""
+    """The old caller ignores a new field in the result, and reports a field that it cannot decode."""
     monkeypatch.setenv("APUS_URL", node.url)
     old, new = apus.Worker(node.url), apus.Worker(node.url)
 

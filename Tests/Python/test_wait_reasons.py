@@ -1,4 +1,4 @@
-"""Why a task of a worker waits, in the words of the node."""
+"""The explanations that `/api/tasks/{id}/why` gives for a waiting task."""
 
 from conftest import until
 
@@ -14,21 +14,21 @@ SLOW = """
     """
 
 
-def test_why_names_what_is_missing(run, node):
-    def says(task, text):
-        until(lambda: text in node.ask("GET", f"/api/tasks/{task}/why")["detail"], text)
+def test_why_explains_a_missing_or_busy_worker(run, node):
+    def wait_for_reason(task, text):
+        until(lambda: text in node.request("GET", f"/api/tasks/{task}/why")["detail"], text)
 
     worker = run(SLOW, "quick")
-    task = node.submit("slow", queue="patient")
-    says(task, 'No worker for type "slow" serves queue "patient".')
+    task = node.submit("slow", queue="reports")
+    wait_for_reason(task, 'No worker for type "slow" serves queue "reports".')
     worker.kill()
-    says(task, 'No worker is running for type "slow". Start one.')
+    wait_for_reason(task, 'No worker is running for type "slow". Start one.')
     run(SLOW)
-    until(lambda: node.task(task)["status"] == "processing", "it runs")
-    says(node.submit("slow"), 'The only worker for type "slow" is busy.')
+    until(lambda: node.task(task)["status"] == "processing", "the task runs")
+    wait_for_reason(node.submit("slow"), 'The only worker for type "slow" is busy.')
 
 
-def test_a_workflow_waits_for_its_steps(node):
-    workflow = node.ask("POST", "/api/workflows", {"tasks": [{"ref": "approve", "task_type": "apus.wait"}]})
+def test_why_names_the_step_that_a_workflow_waits_for(node):
+    workflow = node.request("POST", "/api/workflows", {"tasks": [{"ref": "approve", "task_type": "apus.wait"}]})
     step = workflow["tasks"][0]["id"]
-    assert node.ask("GET", f"/api/tasks/{workflow['id']}/why")["detail"] == f'Waiting for approval of step "approve" (task {step}).'
+    assert node.request("GET", f"/api/tasks/{workflow['id']}/why")["detail"] == f'Waiting for approval of step "approve" (task {step}).'

@@ -1,6 +1,6 @@
-"""Unique keys, waits, files and built workflows in the library: the same tests for a cluster in memory and for a node."""
+"""Unique keys, waits, files and the workflow builder, tested against both the in-memory cluster and a real node."""
 
-# ruff: noqa: F811  Fixtures of other modules are imported, and named as parameters.
+# ruff: noqa: F811  Imported fixtures are shadowed by the parameters that request them.
 
 import asyncio
 import base64
@@ -13,8 +13,8 @@ import uuid
 
 import pytest
 from conftest import until
-from test_process_worker import serve  # noqa: F401
-from test_testing_parity import apus, cluster, ended, node_of_module  # noqa: F401
+from test_process_worker import start_worker  # noqa: F401
+from test_testing_parity import apus, cluster, module_node, wait_for_task  # noqa: F401
 
 calls = []
 
@@ -42,7 +42,7 @@ def flow_index(boxes: list[Box]) -> list[int]:
 def flow_paid(name: str, seconds: float | None = None) -> list[object]:
     try:
         return [apus.current.wait(signal=name, seconds=seconds), apus.current.attempt]
-    except Exception:  # noqa: BLE001  It must not take the wait for an error.
+    except Exception:  # noqa: BLE001  This clause must not catch the suspension.
         return []
 
 
@@ -99,16 +99,16 @@ def flow_total(_, context):
 
 
 @pytest.fixture(autouse=True)
-def no_calls():
+def clear_calls():
     calls.clear()
 
 
 def result(cluster, handle):
-    ended(cluster, handle.id)
+    wait_for_task(cluster, handle.id)
     return handle.result()
 
 
-def name():
+def unique_signal_name():
     return f"order {uuid.uuid4()}/paid?"
 
 
@@ -121,43 +121,43 @@ def test_calls_with_one_key_are_one_task(cluster):
         flow_sync.with_options(unique={"key": "k", "on_repeat": "append"}).call(1)
 
 
-def test_items_that_fail_in_a_batch_run_by_themselves(cluster):
+def test_failing_items_of_a_batch_are_resubmitted_individually(cluster):
     (batch,) = {flow_index.submit([Box(item) for item in items]) for items in ([1, 13], [-1], [2])}
     assert result(cluster, batch) == [1, 13, -1, 2]
     tasks = cluster.client.call("GET", "/api/tasks?task_type=flow_index&limit=3")["tasks"]
-    alone = [ended(cluster, task["id"]) for task in tasks if task["id"] != batch.id]
+    alone = [wait_for_task(cluster, task["id"]) for task in tasks if task["id"] != batch.id]
     assert sorted((task["payload"]["boxes"][0]["item"], task["status"], task["attempt"]) for task in alone) == [
         (-1, "failed", 2), (13, "completed", 1)]
     assert sorted(calls) == [[-1], [-1], [1, 13, -1, 2], [1, 13, -1, 2], [13]]
 
 
-def test_a_function_waits_for_a_signal_or_until_its_time_is_over(cluster):
-    early, late = name(), name()
+def test_a_function_waits_for_a_signal_or_its_timeout(cluster):
+    early, late = unique_signal_name(), unique_signal_name()
     assert cluster.client.signal(early, {"amount": 12}) and not cluster.client.signal(early, 13)
     waiting = flow_paid.submit(late)
-    until(lambda: cluster.client.task(waiting.id, wait=0.05)["status"] == "blocked", "it waits")
+    until(lambda: cluster.client.task(waiting.id, wait=0.05)["status"] == "blocked", "the task is blocked")
     cluster.client.signal(late)
-    assert [result(cluster, task) for task in (flow_paid.submit(early), waiting, flow_paid.submit(name(), 0.05))] == [
+    assert [result(cluster, task) for task in (flow_paid.submit(early), waiting, flow_paid.submit(unique_signal_name(), 0.05))] == [
         [{"amount": 12}, 2], [True, 2], [None, 2]]
 
 
-def test_a_function_waits_for_its_children_and_for_the_first_of_some_signals(cluster):
+def test_a_function_waits_for_child_tasks_or_for_any_of_several_signals(cluster):
     assert flow_parent.submit([3, 1, 2]).result() == [3, 1, 2] and flow_parent.submit([]).result() == []
     with pytest.raises(apus.TaskFailed, match="no such item"):
         flow_parent.submit([1, -1]).result()
-    names = [name(), name()]
+    names = [unique_signal_name(), unique_signal_name()]
     first = flow_first.submit(names)
     cluster.client.signal(names[1], "b")
-    until(lambda: (task := cluster.client.task(first.id, wait=0.05))["attempt"] == 2 and task["status"] == "blocked", "it waits again")
+    until(lambda: (task := cluster.client.task(first.id, wait=0.05))["attempt"] == 2 and task["status"] == "blocked", "the task is blocked again")
     cluster.client.signal(names[0], "a")
     assert first.result() == [["a", "b"], "a"]
 
 
-def test_a_loop_that_comes_back_later_goes_on_with_its_row(cluster):
+def test_a_suspended_loop_resumes_at_the_same_row(cluster):
     assert result(cluster, flow_rows.submit()) == 15 and calls == list(range(6))
 
 
-def test_what_cannot_be_waited_for_is_said_at_its_line():
+def test_an_invalid_wait_raises_at_the_call_site():
     for wrong in ({"seconds": 31_536_001}, {"signal": "s" * 201}, {"signal": [f"{n}" for n in range(101)]}):
         with pytest.raises(ValueError):
             apus.Later(**wrong)
@@ -168,7 +168,7 @@ def test_what_cannot_be_waited_for_is_said_at_its_line():
         flow_first(["a"])
 
 
-def test_both_clients_answer_tasks_and_move_files(cluster, tmp_path):
+def test_both_clients_complete_tasks_and_transfer_files(cluster, tmp_path):
     client = cluster.client
     (file := tmp_path / "ä b.json").write_bytes(b'{"detail": 1}')
     id = client.upload(file, ttl=datetime.timedelta(minutes=5))
@@ -181,7 +181,7 @@ def test_both_clients_answer_tasks_and_move_files(cluster, tmp_path):
 
     async def main():
         other, content = apus.AsyncClient(), os.urandom(300_000)
-        assert await other.download(await other.upload(content)) == content and await other.signal(name())
+        assert await other.download(await other.upload(content)) == content and await other.signal(unique_signal_name())
         yes, no = await other.submit("apus.wait"), await other.submit("apus.wait")
         assert await other.complete(yes, [1]) and await other.fail(no, "too dear") and not client.fail(yes) and not client.complete(no)
         assert await other.result(yes) == [1] and client.task(no)["error"]["message"] == "too dear"
@@ -196,10 +196,10 @@ def test_both_clients_answer_tasks_and_move_files(cluster, tmp_path):
     asyncio.run(main())
 
 
-def test_steps_signals_and_approvals_are_arguments(cluster):
+def test_steps_signals_and_approvals_can_be_passed_as_arguments(cluster):
     inner = apus.Workflow()
     inner.add("echo", 7, ref="seven")
-    order, signal = apus.Workflow("order", on_success=flow_refund.call(decimal.Decimal(0))), name()
+    order, signal = apus.Workflow("order", on_success=flow_refund.call(decimal.Decimal(0))), unique_signal_name()
     boss = order.approval("boss", expires_in=datetime.timedelta(days=1), after=flow_pack.submit(1))
     boxes = [order.add(flow_pack.call(item)) for item in (1, 2)]
     ship = order.add(flow_ship.call(boss, boxes[::-1], to=order.signal(signal)), after=[flow_pack.submit(2)])
@@ -213,43 +213,43 @@ def test_steps_signals_and_approvals_are_arguments(cluster):
     assert order.submit() == handle and calls == [0]
 
 
-def test_the_wait_for_a_workflow_that_may_pause_goes_by_the_clock(cluster, monkeypatch):
-    """A node may answer before the wait is over, as it does when it is stopped."""
+def test_waiting_for_a_pausable_workflow_lasts_the_full_timeout(cluster, monkeypatch):
+    """A node may end a long poll early, for example when it shuts down."""
     order = apus.Workflow(on_task_failure="pause")
     order.approval("boss")
     handle, poll = order.submit(), apus.operations.Operations._poll
     monkeypatch.setattr(apus.operations.Operations, "_poll", lambda client, id, wait, deadline: poll(client, id, 0, deadline))
-    began = time.monotonic()
+    started_at = time.monotonic()
     with pytest.raises(TimeoutError, match="still running after 0.7 s"):
         handle.wait(0.7)
-    assert time.monotonic() - began >= 0.7
+    assert time.monotonic() - started_at >= 0.7
     handle.cancel()
 
 
-def test_3000_steps_and_their_sum(cluster):
+def test_a_step_can_depend_on_3000_steps(cluster):
     order = apus.Workflow("numbers")
     total = order.add("flow_total", after=[order.add("echo", n) for n in range(3000)])
     assert order.submit()[total].result(120) == sum(range(3000))
 
 
-def test_parts_that_are_sent_again_add_nothing(cluster, monkeypatch):
+def test_resending_workflow_parts_adds_no_duplicate_steps(cluster, monkeypatch):
     monkeypatch.setattr("apus.workflows._MAX_STEPS", 40)
     order = apus.Workflow()
     paid = order.add(flow_charge.call(decimal.Decimal(5)))
     numbers = [order.add("echo", n) for n in range(101)]
     boxes = [order.add(flow_pack.call(number)) for number in numbers]
     ship = order.add(flow_ship.call(paid, boxes, to=boxes[-1]))
-    ask, sent = apus.operations.Operations._request, []
+    real_request, sent = apus.operations.Operations._request, []
 
-    async def cut_off(steps, method, path, *more, **options):
-        answer = await ask(steps, method, path, *more, **options)
+    async def interrupt_third_request(steps, method, path, *more, **options):
+        response = await real_request(steps, method, path, *more, **options)
         sent.append(path)
         if len(sent) == 3:
             raise KeyboardInterrupt
-        return answer
+        return response
 
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(apus.operations.Operations, "_request", cut_off)
+        patch.setattr(apus.operations.Operations, "_request", interrupt_third_request)
         order.submit()
     handle = order.submit()
     assert handle.wait() == "completed" and handle[ship].result() == ["5", list(range(101)), {"item": 100}]
@@ -257,7 +257,7 @@ def test_parts_that_are_sent_again_add_nothing(cluster, monkeypatch):
 
 
 @pytest.mark.parametrize("policy, status, expected", [("stop", "failed", ["charge", 5, "charge"]), ("pause", "paused", ["charge"])])
-def test_a_mended_step_keeps_its_steps_as_arguments(cluster, policy, status, expected):
+def test_a_retried_step_accepts_other_steps_as_arguments(cluster, policy, status, expected):
     order = apus.Workflow(on_task_failure=policy)
     paid = order.add(flow_charge.call(decimal.Decimal(5)), undo=flow_refund)
     box = order.add(flow_pack.call(1))
@@ -270,7 +270,7 @@ def test_a_mended_step_keeps_its_steps_as_arguments(cluster, policy, status, exp
     assert handle.wait() == "completed" and handle[ship].result() == ["5", [1], "Bern"] and calls == expected
 
 
-def test_a_workflow_that_fails_between_its_parts_gets_the_rest_when_it_is_mended(cluster, monkeypatch):
+def test_a_retry_sends_the_remaining_parts_of_a_workflow_that_failed_midway(cluster, monkeypatch):
     monkeypatch.setattr("apus.workflows._MAX_STEPS", 5)
     order = apus.Workflow()
     boxes = [order.add(flow_pack.call(item), group="boxes") for item in (-1, *range(1, 12))]
@@ -289,7 +289,7 @@ def test_a_workflow_that_fails_between_its_parts_gets_the_rest_when_it_is_mended
     assert handle.wait() == "completed" and handle[ship].result()[1] == list(range(12))
 
 
-def test_what_nodes_would_refuse_late_is_refused_before_anything_is_sent(monkeypatch):
+def test_an_invalid_workflow_is_rejected_before_any_part_is_sent(monkeypatch):
     monkeypatch.setattr("apus.workflows._MAX_GROUPED_STEPS", 2000)
 
     def build(count, **options):
@@ -298,26 +298,26 @@ def test_what_nodes_would_refuse_late_is_refused_before_anything_is_sent(monkeyp
 
     assert len(build(1000, undo="noop")[0].body["tasks"]) == 1000
     assert [len(part["tasks"]) for part in build(2000)[0]._requests()] == [999, 1000, 1]
-    for flow, said in ((build(1001, undo="noop")[0], "limited to 999 such"), (build(2001)[0], "2000 steps"), (build(1001)[0], "one request")):
-        with pytest.raises(ValueError, match=said):
+    for flow, message in ((build(1001, undo="noop")[0], "limited to 999 such"), (build(2001)[0], "2000 steps"), (build(1001)[0], "one request")):
+        with pytest.raises(ValueError, match=message):
             flow.body  # noqa: B018
     flow, steps = build(102)
     flow.add("noop", after=steps[1:])
-    for after, said in ((steps[::-1], "in the order"), (steps, "another group"), (build(1)[1], "another workflow")):
-        with pytest.raises(ValueError, match=said):
+    for after, message in ((steps[::-1], "in the order"), (steps, "another group"), (build(1)[1], "another workflow")):
+        with pytest.raises(ValueError, match=message):
             flow.add("noop", after=after)
     with pytest.raises(TypeError, match="add the call to that workflow"):
         flow_pack.call(steps[0]).body  # noqa: B018
 
 
-def test_a_codec_hides_what_gathers_is_signalled_nested_and_mended(cluster, monkeypatch):
+def test_a_codec_encodes_batches_signals_nested_workflows_and_retry_payloads(cluster, monkeypatch):
     monkeypatch.setattr(apus.codec, "_installed_codec", apus.codec.current_codec())
-    # It makes other bytes each time.
+    # Like a real cipher, this codec produces different bytes on every call.
     apus.use_codec(lambda text: os.urandom(4) + base64.b85encode(text), lambda data: base64.b85decode(data[4:]))
     (batch,) = {flow_index.submit([Box(item)]) for item in (4711001, 13, 4711002)}
     assert result(cluster, batch) == [4711001, 13, 4711002]
     until(lambda: [13] in calls, "the item has run by itself")
-    waiting = flow_paid.submit(signal := name())
+    waiting = flow_paid.submit(signal := unique_signal_name())
     cluster.client.signal(signal, "sesame")
     assert waiting.result()[0] == "sesame"
     inner, outer = apus.Workflow(), apus.Workflow()
@@ -341,8 +341,8 @@ def test_a_codec_hides_what_gathers_is_signalled_nested_and_mended(cluster, monk
         apus.codec.current_codec().decoded(cluster.client.task(batch.id)["payload"], "payload")
 
 
-def test_functions_wait_in_the_processes_of_a_worker(serve, node):
-    serve("""
+def test_functions_wait_in_the_processes_of_a_worker(start_worker, node):
+    start_worker("""
         import apus
 
         @apus.task("waits-in-child")

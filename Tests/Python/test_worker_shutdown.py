@@ -1,4 +1,4 @@
-"""A worker ends when it said that it would, and does not go on when it can do nothing more."""
+"""The threaded worker exits within its shutdown timeout, and also exits when it can no longer run tasks."""
 
 import signal
 import time
@@ -6,7 +6,7 @@ import time
 import pytest
 from conftest import until
 
-STUBBORN = """
+UNRESPONSIVE_WORKER = """
     import asyncio, concurrent.futures, logging, sys, threading, time
     import apus
 
@@ -16,7 +16,7 @@ STUBBORN = """
     def stubborn(how):
         print("begun", flush=True)
         if how == "pool":
-            # Python waits for it when the process ends.
+            # Python joins pool threads at exit.
             concurrent.futures.ThreadPoolExecutor().submit(time.sleep, 600).result()
         elif how == "thread":
             thread = threading.Thread(target=time.sleep, args=[600])
@@ -40,58 +40,58 @@ STUBBORN = """
 
 
 @pytest.mark.parametrize("how", ["sleep", "pool", "thread", "busy"])
-def test_it_ends_when_it_said_so(run, node, how):
-    program = run(STUBBORN, "1")
+def test_the_worker_exits_after_stop_seconds(run, node, how):
+    program = run(UNRESPONSIVE_WORKER, "1")
     task = node.submit("stubborn", how, max_retries=0)
-    program.says("begun")
-    begin = time.monotonic()
+    program.wait_for_output("begun")
+    started_at = time.monotonic()
     program.process.send_signal(signal.SIGTERM)
-    assert program.code(10) == 0, program.output
-    took = time.monotonic() - begin
-    assert 0.9 < took < 4 and "work has returned" in program.output, (took, program.output)
-    # Its task was given back, which costs no attempt.
-    until(lambda: node.task(task)["status"] == "pending", "it was given back")
+    assert program.wait_for_exit(10) == 0, program.output
+    elapsed = time.monotonic() - started_at
+    assert 0.9 < elapsed < 4 and "work has returned" in program.output, (elapsed, program.output)
+    # The task is released, which does not use up a retry.
+    until(lambda: node.task(task)["status"] == "pending", "the task is released")
 
 
-def test_async_handlers_are_cancelled_at_the_end(run, node):
-    program = run(STUBBORN, "0.5")
+def test_async_handlers_are_cancelled_at_shutdown(run, node):
+    program = run(UNRESPONSIVE_WORKER, "0.5")
     task = node.submit("stubborn-async", max_retries=0)
-    program.says("begun")
+    program.wait_for_output("begun")
     program.process.send_signal(signal.SIGINT)
-    assert program.code(10) == 0 and "finally" in program.output, program.output
-    until(lambda: node.task(task)["status"] == "pending", "it was given back")
+    assert program.wait_for_exit(10) == 0 and "finally" in program.output, program.output
+    until(lambda: node.task(task)["status"] == "pending", "the task is released")
 
 
-def test_it_ends_in_time_without_a_cluster(run, node):
-    program = run(STUBBORN, "1")
+def test_the_worker_exits_on_time_when_the_node_is_unresponsive(run, node):
+    program = run(UNRESPONSIVE_WORKER, "1")
     node.submit("stubborn", "sleep", max_retries=0)
-    program.says("begun")
-    # Nobody answers, though connections are taken.
+    program.wait_for_output("begun")
+    # A stopped node still accepts connections but never responds.
     node.process.send_signal(signal.SIGSTOP)
     try:
-        begin = time.monotonic()
+        started_at = time.monotonic()
         program.process.send_signal(signal.SIGTERM)
-        assert program.code(10) == 0, program.output
-        assert time.monotonic() - begin < 4
+        assert program.wait_for_exit(10) == 0, program.output
+        assert time.monotonic() - started_at < 4
     finally:
         node.process.send_signal(signal.SIGCONT)
 
 
 @pytest.mark.parametrize("number, code", [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
-def test_a_second_signal_ends_at_once(run, node, number, code):
-    program = run(STUBBORN, "600")
+def test_a_second_signal_exits_immediately(run, node, number, code):
+    program = run(UNRESPONSIVE_WORKER, "600")
     node.submit("stubborn", "pool", max_retries=0)
-    program.says("begun")
+    program.wait_for_output("begun")
     program.process.send_signal(signal.SIGINT)
-    time.sleep(0.3)  # Signals that come together are one.
-    assert program.process.poll() is None, "the first one waits for what runs"
-    begin = time.monotonic()
+    time.sleep(0.3)  # Signals that arrive together may be merged.
+    assert program.process.poll() is None, "the first signal waits for running tasks"
+    started_at = time.monotonic()
     program.process.send_signal(number)
-    assert program.code(10) == code, program.output
-    assert time.monotonic() - begin < 1
+    assert program.wait_for_exit(10) == code, program.output
+    assert time.monotonic() - started_at < 1
 
 
-def test_handlers_that_hang_are_told_and_end_the_process(run, node):
+def test_hung_handlers_are_logged_and_the_worker_exits_when_all_slots_hang(run, node):
     program = run("""
         import logging, sys, threading, time
         import apus
@@ -111,21 +111,21 @@ def test_handlers_that_hang_are_told_and_end_the_process(run, node):
 
         apus.work(sys.argv[1], slots=2)
         """)
-    begin = time.monotonic()
+    started_at = time.monotonic()
     first = node.submit("hang", timeout=1, max_retries=0)
-    program.says("is still running 10 s after its attempt ended, and keeps its slot")
-    program.says("in wait_for_nothing")
-    assert program.process.poll() is None and 10 < time.monotonic() - begin < 16
+    program.wait_for_output("is still running 10 s after its attempt ended, and keeps its slot")
+    program.wait_for_output("in wait_for_nothing")
+    assert program.process.poll() is None and 10 < time.monotonic() - started_at < 16
     assert f"the handler of 'hang' (task {first})" in program.output
     # The other slot still works.
-    assert node.ended(node.submit("fine", 1))["result"] == 1
+    assert node.wait_for_task(node.submit("fine", 1))["result"] == 1
     second = node.submit("hang", timeout=1, max_retries=0)
-    assert program.code(30) == 75, program.output
+    assert program.wait_for_exit(30) == 75, program.output
     assert [node.task(task)["error"]["type"] for task in (first, second)] == ["timeout"] * 2
 
 
-def test_the_process_ends_with_the_thread_that_tells_outcomes(run, node):
-    """Otherwise it takes tasks, and nobody hears of them."""
+def test_the_worker_exits_if_its_reporter_thread_crashes(run, node):
+    """Otherwise the worker would keep leasing tasks without reporting their outcomes."""
     program = run("""
         import sys
         import apus
@@ -138,10 +138,10 @@ def test_the_process_ends_with_the_thread_that_tells_outcomes(run, node):
         worker.run()
         """)
     node.submit("unheard")
-    assert program.code(10) == 1 and "a fault of the library" in program.output, program.output
+    assert program.wait_for_exit(10) == 1 and "a fault of the library" in program.output, program.output
 
 
-def test_what_a_program_does_at_its_exit_is_done(run, node):
+def test_atexit_handlers_run_when_the_worker_exits(run, node):
     program = run("""
         import atexit, sys, time
         import apus
@@ -157,34 +157,34 @@ def test_what_a_program_does_at_its_exit_is_done(run, node):
         raise ValueError("a fault of the program")
         """)
     node.submit("stubborn")
-    program.says("begun")
+    program.wait_for_output("begun")
     program.process.send_signal(signal.SIGTERM)
-    assert program.code(10) == 1 and "the errors were sent" in program.output, program.output
+    assert program.wait_for_exit(10) == 1 and "the errors were sent" in program.output, program.output
 
 
-def test_a_stop_just_before_a_question_is_heard(run):
-    """The answer would take 20 s."""
+def test_a_stop_just_before_a_lease_request_is_not_missed(run):
+    """If the stop were missed, the long poll would block for 20 s."""
     program = run("""
         import sys
         import apus
 
         worker = apus.Worker(sys.argv[1], stop_seconds=float("inf"))
         worker.task("heard")(lambda: 1)
-        post, asked = apus.Link.post, []
+        post, requests = apus.Link.post, []
 
         def stop_first(self, *arguments, **more):
-            asked.append(1)
-            if len(asked) == 2: worker.stop()
+            requests.append(1)
+            if len(requests) == 2: worker.stop()
             return post(self, *arguments, **more)
 
         apus.Link.post = stop_first
         worker.run()
         """)
-    assert program.code(10) == 0, program.output
+    assert program.wait_for_exit(10) == 0, program.output
 
 
-def test_a_program_with_a_worker_in_it_ends_with_its_own_code(run, node):
-    """As tests do, which have a worker in a thread."""
+def test_a_program_with_an_embedded_worker_exits_with_its_own_code(run, node):
+    """Users' tests run a worker in a thread like this."""
     program = run("""
         import sys, threading, time
         import apus
@@ -207,11 +207,11 @@ def test_a_program_with_a_worker_in_it_ends_with_its_own_code(run, node):
             begun.wait()
         sys.exit(3)
         """)
-    assert program.code(10) == 3 and "a thread of a handler has ended by itself" in program.output, program.output
+    assert program.wait_for_exit(10) == 3 and "a thread of a handler has ended by itself" in program.output, program.output
 
 
-def test_a_signal_that_another_thread_gets_is_heard_at_once(run, node):
-    """The same happens when it comes just before the main thread waits for something."""
+def test_a_signal_delivered_to_another_thread_is_handled_immediately(run, node):
+    """The same situation arises when a signal arrives just before the main thread blocks."""
     program = run("""
         import signal, sys, threading, time
         import apus
@@ -225,5 +225,5 @@ def test_a_signal_that_another_thread_gets_is_heard_at_once(run, node):
         apus.work(sys.argv[1], slots=2, stop_seconds=0.5)
         """)
     node.submit("signal", max_retries=0)
-    begin = time.monotonic()
-    assert program.code(15) == 0 and time.monotonic() - begin < 4, program.output
+    started_at = time.monotonic()
+    assert program.wait_for_exit(15) == 0 and time.monotonic() - started_at < 4, program.output
