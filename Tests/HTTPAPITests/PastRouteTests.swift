@@ -8,7 +8,7 @@ import Testing
 
 @testable import ApusHTTPAPI
 
-/// What the routes of the past refuse. `Tests/Python/test_past.py` has what they tell.
+/// What the routes of the past refuse. `Tests/Python/test_history.py` has what they tell.
 @Suite struct PastRouteTests {
     private static let span = "/api/history?from=2027-01-01T00:00:00Z&step=60&until=2027-01-02T"
 
