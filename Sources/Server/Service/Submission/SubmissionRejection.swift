@@ -1,0 +1,79 @@
+public import ApusPrimitives
+
+/// The cluster-wide size limits of a queue. Nil means unlimited.
+public struct QueueBounds: Sendable, Hashable {
+    /// The maximum number of unfinished tasks.
+    public var length: UInt32?
+    public var bytes: UInt64?
+
+    public init(length: UInt32? = nil, bytes: UInt64? = nil) {
+        self.length = length
+        self.bytes = bytes
+    }
+}
+
+public enum SubmissionRejection: Sendable, Hashable {
+    /// The cluster has reached its task capacity (HTTP 503, with `Retry-After` in seconds).
+    case full(retryAfter: Int)
+    /// The home node of the task's idempotency key has no capacity for more keys (HTTP 503, with `Retry-After` in
+    /// seconds).
+    case keysFull(NodeName, retryAfter: Int)
+    /// The task's queue has reached its limit on unfinished tasks or bytes (HTTP 503, with `Retry-After` in seconds).
+    case queueFull(String, limit: QueueBounds, retryAfter: Int)
+    /// Every node that could accept the task has a full disk (HTTP 507). The disks are sorted by node name.
+    case diskFull([FullDisk])
+    /// No node can accept tasks now, for the given reason (HTTP 503).
+    case unavailable(String)
+    /// No node has a handler for the task's type (HTTP 422). `nearest` is the most similar known type, if any.
+    case unknownTaskType(nearest: String?)
+    /// The workflow in the payload of an `apus.workflow` task names a type that no node serves.
+    case unknownNestedType(String, nearest: String?)
+    /// The dependencies at these positions do not exist, or their results have expired (HTTP 422).
+    case unknownParents([Int])
+    /// The node that was sent the task did not respond in time (HTTP 504). The task may have been accepted, so the
+    /// client should look up this ID.
+    case unconfirmed(TaskID)
+    /// The idempotency key is already bound to this task, which was accepted for a different request (HTTP 422).
+    case keyConflict(TaskID)
+    /// The task's start deadline has passed, and the task was not accepted earlier (HTTP 422).
+    case late
+    /// The task has a callback URL, but this node has no secret with which to sign webhooks (HTTP 422).
+    case callbackUnsigned
+    /// Whether a request with this idempotency key was accepted is not known yet (HTTP 409). The request is safe to
+    /// repeat.
+    case keyPending
+    /// The task uses a feature that this member's version cannot read (HTTP 409).
+    case olderMember(NodeName)
+}
+
+extension SubmissionRejection {
+    /// Returns the rejection to report when two nodes have rejected a submission, preferring the condition that clears
+    /// first. A full queue drains by itself. A full disk needs an operator, so all full disks are listed. One node's
+    /// unavailability reveals nothing about the other nodes.
+    package func combined(with other: SubmissionRejection) -> SubmissionRejection {
+        switch (self, other) {
+        case (.diskFull(let disks), .diskFull(let more)):
+            .diskFull((disks + more).sorted { $0.node < $1.node })
+        // The client can retry as soon as either node has capacity.
+        case (.full(let mine), .full(let other)): .full(retryAfter: min(mine, other))
+        case (.full, .diskFull), (.unknownTaskType, _), (.unknownNestedType, _), (.unknownParents, _),
+            (.unconfirmed, _), (.keyConflict, _),
+            (.keyPending, _), (.queueFull, _), (.keysFull, _), (.callbackUnsigned, _), (.late, _),
+            (.olderMember, _):
+            self
+        case (.diskFull, _), (.full, _), (.unavailable, _): other
+        }
+    }
+}
+
+/// A node that has no disk space for its journal.
+public struct FullDisk: Sendable, Hashable {
+    public var node: NodeName
+    /// The node's data directory, in which an operator must free space.
+    public var directory: String
+
+    public init(node: NodeName, directory: String) {
+        self.node = node
+        self.directory = directory
+    }
+}
