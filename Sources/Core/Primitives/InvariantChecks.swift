@@ -1,0 +1,37 @@
+/// Checks a condition that only a bug in this program can make false, and traps if the condition is false.
+///
+/// Neither argument is evaluated unless `InvariantChecks.isEnabled` is set, so the condition must have no side effects.
+/// Unlike `assert`, the check also runs in the simulator, which is a release build.
+///
+/// Never use this function to validate data from a peer, a client or a disk. Invalid input is an error to handle.
+@inlinable @inline(__always)
+public func invariant(
+    _ condition: @autoclosure () -> Bool, _ message: @autoclosure () -> String, file: StaticString = #fileID,
+    line: UInt = #line
+) {
+    if _slowPath(InvariantChecks.isEnabled), !condition() { InvariantChecks.fail(message(), file: file, line: line) }
+}
+
+/// The process-wide settings of `invariant(_:_:)`.
+///
+/// `nonisolated(unsafe)` is safe because a process changes these settings only before it runs its first node.
+public enum InvariantChecks {
+    #if DEBUG
+    /// Whether invariants are checked. True by default in debug builds.
+    nonisolated(unsafe) public static var isEnabled = true
+    #else
+    /// Whether invariants are checked. False by default in release builds, and set by the simulator. The initial value
+    /// is a literal so that a read is a single load, without lazy initialization.
+    nonisolated(unsafe) public static var isEnabled = false
+    #endif
+
+    /// Called with the message and source location of a violation, just before the process traps. The simulator uses
+    /// this callback to report the failing seed.
+    nonisolated(unsafe) public static var onViolation: ((String) -> Void)?
+
+    @usableFromInline @inline(never)
+    static func fail(_ message: String, file: StaticString, line: UInt) -> Never {
+        onViolation?("\(message) (\(file):\(line))")
+        fatalError("invariant violated: \(message)", file: file, line: line)
+    }
+}
