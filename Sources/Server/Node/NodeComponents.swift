@@ -18,13 +18,14 @@ final class NodeComponents: Sendable {
     let workerRequests: WorkerRequests
     let activity: LiveStatsRecorder
     let history: HistoryRecorder
+    let featureLevels: PeerFeatureLevels
     let node: NodeCore
 
     init(
         membership: GossipActor, views: ViewDriver, queue: OwnedQueue, replicas: Replicas, ledgerWriter: LedgerWriter,
         fence: PermitManager, slots: SlotPool, registry: RegistryActor, results: ResultStore,
         workerRequests: WorkerRequests,
-        activity: LiveStatsRecorder, history: HistoryRecorder, node: NodeCore
+        activity: LiveStatsRecorder, history: HistoryRecorder, featureLevels: PeerFeatureLevels, node: NodeCore
     ) {
         self.membership = membership
         self.views = views
@@ -38,6 +39,7 @@ final class NodeComponents: Sendable {
         self.workerRequests = workerRequests
         self.activity = activity
         self.history = history
+        self.featureLevels = featureLevels
         self.node = node
     }
 }
@@ -52,6 +54,7 @@ extension NodeContext {
     var outcomes: OutcomeWriter { componentsOnLoop.registry.outcomes }
     var activity: LiveStatsRecorder { componentsOnLoop.activity }
     var history: HistoryRecorder { componentsOnLoop.history }
+    var featureLevels: PeerFeatureLevels { componentsOnLoop.featureLevels }
 
     private var componentsOnLoop: NodeComponents {
         #if DEBUG

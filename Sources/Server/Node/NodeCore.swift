@@ -11,7 +11,6 @@ import Synchronization
 /// The simulator runs this type unchanged.
 package final class NodeCore: Sendable {
     let context: NodeContext
-    private let platform: NodePlatform
     private let stopState = Mutex(StopState())
 
     private struct StopState {
@@ -34,7 +33,6 @@ package final class NodeCore: Sendable {
         handlers: [any TaskHandler], logger: Logger
     ) {
         var random = SeededGenerator(seed: platform.seed)
-        self.platform = platform
         func advertised(_ address: Address) -> Address { Address(host: configuration.advertise, port: address.port) }
         let profile = MemberProfile(
             gossip: advertised(configuration.gossip), peer: advertised(configuration.peer),
@@ -54,7 +52,8 @@ package final class NodeCore: Sendable {
             registry: RegistryActor(context, candidate: ClusterID(high: random.next(), low: random.next())),
             results: ResultStore(context, files: stored.results),
             workerRequests: WorkerRequests(context, types: stored.workerTypes), activity: LiveStatsRecorder(context),
-            history: HistoryRecorder(context, on: platform.history, recovered: stored.ledgers), node: self)
+            history: HistoryRecorder(context, on: platform.history, recovered: stored.ledgers),
+            featureLevels: PeerFeatureLevels(context), node: self)
     }
 
     package var service: any ClusterService { NodeService(context) }
@@ -77,10 +76,10 @@ package final class NodeCore: Sendable {
         _ = try await context.transport.start(delegate: RPCDispatcher(context))
         try await onLoop { [self] in
             let actors = context.components
-            let channel = try platform.openGossip(
+            let channel = try context.platform.openGossip(
                 { bytes, address in actors.membership.onLoop { $0.receive(bytes, from: address) } },
                 { address in actors.membership.onLoop { $0.handle(.portUnreachable(address)) } })
-            platform.observePauses(Limits.permitPauseThreshold) { [context] gap in
+            context.platform.observePauses(Limits.permitPauseThreshold) { [context] gap in
                 context.fence.handlePause(lasting: gap)
             }
             actors.membership.onLoop { $0.start(channel) }

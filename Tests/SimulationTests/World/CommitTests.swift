@@ -57,7 +57,7 @@ import Testing
         colony.world.run(for: .milliseconds(20))
         let id = try #require(colony.world.observations.runs.first).task
         let (reply, isCommitted) = try Self.ask(colony, about: id) { service in
-            try? await service.node.call(.cancel, id, at: service.node.name, within: .seconds(5)).get()
+            try? await service.node.rpc.call(.cancel, id, at: service.node.name, within: .seconds(5)).get()
         }
         #expect(reply?.decision == decision)
         #expect(reply?.record?.status == .completed)

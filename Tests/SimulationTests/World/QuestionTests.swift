@@ -8,7 +8,7 @@ import Testing
 @testable import ApusNodeCore
 @testable import ApusSimulator
 
-/// Questions between nodes, as `NodeContext.call` asks them.
+/// Questions between nodes, as `RPCClient.call` asks them.
 @Suite struct QuestionTests {
     private final class Told<Value>: @unchecked Sendable { var value: Value? }
 
@@ -36,7 +36,7 @@ import Testing
             let answers = try Self.ask(colony) { node in
                 var answers: [TaskStatus?] = []
                 for name in names {
-                    let answer = await node.call(.inspect, task.id, at: name, within: .seconds(2))
+                    let answer = await node.rpc.call(.inspect, task.id, at: name, within: .seconds(2))
                     answers.append((try? answer.get())?.record.status)
                 }
                 return answers
@@ -56,7 +56,7 @@ import Testing
         let other = colony.world.nodes[1].name
         let answer = try Self.ask(colony) { node in
             let status = Call<Void, Bool>(.status, from: .members, .none, .bool, by: \.queue) { _, _, _ in true }
-            return await node.call(status, (), at: other, within: .seconds(2))
+            return await node.rpc.call(status, (), at: other, within: .seconds(2))
         }
         #expect(answer == .failure(.timedOut(sent: true)))
         let refusals = lines.withLock { $0.filter { $0.hasPrefix("cannot decode a response") } }

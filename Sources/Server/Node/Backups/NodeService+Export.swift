@@ -141,7 +141,7 @@ extension NodeService {
     func callPrimary<Request, Reply>(
         of ledger: LedgerAssignment, _ call: Call<Request, Reply>, _ request: Request
     ) async throws(BackupFailure) -> Reply {
-        switch await node.call(call, request, at: ledger.primary.name, within: Limits.resultPartTimeout) {
+        switch await node.rpc.call(call, request, at: ledger.primary.name, within: Limits.resultPartTimeout) {
         case .success(let reply): return reply
         case .failure(let error):
             throw .unavailable(

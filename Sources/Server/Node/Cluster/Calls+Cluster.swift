@@ -61,9 +61,9 @@ extension Call {
     }
 }
 
-extension NodeContext {
+extension RPCClient {
     func notifyVoters(of view: View, _ evidence: ViewChangeRequest) {
-        for voter in view.voters.compactMap({ nodeID(named: $0.name) }) { notify(.evidence, evidence, to: voter) }
+        for voter in view.voters.compactMap({ node.nodeID(named: $0.name) }) { notify(.evidence, evidence, to: voter) }
     }
 }
 

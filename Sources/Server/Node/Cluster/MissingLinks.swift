@@ -36,7 +36,7 @@ extension NodeService {
     /// problem.
     func missingLinkWarning(from owner: NodeName, to executor: NodeName?) async -> String? {
         guard let executor, executor != owner, node.view?.member(executor) != nil else { return nil }
-        let response = await node.call(.status, (), at: owner, within: Limits.statusTimeout)
+        let response = await node.rpc.call(.status, (), at: owner, within: Limits.statusTimeout)
         let status = node.valueOrLog(response, at: .request, Self.incompleteExplanation)
         return status?.warnings.first { $0.hasPrefix(MissingLinks.warningPrefix(from: owner, to: executor)) }
     }
@@ -46,8 +46,9 @@ extension OwnedQueue {
     /// Members that gossip reports as alive, but that have had no link for longer than connecting should take.
     var missingLinks: [(peer: MemberProfile, name: NodeName, gap: MissingLinks.Gap)] {
         node.components.membership.onLoop { $0.members }.compactMap { record in
-            guard record.state == .alive, node.peers[record.id.name] == record.id, !node.isLinked(record.id),
-                let gap = node.missingLinks.gap(to: record.id.name),
+            guard record.state == .alive, node.links.peers[record.id.name] == record.id,
+                !node.links.isLinked(record.id),
+                let gap = node.links.missing.gap(to: record.id.name),
                 node.now - max(gap.since, record.since) > Limits.missingLinkWarningDelay
             else { return nil }
             return (record.profile, record.id.name, gap)

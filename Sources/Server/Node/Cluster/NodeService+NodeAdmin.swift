@@ -26,7 +26,7 @@ extension NodeService {
         let members = node.view?.members.map(\.id.name) ?? []
         let known = Set([node.name] + gossipMembers + members)
         guard known.contains(name) else { return .unknownNode(known.sorted()) }
-        switch await node.call(.adminRequest, request, at: name, within: .seconds(2)) {
+        switch await node.rpc.call(.adminRequest, request, at: name, within: .seconds(2)) {
         case .success(true): return .accepted
         case .success(false): return .unsupported
         case .failure(let error): return .unavailable("cannot reach \(name) (\(error.explanation))")

@@ -90,7 +90,7 @@ extension NodeService {
             if isMajority, majorityReachedAt == nil { majorityReachedAt = now }
             if let majorityReachedAt, now - majorityReachedAt >= Limits.fencingDelay { return true }
             guard now - startedAt < Limits.settingsChangeTimeout else { return false }
-            let responses = await node.callPeers(.awaitView, view.number, within: Limits.changeInterval).responses
+            let responses = await node.rpc.callPeers(.awaitView, view.number, within: Limits.changeInterval).responses
             guard informed.isSuperset(of: responses.keys) else {
                 informed.formUnion(responses.keys)
                 continue

@@ -68,7 +68,7 @@ final class PermitManager: @unchecked Sendable {
             requester: node.identity, view: view.number, number: permit.registerRequest(at: clock))
         for voter in view.voters {
             guard let process = node.nodeID(named: voter.name) else { continue }
-            node.call(.permit, request, at: process, within: Limits.permitLifetime) { [self] result in
+            node.rpc.call(.permit, request, at: process, within: Limits.permitLifetime) { [self] result in
                 guard let reply = node.valueOrLog(result, at: .request, "the quorum check will be retried") else {
                     return
                 }
@@ -107,7 +107,7 @@ final class PermitManager: @unchecked Sendable {
     private func recordSuccessionSupport(_ isSo: Bool, of process: NodeID) {
         if let known = knowsSuccessions[process.name], known.process == process, known.isSo == isSo { return }
         // Nodes may use a new name on each start, so drop the entries of former peers.
-        knowsSuccessions = knowsSuccessions.filter { node.peers[$0.key] != nil }
+        knowsSuccessions = knowsSuccessions.filter { node.links.peers[$0.key] != nil }
         knowsSuccessions[process.name] = (process, isSo)
         node.views.replan()
     }
@@ -115,7 +115,8 @@ final class PermitManager: @unchecked Sendable {
     func successionSupport(in view: View) -> SuccessionSupport {
         let responses = view.voters.compactMap { voter in
             voter.name == node.name
-                ? true : knowsSuccessions[voter.name].flatMap { $0.process == node.peers[voter.name] ? $0.isSo : nil }
+                ? true
+                : knowsSuccessions[voter.name].flatMap { $0.process == node.links.peers[voter.name] ? $0.isSo : nil }
         }
         return responses.contains(false) ? .unsupported : responses.count == view.voters.count ? .supported : .unknown
     }

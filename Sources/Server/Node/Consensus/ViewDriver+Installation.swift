@@ -72,7 +72,7 @@ extension ViewDriver {
             isOutdated: true)
         node.logger.critical("\(StoredNode.outdatedCopyMessage)")
         // Persist the flag so that a restart fails with the same error.
-        node.volume.replace(StoredNode.identityFile, with: identity.fileBytes()) { [node] _ in
+        node.platform.volume.replace(StoredNode.identityFile, with: identity.fileBytes()) { [node] _ in
             node.components.node.requestStop(StoredNode.outdatedCopyMessage)
         }
     }
@@ -93,7 +93,7 @@ extension ViewDriver {
         // stays later and keeps the name.
         record.generation = max(record.generation, former)
         record.generation = record.nextGeneration(millisecondsSince1970: 0)
-        node.volume.replace(StoredNode.viewFile, with: record.fileBytes()) {
+        node.platform.volume.replace(StoredNode.viewFile, with: record.fileBytes()) {
             [self, generation = record.generation] result in
             finishRejoin(as: generation, result)
         }

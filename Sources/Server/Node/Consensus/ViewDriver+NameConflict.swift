@@ -48,7 +48,7 @@ extension ViewDriver {
     var viewRequest: Frame {
         let sender = ViewMessage.Sender(id: node.identity, disk: node.profile.disk, address: node.profile.peer)
         let view = agreement.record.view
-        return node.encodeFrame(
+        return node.rpc.encodeFrame(
             .viewMessage, .view,
             ViewMessage(cluster: view?.cluster, sender: sender, number: view?.number ?? 0, body: .wantView))
     }

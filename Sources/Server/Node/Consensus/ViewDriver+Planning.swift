@@ -87,8 +87,8 @@ extension ViewDriver {
             peers.append(Peer(id: member.id, address: member.profile.peer))
             stores[member.id.name] = member.profile.store
         }
-        node.setStores(stores)
-        node.peers = Dictionary(peers.map { ($0.id.name, $0.id) }, uniquingKeysWith: { first, _ in first })
+        node.links.setPeers(
+            Dictionary(peers.map { ($0.id.name, $0.id) }, uniquingKeysWith: { first, _ in first }), stores: stores)
         node.transport.setPeers(peers)
         node.components.slots.onLoop { $0.handlePeersChange() }
     }
@@ -115,7 +115,7 @@ extension ViewDriver {
             return ObservedNode(
                 id: record.id, profile: record.profile, condition: condition, isDraining: record.load.isDraining,
                 isExitProven: record.hasEnded, hasLocalExitProof: record.hasLocalExitProof || record.state == .left,
-                isLinked: record.id == node.identity || node.isLinked(record.id))
+                isLinked: record.id == node.identity || node.links.isLinked(record.id))
         }
         if mayTreatAbsentAsGone {
             for member in view.members where !members.contains(where: { $0.id.name == member.id.name }) {
@@ -201,7 +201,7 @@ extension ViewDriver {
         PlanInputs.Basis(
             epoch: epoch, view: view.number, isConfirmed: agreement.isConfirmed,
             isDraining: node.components.queue.onLoop { $0.isDraining },
-            members: node.components.membership.onLoop { $0.version }, links: node.linkChanges,
+            members: node.components.membership.onLoop { $0.version }, links: node.links.changeCount,
             evidence: evidence.count, positions: positionUpdates, overriding: agreement.numberToOutbid,
             tieMark: tieBreaker.availableMarker(at: node.now),
             isTieMarkLost: tieBreaker.isMarkerLost, treatsAbsentAsGone: mayTreatAbsentAsGone,
@@ -218,7 +218,7 @@ extension ViewDriver {
             !positions.contains { $0.ledger == item.ledger && $0.replica == item.replica }
         }
         requestPositions(
-            positionSurvey.startRequests(missing, until: node.now + timeout + node.roundTripTimes.longest),
+            positionSurvey.startRequests(missing, until: node.now + timeout + node.links.roundTripTimes.longest),
             within: timeout)
         let isKnown = missing.allSatisfy { item in
             positions.contains { $0.ledger == item.ledger && $0.replica == item.replica }
@@ -233,8 +233,8 @@ extension ViewDriver {
             let ledgers = items.filter { $0.replica.name == name }.map(\.ledger)
             if name == node.name {
                 recordPositions(node.replicas.positions(of: ledgers))
-            } else if let id = node.peers[name] {
-                node.call(.replicaPositions, ledgers, at: id, within: timeout) { [self] result in
+            } else if let id = node.links.peers[name] {
+                node.rpc.call(.replicaPositions, ledgers, at: id, within: timeout) { [self] result in
                     guard
                         let positions = node.valueOrLog(
                             result, at: .request,

@@ -55,7 +55,7 @@ extension ViewDriver {
                     canDecide
                         ? "the cluster did not confirm the change in time" : "the cluster has no quorum"))
         }
-        node.notifyVoters(of: view, .change(SettingsChange(id: id, view: change.view, operation: change.operation)))
+        node.rpc.notifyVoters(of: view, .change(SettingsChange(id: id, view: change.view, operation: change.operation)))
         _ = node.scheduler.schedule(after: Limits.changeInterval) { [self] in proposeChange(id) }
     }
 
@@ -76,7 +76,7 @@ extension ViewDriver {
             } else {
                 change.view = view.number
                 pendingChanges[id] = change
-                node.notifyVoters(
+                node.rpc.notifyVoters(
                     of: view, .change(SettingsChange(id: id, view: view.number, operation: change.operation)))
             }
         }

@@ -247,7 +247,7 @@ final class ViewDriver: @unchecked Sendable {
 
     private func persist(_ record: VoterRecord, _ ticket: UInt64) {
         newestTicket = ticket
-        node.volume.replace(StoredNode.viewFile, with: record.fileBytes()) { [self, epoch] result in
+        node.platform.volume.replace(StoredNode.viewFile, with: record.fileBytes()) { [self, epoch] result in
             if self.epoch == epoch { handlePersistResult(record, ticket, result) }
         }
     }
@@ -283,11 +283,11 @@ final class ViewDriver: @unchecked Sendable {
         let isAtAddress = node.components.membership.onLoop { $0.members }.contains {
             $0.id.name == name && $0.profile.peer == address
         }
-        if isAtAddress, let id = node.peers[name], node.isReachable(id) {
-            node.notify(.view, message, to: id)
+        if isAtAddress, let id = node.links.peers[name], node.rpc.isReachable(id) {
+            node.rpc.notify(.view, message, to: id)
         } else {
             // Paxos does not depend on the generation, so send to whichever process has the address now.
-            node.notify(.view, message, at: address)
+            node.rpc.notify(.view, message, at: address)
         }
     }
 

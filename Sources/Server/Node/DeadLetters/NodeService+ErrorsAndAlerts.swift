@@ -61,7 +61,7 @@ extension NodeService {
             status.featureLevel >= Limits.alertsFeatureLevel && (status.waiting ?? []).contains { $0.reason == .others }
         }
         let replies: [StalledKeys?] = await concurrentMap(owners.keys.sorted()) { [self] owner in
-            let reply = await node.call(.stalledKeys, (), at: owner, within: .seconds(2))
+            let reply = await node.rpc.call(.stalledKeys, (), at: owner, within: .seconds(2))
             return node.valueOrLog(reply, at: .request, "alerts may omit blocked ordering keys on \(owner)")
         }
         var stalled = StalledKeys()

@@ -42,8 +42,8 @@ extension NodeContext {
     ///   - isLost: Whether the peer closed the connection, as an exiting process does, rather than going silent.
     ///   - isInbound: Whether the link carried the peer's leases, so that no more leases can arrive.
     func reportCrashSuspects(of peer: NodeID, isLost: Bool = false, isInbound: Bool = false) {
-        guard suspects != nil, !isInbound || views.isListed(peer) else { return }
-        let others = peers.values.filter { $0 != peer && isLinked($0) }.sorted()
+        guard platform.suspects != nil, !isInbound || views.isListed(peer) else { return }
+        let others = links.peers.values.filter { $0 != peer && links.isLinked($0) }.sorted()
         if isLost, views.isListed(peer) {
             updateInvestigation(about: peer) { $0.recordLostLink(peer, awaiting: Set(others + [identity])) }
         }
@@ -54,12 +54,12 @@ extension NodeContext {
         guard isInbound || !digests.isEmpty else { return }
         let crashReport = CrashReport(subject: peer, digests: digests, isComplete: isInbound)
         handleCrashReport(crashReport, from: identity)
-        for other in others { notify(.suspects, crashReport, to: other) }
+        for other in others { rpc.notify(.suspects, crashReport, to: other) }
     }
 
     fileprivate func handleCrashReport(_ crashReport: CrashReport, from reporter: NodeID) {
         let subject = crashReport.subject
-        suspects?.add(crashReport.digests)
+        platform.suspects?.add(crashReport.digests)
         if crashReport.isComplete, views.isListed(subject) {
             updateInvestigation(about: subject) { $0.recordReport(about: subject, from: reporter) }
         }
@@ -70,7 +70,7 @@ extension NodeContext {
     }
 
     private func updateInvestigation(about subject: NodeID, _ change: (inout CrashInvestigations) -> Void) {
-        guard let suspects else { return }
+        guard let suspects = platform.suspects else { return }
         var isNew = false
         suspects.updateInvestigations { investigations in
             isNew = !investigations.contains(subject)

@@ -11,7 +11,7 @@ extension SlotPool {
     ) async -> AttemptOutcome {
         do {
             let result =
-                if let suspects = node.suspects {
+                if let suspects = node.platform.suspects {
                     try await suspects.run(handler, input, isSuspect: isSuspect)
                 } else {
                     try await handler.run(input)

@@ -41,7 +41,7 @@ extension SlotPool {
                 let owner = node.nodeID(named: name)
             else { continue }
             let update = AttemptUpdate(attempt: attempt, progress: progress[attempt])
-            node.call(
+            node.rpc.call(
                 .reportProgress, ProgressRequest(holder: node.identity, update: update), at: owner,
                 within: Limits.reportInterval
             ) {

@@ -42,7 +42,7 @@ actor GossipActor {
         codec = GossipCodec(cluster: node.configuration.cluster)
         isJoinDeferred = view.map { $0.members.count > 1 } ?? node.registry.storesResults
         var settings = GossipProtocol.Settings()
-        settings.ownHosts = node.ownHosts
+        settings.ownHosts = node.platform.ownHosts
         settings.tombstoneLifetime = node.configuration.memberRetention
         machine = GossipProtocol(
             myself: node.identity, profile: node.profile, viewNumber: view?.number ?? 0, cluster: view?.cluster,
@@ -183,7 +183,7 @@ actor GossipActor {
         case .pushPull(let id):
             startPushPull(id)
         case .probeAcknowledged(let id, let duration):
-            node.roundTripTimes.record(duration, to: id.name)
+            node.links.roundTripTimes.record(duration, to: id.name)
         case .declaredDead(let accuser):
             node.logger.warning("another node declared this node dead", metadata: ["by": "\(accuser)"])
             node.views.rejoinWithNewGeneration()
@@ -203,7 +203,7 @@ actor GossipActor {
     }
 
     private func startPushPull(_ id: NodeID) {
-        node.call(.pushPull, fullState(), at: id, within: .seconds(5)) { [self] result in
+        node.rpc.call(.pushPull, fullState(), at: id, within: .seconds(5)) { [self] result in
             guard let records = node.valueOrLog(result, at: .request, "the member list will be synchronized later")
             else {
                 return

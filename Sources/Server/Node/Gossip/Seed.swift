@@ -29,7 +29,8 @@ extension NodeContext {
     private var ownSeedIndex: Int? {
         let (seeds, me) = (seeds, profile.gossip)
         func isLocal(_ address: Address) -> Bool {
-            address.port == me.port && (address.host.hasPrefix("127.") || ownHosts?.contains(address.host) ?? false)
+            address.port == me.port
+                && (address.host.hasPrefix("127.") || platform.ownHosts?.contains(address.host) ?? false)
         }
         return seeds.firstIndex { $0.addresses.contains(me) }
             ?? seeds.firstIndex { $0.isHostName && $0.addresses.contains(where: isLocal) }

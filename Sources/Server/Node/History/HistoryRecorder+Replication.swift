@@ -18,25 +18,6 @@ extension HistoryRecorder {
         fileprivate var isInProgress = false
         /// The processes whose inventory has been fetched at least once.
         fileprivate var contacted: Set<NodeID> = []  // Bound: one entry per member.
-        /// The feature level that each process has reported.
-        fileprivate var featureLevels: [NodeID: UInt64] = [:]  // Bound: one entry per member.
-    }
-
-    /// Calls `done` with whether the node is reachable and supports `featureLevel`. An older release would ignore an
-    /// unknown request, and the caller would wait for the timeout.
-    func checkSupport(
-        _ name: NodeName, featureLevel: UInt64 = Limits.historyFeatureLevel, _ done: @escaping @Sendable (Bool) -> Void
-    ) {
-        guard name != node.name else { return done(true) }
-        guard let peer = node.peers[name], node.isReachable(peer) else { return done(false) }
-        if let known = replication.featureLevels[peer] { return done(known >= featureLevel) }
-        node.call(.status, (), at: peer, within: .seconds(2)) { [self] result in
-            // Dropped: an unresponsive node is queried again later, and other components report its absence.
-            if case .success(let status) = result {
-                replication.featureLevels[peer] = status.featureLevel
-            }
-            done((replication.featureLevels[peer] ?? 0) >= featureLevel)
-        }
     }
 
     func scheduleReplication() {
@@ -47,7 +28,7 @@ extension HistoryRecorder {
             replication.isDue = false
             let members = Set(node.view?.members.map(\.id) ?? []).subtracting([node.identity])
             replication.contacted.formIntersection(members)
-            replication.featureLevels = replication.featureLevels.filter { members.contains($0.key) }
+            node.featureLevels.retain(only: members)
             let shared = node.view?.ledgers.filter { $0.isHeld(by: node.name) } ?? []
             let peersToQuery = members.filter { member in
                 !replication.contacted.contains(member) || shared.contains { $0.isHeld(by: member.name) }
@@ -64,14 +45,16 @@ extension HistoryRecorder {
             return
         }
         let next: @Sendable () -> Void = { [self] in replicate(from: peers.dropFirst()) }
-        checkSupport(peer.name) { [self] in if $0 { compareSegments(with: peer, then: next) } else { next() } }
+        node.featureLevels.checkSupport(peer.name, featureLevel: Limits.historyFeatureLevel) { [self] in
+            if $0 { compareSegments(with: peer, then: next) } else { next() }
+        }
     }
 
     private func compareSegments(with peer: NodeID, then next: @escaping @Sendable () -> Void) {
         let now = node.timestamp
         let week = HistoryQuery(
             from: now - .seconds(3600 * (Limits.quarterRetentionHours - 1)), until: now, step: .hour)
-        node.call(.historySegments, week, at: peer, within: Limits.historyRequestTimeout) { [self] result in
+        node.rpc.call(.historySegments, week, at: peer, within: Limits.historyRequestTimeout) { [self] result in
             // Dropped: an unresponsive node is queried again within a minute, and other components report its absence.
             guard case .success(let inventory) = result else { return next() }
             replication.contacted.insert(peer)
@@ -97,7 +80,7 @@ extension HistoryRecorder {
         _ files: ArraySlice<HistorySegmentFile>, from peer: NodeID, then next: @escaping @Sendable () -> Void
     ) {
         guard !isStopped, let file = files.last else { return next() }
-        node.call(.historySegmentPart, file, at: peer, within: Limits.historyRequestTimeout) { [self] result in
+        node.rpc.call(.historySegmentPart, file, at: peer, within: Limits.historyRequestTimeout) { [self] result in
             guard let part = node.valueOrLog(result, at: .request, Self.replicationRetryEffect) else { return next() }
             runJob(in: .history, Self.replicationRetryEffect) { [self] in
                 try store.withLock { try $0.appendChunk(part, after: file) }
@@ -116,10 +99,10 @@ extension HistoryRecorder {
 
     /// Sends a purge to all peers. Best effort is enough, because queries omit a task if any node hides it.
     func broadcastPurge(_ purged: HiddenRuns) {
-        for peer in node.peers.values.sorted() {
-            checkSupport(peer.name) { [node] isSupported in
+        for peer in node.links.peers.values.sorted() {
+            node.featureLevels.checkSupport(peer.name, featureLevel: Limits.historyFeatureLevel) { [node] isSupported in
                 guard isSupported else { return }
-                node.call(
+                node.rpc.call(
                     .hiddenRuns, HiddenRunsRequest(runs: purged, isPurge: true), at: peer,
                     within: Limits.historyRequestTimeout
                 ) { _ in

@@ -44,7 +44,7 @@ extension NodeService {
 
     /// The nodes that are expected to respond, sorted by name.
     private var historyNodes: [NodeName] {
-        Set([node.name] + Array(node.peers.keys) + (node.view?.ledgers.map(\.primary.name) ?? [])).sorted()
+        Set([node.name] + Array(node.links.peers.keys) + (node.view?.ledgers.map(\.primary.name) ?? [])).sorted()
     }
 
     /// Sends each node its request concurrently, and returns the successful responses sorted by node name.
@@ -54,8 +54,8 @@ extension NodeService {
         await withTaskGroup(of: (NodeName, Reply)?.self) { [node] group in
             for (name, request) in requests {
                 group.addTask {
-                    guard await node.peerSupports(name) else { return nil }
-                    let response = await node.call(call, request, at: name, within: Limits.historyRequestTimeout)
+                    guard await node.rpc.peerSupports(name) else { return nil }
+                    let response = await node.rpc.call(call, request, at: name, within: Limits.historyRequestTimeout)
                     let reply = node.valueOrLog(
                         response, at: .request, "a history query omits \(name)")
                     return reply.map { (name, $0) }

@@ -62,7 +62,7 @@ extension OwnedQueue {
                 progress: Failover.Progress(
                     // The kernel closes the connections of a killed process, so the process was alive until its
                     // connection was lost.
-                    lastContact: [member?.reportedAt, node.linkLossTime(to: previousOwner)].compactMap(\.self).max()
+                    lastContact: [member?.reportedAt, node.links.lossTime(to: previousOwner)].compactMap(\.self).max()
                         .map(wallClock),
                     detectedAt: member.flatMap { $0.state.isLiving ? nil : wallClock($0.since) },
                     interrupted: UInt64(record.interruptedAttempts))))

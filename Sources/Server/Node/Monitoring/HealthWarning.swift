@@ -68,7 +68,7 @@ extension OwnedQueue {
             (.missedSchedule, scheduleWarnings),
             (.missingLink, linkWarnings), (.clusterKey, node.keyWarnings), (.fullResults, results.full),
             (.underReplicatedResults, results.short),
-            (.workFiles, [node.workFiles?.warning(for: node.name)]),
+            (.workFiles, [node.platform.workFiles?.warning(for: node.name)]),
             (
                 .certificate,
                 node.configuration.certificate?().warnings(for: node.name, at: node.scheduler.timestamp) ?? []

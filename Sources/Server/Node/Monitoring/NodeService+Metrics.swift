@@ -231,7 +231,7 @@ extension NodeService {
             .labeled(
                 "apus_work_bytes", .gauge, "Size of the files that tasks have left in the work directory.",
                 by: "folder",
-                (node.workFiles?.sizes.bytes ?? []).map { ($0.directory, Double($0.bytes)) }),
+                (node.platform.workFiles?.sizes.bytes ?? []).map { ($0.directory, Double($0.bytes)) }),
             .gauge(
                 "apus_certificate_end_timestamp_seconds",
                 "Unix time when the HTTPS certificate expires. Absent without a certificate.",

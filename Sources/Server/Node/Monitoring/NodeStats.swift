@@ -65,7 +65,7 @@ extension OwnedQueue {
             isRegistryConnected: components.registry.onLoop { $0.isConnected },
             unwrittenResults: node.registry.storesResults ? owner.unwrittenCount : 0,
             registryMemoryEstimate: node.outcomes.memoryEstimate.bytes(at: node.now),
-            links: node.peers.values.count { node.isLinked($0) }, missingLinks: missingLinks.count,
+            links: node.links.peers.values.count { node.links.isLinked($0) }, missingLinks: missingLinks.count,
             underReplicatedResults: node.results.underReplicatedCount, lateSchedules: timetable.late.count,
             resultCapacity: node.results.capacity, healthWarnings: healthWarnings,
             workers: workerStats, waiting: owner.waitingTaskCounts(), backups: backupHealth)

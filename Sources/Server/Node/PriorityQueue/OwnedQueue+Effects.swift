@@ -20,7 +20,7 @@ extension OwnedQueue {
             case .unconfirmed(let request): commits.complete(request, isCommitted: false)
             case .start(let assignment): starts.append(assignment)
             case .grant(let assignments, let thief): sendGrant(assignments, to: thief)
-            case .stop(let attempt, let holder): node.notify(.stopAttempts, [attempt], to: holder)
+            case .stop(let attempt, let holder): node.rpc.notify(.stopAttempts, [attempt], to: holder)
             case .settled(let attempts, let executor): settled[executor, default: []] += attempts
             case .ended(let record):
                 outcomeWaiters.notifyWaiters(record.id, record)
@@ -46,7 +46,7 @@ extension OwnedQueue {
             }
             // Send the leases now, so that peers have a record of a task that crashes this process before its lease
             // commits.
-            if node.suspects != nil,
+            if node.platform.suspects != nil,
                 starts.contains(where: { node.components.slots.isolableTypes.contains($0.spec.type) })
             {
                 node.transport.flush()
@@ -55,7 +55,7 @@ extension OwnedQueue {
         }
         for executor in settled.keys.sorted() {
             guard let attempts = settled[executor] else { continue }
-            node.notify(.outcomesCommitted, attempts, to: executor)
+            node.rpc.notify(.outcomesCommitted, attempts, to: executor)
         }
     }
 
@@ -82,7 +82,7 @@ extension OwnedQueue {
         _ epoch: UInt32, within limit: Duration
     ) {
         let name = holder.name
-        guard let id = node.peers[name], node.store(of: name) == holder.store else {
+        guard let id = node.links.peers[name], node.links.store(of: name) == holder.store else {
             // Delay the failure, or the request would be repeated in the same turn.
             _ = node.scheduler.schedule(after: Limits.maintenanceInterval) { [self] in
                 onLoop { $0.owner.handleRequestFailure(of: ledger, to: name, epoch: epoch, at: $0.node.now) }
@@ -90,7 +90,7 @@ extension OwnedQueue {
             return
         }
         let begin = node.now
-        node.call(call, request, at: id, within: limit) { [self] result in
+        node.rpc.call(call, request, at: id, within: limit) { [self] result in
             if case .success(.held) = result { node.meters.onLoop.replication.add(node.now - begin) }
             onLoop { queue in
                 if queue.replicaErrors.count >= Limits.members { queue.replicaErrors = [:] }
@@ -179,19 +179,19 @@ extension OwnedQueue {
     }
 
     private func notifyVoters(_ evidence: ViewChangeRequest) {
-        if let view { node.notifyVoters(of: view, evidence) }
+        if let view { node.rpc.notifyVoters(of: view, evidence) }
     }
 
     private func sendGrant(_ assignments: [Assignment], to thief: NodeID) {
         let grant = Grant(load: load(), view: view?.number ?? 0, assignments: assignments)
-        node.call(.grant, grant, at: thief, within: .seconds(1)) { [self] result in
+        node.rpc.call(.grant, grant, at: thief, within: .seconds(1)) { [self] result in
             guard case .failure = result else { return }
             onLoop { $0.owner.handleGrantFailure(assignments.map(\.attempt)) }
         }
     }
 
     func verifyLeases(_ attempts: [AttemptID], of holder: NodeID) {
-        node.call(.confirmGrants, attempts, at: holder, within: .seconds(1)) { [self] result in
+        node.rpc.call(.confirmGrants, attempts, at: holder, within: .seconds(1)) { [self] result in
             guard
                 let response = node.valueOrLog(
                     result, at: .request, "this node will ask \(holder.name) again which tasks it is running")

@@ -218,7 +218,7 @@ extension OwnedQueue {
     func status() -> NodeStatus {
         let slots = node.components.slots
         let running = slots.onLoop { $0.running }
-        let turns = node.turns()
+        let turns = node.platform.turns()
         var status = NodeStatus(
             node: node.identity, viewNumber: view?.number ?? 0, viewDigest: view?.digest ?? 0, load: load(),
             slotCount: UInt32(node.configuration.slots),
@@ -277,7 +277,7 @@ extension OwnedQueue {
         return NodeStatus.Disk(
             journalBytes: UInt64(status.bytesOnDisk), isFull: status.isFull, sync: node.configuration.sync.setting,
             sinceSync: status.lastSync.map { node.now - $0 }, worstSync: status.maxSyncTime,
-            workBytes: node.workFiles?.sizes.bytes.reduce(0) { $0 + $1.bytes })
+            workBytes: node.platform.workFiles?.sizes.bytes.reduce(0) { $0 + $1.bytes })
     }
 
     /// The ledgers that this node owns, with the number of unfinished tasks in each.

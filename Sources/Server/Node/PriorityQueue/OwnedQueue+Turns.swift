@@ -95,7 +95,7 @@ extension OwnedQueue {
     /// entries.
     private func flushEntries(copies: Bool) {
         writeToJournal()
-        owner.flush(isLinked: { node.isLinked($0) }, copies: copies, into: &effects)
+        owner.flush(isLinked: { node.links.isLinked($0) }, copies: copies, into: &effects)
         owner.applyCommittedActions(into: &effects)
         node.history.commit { owner.copy(of: $0)?.committed }
     }
@@ -128,11 +128,11 @@ extension OwnedQueue {
             }
             // A thief that has not advertised its task types runs an older release, which is assumed to have the same
             // types as this node.
-            let types = node.taskTypes(of: request.thief) ?? ownTypes
+            let types = node.capabilities.taskTypes(of: request.thief) ?? ownTypes
             let count = owner.grantTasks(
                 to: request.thief, slots: Int(member.profile.slots), limit: limit,
                 minimumPriority: Priority(Int(request.minimumPriority)) ?? .low, bytes: Limits.grantBytes, at: node.now,
-                timestamp: node.timestamp, queues: node.queues(of: request.thief), serves: types.contains)
+                timestamp: node.timestamp, queues: node.capabilities.queues(of: request.thief), serves: types.contains)
             parking.recordGrant(count, remaining: owner.readyCount)
             if count == 0 {
                 // No ready task suits this thief, so its request stays parked.

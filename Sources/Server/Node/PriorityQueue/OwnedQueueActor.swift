@@ -133,13 +133,13 @@ actor OwnedQueue {
     private func runMaintenance() {
         guard !isStopped else { return }
         if let view {
-            let isLinked: (NodeName) -> Bool = { self.node.isLinked($0) }
+            let isLinked: (NodeName) -> Bool = { self.node.links.isLinked($0) }
             let replicas = replicaCandidates(in: view)
             owner.performMaintenance(
                 candidates: replicas.alive, suspects: replicas.suspect, successors: successors,
                 // A draining node hands over to a backup replica, so it needs one even with a replica count of 1.
                 copies: max(Int(view.settings.copies), isDraining ? 2 : 1), at: node.now, isLinked: isLinked,
-                roundTripAllowance: { self.node.roundTripTimes.allowance(to: $0) }, into: &effects)
+                roundTripAllowance: { self.node.links.roundTripTimes.allowance(to: $0) }, into: &effects)
             demoteDeposedLedgers()
             reportClosedLedgers(view)
             for (holder, attempts) in owner.unverifiedLeasesByHolder() { verifyLeases(attempts, of: holder) }
@@ -153,7 +153,7 @@ actor OwnedQueue {
         owner.evictExpiredOutcomes(wallClock: wallClock)
         let canReachAllOwners =
             isAuthoritative
-            && view?.ledgers.allSatisfy { $0.primary.name == node.name || node.isLinked($0.primary.name) } == true
+            && view?.ledgers.allSatisfy { $0.primary.name == node.name || node.links.isLinked($0.primary.name) } == true
         owner.expireAbandonedSignals(areAllOwnersReachable: canReachAllOwners, at: node.now, timestamp: node.timestamp)
         publishLoad()
         scheduleTurn()
@@ -175,7 +175,7 @@ actor OwnedQueue {
 
     /// Whether no work is in progress on this node. Any event that changes this triggers a turn.
     private var isIdle: Bool {
-        commits.isEmpty && effects.isEmpty && !isDraining && owner.isIdle { node.isLinked($0) }
+        commits.isEmpty && effects.isEmpty && !isDraining && owner.isIdle { node.links.isLinked($0) }
             && !node.components.slots.onLoop { $0.isBusy }
             && !owner.hasExpiredOutcomes(by: node.timestamp + Limits.idleMaintenanceInterval)
     }
@@ -231,7 +231,7 @@ actor OwnedQueue {
         demoteDeposedLedgers()
         // Clients that wait for a task that has moved must retry at its new owner.
         outcomeWaiters.cancelWaits { owner.task($0) == nil }
-        if let gone = watchers.retain(only: owner.ownedLedgers) { node.discard(DeferredRelease(gone)) }
+        if let gone = watchers.retain(only: owner.ownedLedgers) { node.platform.discard(DeferredRelease(gone)) }
         for failover in newFailovers {
             guard let from = previous?.ledger(failover.ledger)?.primary.name, from != node.name else { continue }
             node.logger.warning(
@@ -330,7 +330,7 @@ actor OwnedQueue {
         // A repeated report means that its outcome has not committed within a second. Acknowledge it so that the
         // executor keeps waiting.
         let noted = reports.map(\.attempt).filter { owner.isOutcomeUncommitted($0) }
-        if !noted.isEmpty { node.notify(.outcomesReceived, noted, to: executor) }
+        if !noted.isEmpty { node.rpc.notify(.outcomesReceived, noted, to: executor) }
         for report in reports {
             owner.receive(report, from: executor, at: node.now, timestamp: node.timestamp, into: &effects)
         }

@@ -27,7 +27,7 @@ extension NodeService {
         let nodes = statuses.responses.map { name, status in
             (
                 types: endpointTypes.union(status.taskTypes),
-                queues: name == node.name ? node.configuration.servedQueues : node.queues(of: status.node)
+                queues: name == node.name ? node.configuration.servedQueues : node.capabilities.queues(of: status.node)
             )
         }
         let workers = workerList(from: statuses).workers.filter { $0.state == .alive }

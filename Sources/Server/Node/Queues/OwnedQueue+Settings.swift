@@ -81,7 +81,7 @@ extension OwnedQueue {
                 continue
             }
             let sendClaim = { @Sendable [self, claim] in
-                node.call(.requestCredits, claim, at: home, within: Limits.creditWaitTimeout * 2) { [self] result in
+                node.rpc.call(.requestCredits, claim, at: home, within: Limits.creditWaitTimeout * 2) { [self] result in
                     let loan = node.valueOrLog(
                         result, at: .request,
                         "the rate and concurrency limit check for queue \(queue) will be retried")

@@ -14,7 +14,7 @@ enum SenderPolicy: Sendable {
 /// The definition of an RPC between nodes: its tag, its permitted senders, the codecs of its request and reply, and its
 /// handler.
 ///
-/// `NodeContext.call` sends a request and waits for the reply, and `NodeContext.notify` sends a one-way message.
+/// `RPCClient.call` sends a request and waits for the reply, and `RPCClient.notify` sends a one-way message.
 /// `CallTable` lists all calls.
 struct Call<Request: Sendable, Reply: Sendable>: Sendable {
     /// Receives the handler's reply. Nil means that the outcome is unknown: no reply is sent, and a remote caller times

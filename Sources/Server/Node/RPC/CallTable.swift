@@ -20,7 +20,7 @@ enum CallTable {
                 }
                 let request = try call.request.decode(frame, at: node.now)
                 call.handler(node.components, request, peer) { response in
-                    if let response { reply?(node.encodeFrame(call.reply, call.tag, response)) }
+                    if let response { reply?(node.rpc.encodeFrame(call.reply, call.tag, response)) }
                 }
             }
         }

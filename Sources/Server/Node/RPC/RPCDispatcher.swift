@@ -33,7 +33,7 @@ final class RPCDispatcher: PeerDelegate {
         do throws(WireError) {
             let row = try CallTable.row(of: frame)
             guard isSenderAllowed(peer, for: row) else { return rejectMessage(peer, row.tag, reply) }
-            guard let suspects = node.suspects else { return try row.dispatch(frame, node, peer, reply) }
+            guard let suspects = node.platform.suspects else { return try row.dispatch(frame, node, peer, reply) }
             let isDispatched = try suspects.handleMessageIfSafe(WorkDigest.compute(frame, from: peer.name)) {
                 () throws(WireError) in
                 try row.dispatch(frame, node, peer, reply)
@@ -94,12 +94,12 @@ final class RPCDispatcher: PeerDelegate {
 
     func linkUp(_ peer: NodeID, version: UInt16) {
         node.logger.debug("peer connected", metadata: ["peer": "\(peer)", "version": "\(version)"])
-        node.recordLinkUp(peer)
-        node.missingLinks.recordLinkUp(to: peer.name)
-        node.suspects?.updateInvestigations { $0.remove(peer) }
+        node.links.recordLinkUp(peer)
+        node.links.missing.recordLinkUp(to: peer.name)
+        node.platform.suspects?.updateInvestigations { $0.remove(peer) }
         // The capabilities must be the first message on a new connection, because they determine which tasks the peer
         // grants to this node.
-        node.notify(
+        node.rpc.notify(
             .capabilities, NodeCapabilities(types: components.slots.taskTypes, queues: node.configuration.servedQueues),
             to: peer)
         components.workerRequests.onLoop { $0.sendTypes(to: peer) }
@@ -111,8 +111,8 @@ final class RPCDispatcher: PeerDelegate {
 
     func linkDown(_ peer: NodeID, _ reason: LinkEnd) {
         node.logger.info("peer disconnected", metadata: ["peer": "\(peer)", "reason": "\(reason)"])
-        node.recordLinkDown(peer, isLost: reason == .lost)
-        node.missingLinks.recordLinkDown(to: peer.name, reason, at: node.now)
+        node.links.recordLinkDown(peer, isLost: reason == .lost)
+        node.links.missing.recordLinkDown(to: peer.name, reason, at: node.now)
         // Mark the peer's tasks as crash suspects first, because the steps below may start the same tasks on this node.
         if reason != .goodbye, reason != .closed {
             node.reportCrashSuspects(of: peer, isLost: reason == .lost)
@@ -134,7 +134,7 @@ final class RPCDispatcher: PeerDelegate {
             node.logger.debug("peer connection event", metadata: ["event": "\(event)"])
             if reason == .lost { node.reportCrashSuspects(of: peer, isLost: true, isInbound: true) }
         case .dialFailed(let peer, let reason):
-            node.missingLinks.recordLinkDown(to: peer.id.name, reason, at: node.now)
+            node.links.missing.recordLinkDown(to: peer.id.name, reason, at: node.now)
             node.logger.warning(
                 "cannot connect to a peer",
                 metadata: ["peer": "\(peer.id)", "address": "\(peer.address)", "reason": "\(reason.explanation)"])

@@ -20,7 +20,7 @@ extension Call {
     static var relay: Call<RelayedMessage, Frame> {
         .init(.relay, from: .members, .relayedMessage, .frame, deferredBy: \.queue) { queue, message, _, reply in
             message.target == queue.node.identity
-                ? queue.node.handleRelayedMessage(message, reply) : queue.node.relayToTarget(message, reply)
+                ? queue.node.rpc.handleRelayedMessage(message, reply) : queue.node.rpc.relayToTarget(message, reply)
         }
     }
 }
@@ -57,7 +57,7 @@ extension Codec {
 
 // MARK: - Sending
 
-extension NodeContext {
+extension RPCClient {
     /// The messages that are never relayed. For replication, a new view assigns a directly connected backup replica
     /// instead.
     private static let neverRelayedTags: Set<UInt16> = [
@@ -67,32 +67,33 @@ extension NodeContext {
     /// Returns a connected peer that can probably relay to `process`. Returns nil if `process` is directly connected,
     /// is not alive, or lost its connection only just now. Call on the event loop.
     private func relayNode(for process: NodeID) -> NodeID? {
-        guard !isLinked(process), let since = unlinkedSince(process), now - since >= Limits.relayDelay else {
+        guard !node.links.isLinked(process), let since = node.links.unlinkedSince(process),
+            node.now - since >= Limits.relayDelay
+        else {
             return nil
         }
-        let isAlive = components.membership.onLoop { $0.members.contains { $0.id == process && $0.state == .alive } }
-        guard isAlive else { return nil }
-        let candidates = peers.values.filter { $0 != process && isLinked($0) }.sorted()
-        // Rotate among the candidates, because any of them may lack a connection to the target too.
-        return candidates.isEmpty ? nil : candidates[Int(truncatingIfNeeded: nextRelayNumber()) % candidates.count]
+        let isAlive = node.components.membership.onLoop {
+            $0.members.contains { $0.id == process && $0.state == .alive }
+        }
+        return isAlive ? node.links.nextRelay(to: process) : nil
     }
 
     /// Returns whether a request may reach `process`, directly or through a relay. Call on the event loop.
-    func isReachable(_ process: NodeID) -> Bool { isLinked(process) || relayNode(for: process) != nil }
+    func isReachable(_ process: NodeID) -> Bool { node.links.isLinked(process) || relayNode(for: process) != nil }
 
     /// Sends a request to another node, directly or through a relay. Call on the event loop.
     ///
     /// - Parameter limit: the timeout, to which an allowance for the network round trip is added.
     func sendRequest(_ frame: Frame, to process: NodeID, within limit: Duration, _ completion: @escaping PeerCompletion)
     {
-        let limit = limit + roundTripTimes.allowance(to: process.name)
+        let limit = limit + node.links.roundTripTimes.allowance(to: process.name)
         guard !Self.neverRelayedTags.contains(frame.tag), let relay = relayNode(for: process) else {
-            return transport.request(frame, to: process, within: limit, completion)
+            return node.transport.request(frame, to: process, within: limit, completion)
         }
-        let message = RelayedMessage(origin: identity, target: process, timeout: limit, frame: frame)
-        transport.request(
+        let message = RelayedMessage(origin: node.identity, target: process, timeout: limit, frame: frame)
+        node.transport.request(
             self.encodeFrame(.relayedMessage, .relay, message), to: relay,
-            within: limit + roundTripTimes.allowance(to: relay.name)
+            within: limit + node.links.roundTripTimes.allowance(to: relay.name)
         ) { [self] result in
             completion(result.flatMap(unwrapRelayedReply))
         }
@@ -102,15 +103,15 @@ extension NodeContext {
     /// - Returns: false if the message certainly will not arrive.
     func sendMessage(_ frame: Frame, to process: NodeID) -> Bool {
         guard !Self.neverRelayedTags.contains(frame.tag), let relay = relayNode(for: process) else {
-            return transport.send(frame, to: process)
+            return node.transport.send(frame, to: process)
         }
-        let message = RelayedMessage(origin: identity, target: process, timeout: nil, frame: frame)
-        transport.request(
+        let message = RelayedMessage(origin: node.identity, target: process, timeout: nil, frame: frame)
+        node.transport.request(
             self.encodeFrame(.relayedMessage, .relay, message), to: relay,
-            within: Limits.relayDelay + roundTripTimes.allowance(to: relay.name)
+            within: Limits.relayDelay + node.links.roundTripTimes.allowance(to: relay.name)
         ) {
             [self] result in
-            _ = valueOrLog(result, at: .request, "a message relayed to \(process.name) may have been lost")
+            _ = node.valueOrLog(result, at: .request, "a message relayed to \(process.name) may have been lost")
         }
         return true
     }
@@ -118,7 +119,7 @@ extension NodeContext {
     /// Extracts the target's reply from a relay node's reply.
     private func unwrapRelayedReply(_ outer: Frame) -> Result<Frame, PeerError> {
         // Dropped: the caller sees an undecodable reply as a timeout.
-        guard let frame = try? Codec<Frame>.frame.decode(outer, at: now) else {
+        guard let frame = try? Codec<Frame>.frame.decode(outer, at: node.now) else {
             return .failure(.timedOut(sent: true))
         }
         return RemoteError(frame).map { .failure(.refused($0)) } ?? .success(frame)
@@ -127,17 +128,18 @@ extension NodeContext {
     // MARK: Relaying and receiving
 
     fileprivate func relayToTarget(_ message: RelayedMessage, _ reply: @escaping @Sendable (Frame?) -> Void) {
-        guard isLinked(message.target) else {
+        guard node.links.isLinked(message.target) else {
             return reply(
                 RemoteError(
-                    "relay node \(name) cannot forward the message, because it is not connected to \(message.target.name)",
+                    "relay node \(node.name) cannot forward the message, because it is not connected to \(message.target.name)",
                     wasExecuted: false
                 )
                 .frame)
         }
-        let timeout = message.timeout ?? Limits.relayDelay + roundTripTimes.allowance(to: message.target.name)
+        let timeout =
+            message.timeout ?? Limits.relayDelay + node.links.roundTripTimes.allowance(to: message.target.name)
         let limit = min(timeout, Limits.maximumRelayTimeout)
-        transport.request(encodeFrame(.relayedMessage, .relay, message), to: message.target, within: limit) {
+        node.transport.request(encodeFrame(.relayedMessage, .relay, message), to: message.target, within: limit) {
             [self] result in
             switch result.flatMap(unwrapRelayedReply) {
             case .success(let frame): reply(frame)
@@ -148,11 +150,13 @@ extension NodeContext {
     }
 
     fileprivate func handleRelayedMessage(_ message: RelayedMessage, _ reply: @escaping @Sendable (Frame?) -> Void) {
-        guard peers[message.origin.name] == message.origin, !Self.neverRelayedTags.contains(message.frame.tag) else {
+        guard node.links.peers[message.origin.name] == message.origin,
+            !Self.neverRelayedTags.contains(message.frame.tag)
+        else {
             return reply(
-                RemoteError("\(name) does not recognize the sender \(message.origin)", wasExecuted: false).frame)
+                RemoteError("\(node.name) does not recognize the sender \(message.origin)", wasExecuted: false).frame)
         }
-        let dispatcher = RPCDispatcher(self)
+        let dispatcher = RPCDispatcher(node)
         guard message.timeout != nil else {
             dispatcher.received(message: message.frame, from: message.origin)
             return reply(Frame(0, []))

@@ -95,7 +95,7 @@ extension Replicas {
         }
         let pending = PendingResponses(remaining: requests.count)
         for (primary, request) in requests {
-            node.call(.offerEntries, request, at: primary, within: .seconds(2)) { [self, orphan] result in
+            node.rpc.call(.offerEntries, request, at: primary, within: .seconds(2)) { [self, orphan] result in
                 handleOrphanOfferResponse(id, orphan, pending, result)
             }
         }

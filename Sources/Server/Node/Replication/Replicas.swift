@@ -141,7 +141,9 @@ final class Replicas: @unchecked Sendable {
         let response = change(&replicas[id, default: Replica(id: id)], &records)
         for record in records { node.history.observe(record) { replicas[id]?.copy.state[$0] } }
         node.history.commit(id, upTo: replicas[id]?.copy.committed ?? 0)
-        if replicas[id]?.hasSuperseded == true { node.discard(DeferredRelease(replicas[id]?.takeSuperseded())) }
+        if replicas[id]?.hasSuperseded == true {
+            node.platform.discard(DeferredRelease(replicas[id]?.takeSuperseded()))
+        }
         return response
     }
 
@@ -152,7 +154,7 @@ final class Replicas: @unchecked Sendable {
         guard replicas[id] != nil else { return }
         write([.dropped(id)])
         node.history.observe(.dropped(id)) { _ in nil }
-        node.discard(DeferredRelease(replicas.removeValue(forKey: id)))
+        node.platform.discard(DeferredRelease(replicas.removeValue(forKey: id)))
     }
 
     // MARK: Views
@@ -248,9 +250,9 @@ final class Replicas: @unchecked Sendable {
         }
         let tail = replica.tail(after: offeredUpTo[id] ?? 0)
         guard let end = tail.entries.last?.position.sequence else { return finishOffer(id) }
-        guard let primary = node.peers[ledger.primary.name] else { return retryOffer(id) }
+        guard let primary = node.links.peers[ledger.primary.name] else { return retryOffer(id) }
         let request = OfferRequest(ledger: id, tail: tail.entries)
-        node.call(.offerEntries, request, at: primary, within: .seconds(2)) { [self] result in
+        node.rpc.call(.offerEntries, request, at: primary, within: .seconds(2)) { [self] result in
             handleOfferResponse(id, upTo: end, isComplete: tail.isWhole, result)
         }
     }

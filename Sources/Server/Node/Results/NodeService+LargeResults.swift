@@ -47,7 +47,7 @@ extension NodeService {
             let request = StoreResultRequest(
                 id: id, byteCount: UInt32(clamping: bytes.count), offset: UInt32(clamping: offset), part: part)
             guard
-                case .success(true) = await node.call(
+                case .success(true) = await node.rpc.call(
                     .storeResult, request, at: holder.name, within: Limits.resultPartTimeout)
             else { return false }
             offset += part.count
@@ -91,7 +91,7 @@ extension NodeService {
         var bytes: [UInt8] = []
         while bytes.count < byteCount {
             let request = FetchResultRequest(id: id, offset: UInt32(clamping: bytes.count))
-            switch await node.call(.readResult, request, at: holder.name, within: Limits.resultPartTimeout) {
+            switch await node.rpc.call(.readResult, request, at: holder.name, within: Limits.resultPartTimeout) {
             case .success(let part?):
                 guard !part.isEmpty, bytes.count + part.count <= byteCount else { return .lost }
                 if bytes.isEmpty { bytes.reserveCapacity(byteCount) }
@@ -153,7 +153,7 @@ extension NodeService {
         var found: [StoreHolder: CopyState] = [:]
         let request = ScrubResultRequest(id: id, byteCount: result.byteCount, checksum: result.checksum)
         for holder in result.holders where members.alive.contains(holder) {
-            let response = await node.call(.scrubResult, request, at: holder.name, within: Limits.scrubTimeout)
+            let response = await node.rpc.call(.scrubResult, request, at: holder.name, within: Limits.scrubTimeout)
             if case .success(let state) = response, state != .intact { found[holder] = state }
         }
         return found
@@ -165,7 +165,9 @@ extension NodeService {
         guard let view = node.view else { return }
         let owners = view.ledgers.filter { TaskID.tag(of: $0.id) == id.task.ledgerTag }.map(\.primary.name)
         node.scheduler.execute { [node] in
-            for owner in Set(owners).sorted().compactMap(node.nodeID) { node.notify(.reportBadReplica, id, to: owner) }
+            for owner in Set(owners).sorted().compactMap(node.nodeID) {
+                node.rpc.notify(.reportBadReplica, id, to: owner)
+            }
         }
     }
 
@@ -206,7 +208,7 @@ extension NodeService {
     private func fetchResultNeeds(of ids: [ResultID], from name: NodeName) async -> [ResultNeed]? {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         guard
-            case .success(let needs) = await node.call(
+            case .success(let needs) = await node.rpc.call(
                 .resultNeeds, ResultNeedsRequest(holder: me, ids: ids), at: name, within: .seconds(2)),
             needs.count == ids.count
         else { return nil }

@@ -137,7 +137,7 @@ final class ResultStore: @unchecked Sendable {
         var operations: [FileOperation] = [.create(part, reserving: bytes.count), .append(part, bytes)]
         if node.configuration.sync != .never { operations.append(.sync(part)) }
         operations += [.rename(part, to: ResultFile.name(id, bytes.count)), .syncDirectory]
-        node.resultFiles.perform(operations) { [self] result in
+        node.platform.results.perform(operations) { [self] result in
             handleWriteResult(id, bytes.count, part, result, completion)
         }
     }
@@ -181,7 +181,7 @@ final class ResultStore: @unchecked Sendable {
     }
 
     private func discard(_ file: String) {
-        node.resultFiles.perform([.remove(file)]) { [node] result in
+        node.platform.results.perform([.remove(file)]) { [node] result in
             _ = node.valueOrLog(result, at: .resultFile, "the file \(file) stays on disk until this node restarts")
         }
     }
@@ -193,7 +193,7 @@ final class ResultStore: @unchecked Sendable {
     func read(_ id: ResultID, from offset: Int, completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void)
     {
         guard let file = stored[id], offset < file.byteCount else { return completion(.success(nil)) }
-        node.resultFiles.load(
+        node.platform.results.load(
             ResultFile.name(id, file.byteCount), from: offset, count: Limits.resultPartBytes
         ) { [node] result in
             if case .failure(let error) = result {
@@ -239,7 +239,7 @@ final class ResultStore: @unchecked Sendable {
     }
 
     private func measureDiskSpace() {
-        node.resultFiles.freeBytes { [self] freeBytes in
+        node.platform.results.freeBytes { [self] freeBytes in
             capacity.recordFreeBytes(freeBytes)
             let capacity = capacity
             node.components.queue.onLoop { queue in

@@ -52,9 +52,9 @@ extension NodeContext {
 extension NodeService {
     func rollingRestartBlocker() async -> String? {
         guard !node.isStartupWaitOver else { return nil }
-        let names = node.peers.keys.filter { node.isLinked($0) }.sorted() + [node.name]
+        let names = node.links.peers.keys.filter { node.links.isLinked($0) }.sorted() + [node.name]
         let responses = await concurrentMap(names) { [self] name -> RepairStatus? in
-            switch await node.call(.repairStatus, (), at: name, within: Limits.statusTimeout) {
+            switch await node.rpc.call(.repairStatus, (), at: name, within: Limits.statusTimeout) {
             case .success(let repairStatus): return repairStatus
             // Dropped: older releases do not support this request, and an unresponsive node is not worth waiting for.
             case .failure: return nil

@@ -19,7 +19,7 @@ extension NodeService {
     func recordUnauthenticatedRequest(from host: String) { node.tokenless.recordRequest(host, at: node.now) }
 
     func unauthenticatedClients() async -> UnauthenticatedClientReport {
-        let (responses, missing) = await node.callPeers(.unauthenticatedHosts, (), within: Limits.statusTimeout)
+        let (responses, missing) = await node.rpc.callPeers(.unauthenticatedHosts, (), within: Limits.statusTimeout)
         let hosts = Set(responses.values.joined()).union(node.tokenless.hosts(at: node.now))
         return UnauthenticatedClientReport(hosts: hosts.sorted(), missing: missing)
     }

@@ -27,7 +27,7 @@ final class LedgerWriter: @unchecked Sendable {
         self.node = node
         isNew = recovered.isNew
         journal = Journal(
-            recovered, on: node.volume, scheduler: node.scheduler,
+            recovered, on: node.platform.volume, scheduler: node.scheduler,
             settings: JournalSettings(
                 sync: node.configuration.sync, segmentBytes: node.configuration.journalSegmentBytes),
             observe: { [node] event in node.ledgerWriter.handleJournalEvent(event) })

@@ -39,14 +39,14 @@ extension NodeService {
 
     /// An owner of version 1.2 does not report the first task of an ordering key, so its task list is searched instead.
     private func searchForHead(of spec: TaskSpec, at owner: NodeName) async -> TaskID? {
-        guard await node.peerSupports(owner) else { return nil }
+        guard await node.rpc.peerSupports(owner) else { return nil }
         // The head is usually the key's only task that is not blocked, so the long list of blocked tasks comes last.
         let passes: [Set<TaskStatus>] = [[.scheduled, .pending, .processing], [.blocked]]
         for statuses in passes {
             var request = ListRequest(TaskQuery(statuses: statuses), limit: Limits.pageTasks)
             request.text = spec.orderingKey
             for _ in 0..<Limits.headSearchPages {
-                let reply = await node.call(.list, request, at: owner, within: .seconds(2))
+                let reply = await node.rpc.call(.list, request, at: owner, within: .seconds(2))
                 guard let page = node.valueOrLog(reply, at: .request, Self.incompleteExplanation) else { return nil }
                 let head = page.tasks.first { task in
                     !task.isBlockedByOrderingKey

@@ -62,7 +62,8 @@ extension NodeService {
         while !remainder.isEmpty {
             let part = Array(remainder.prefix(Limits.parentsPerPoll))
             remainder = remainder.dropFirst(part.count)
-            guard case .success(let responses) = await node.call(.parentStates, part, at: name, within: .seconds(2)),
+            guard
+                case .success(let responses) = await node.rpc.call(.parentStates, part, at: name, within: .seconds(2)),
                 responses.count == part.count
             else { return all }
             all += zip(part, responses)

@@ -79,7 +79,7 @@ extension NodeService {
             return Explanation(reason: .next, detail: detail, ahead: 0)
         }
         if await !isServed(type) {
-            guard node.taskTypesOfWorkers.contains(type) else {
+            guard node.capabilities.taskTypesOfWorkers.contains(type) else {
                 return Explanation(reason: .noHandler, detail: "No reachable node has a handler for type \"\(type)\".")
             }
             return explainWorkerWait(await workerAvailability(for: task), await tasksAhead(of: task, owner))
@@ -116,7 +116,7 @@ extension NodeService {
         let offersRequest = WorkerLeaseRequest(
             worker: node.name, leaseMilliseconds: 0, taskTypes: [task.spec.type], offerLimit: Limits.offers.upperBound)
         let responses = await concurrentMap(owners.sorted()) { [self] owner in
-            let response = await node.call(.acquireLeases, offersRequest, at: owner, within: .seconds(2))
+            let response = await node.rpc.call(.acquireLeases, offersRequest, at: owner, within: .seconds(2))
             return (owner, node.valueOrLog(response, at: .request, Self.incompleteExplanation)?.offers)
         }
         var book = OfferBook(at: node.name)

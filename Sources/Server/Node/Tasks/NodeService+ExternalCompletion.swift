@@ -33,7 +33,7 @@ extension NodeService {
             guard let (prepared, token) = sent else { throw .unknown }
             let owner = task.owner ?? node.name
             let request = TaskChangeRequest(task: id, change: .completeExternally(prepared, token))
-            switch await node.call(.changeTask, request, at: owner, within: Limits.keyRequestTimeout) {
+            switch await node.rpc.call(.changeTask, request, at: owner, within: Limits.keyRequestTimeout) {
             case .success(let reply):
                 if let record = reply.record, record.status.isFinal {
                     return .finished(record.status, isRecorded: record.finalToken == token)

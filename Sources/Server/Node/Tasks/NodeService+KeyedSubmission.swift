@@ -228,11 +228,11 @@ extension NodeService {
         let request = KeyedRequest(
             home: home.id, ids: items.flatMap { $0.sent?.ids ?? [] },
             isResend: items.flatMap { Array(repeating: $0.isResend, count: $0.count) }, specs: items.flatMap(\.specs))
-        guard name == node.name || isAvailable(home, view) && node.peers[name] != nil else {
+        guard name == node.name || isAvailable(home, view) && node.links.peers[name] != nil else {
             return .tryAgain("\(name), which owns the task's idempotency, ordering or deduplication key, is down")
         }
         let reply: KeyedReply
-        switch await node.call(.submitKeyed, request, at: name, within: Limits.keyRequestTimeout) {
+        switch await node.rpc.call(.submitKeyed, request, at: name, within: Limits.keyRequestTimeout) {
         case .success(let response): reply = response
         case .failure(let error):
             let reason =

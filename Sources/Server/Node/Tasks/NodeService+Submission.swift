@@ -51,7 +51,7 @@ final class NodeService: ClusterService {
     private func needsNoLookup(_ spec: TaskSpec) -> Bool {
         spec.dependencies.isEmpty && spec.callbackURL == nil && !spec.hasExtendedFields
             && !spec.type.hasPrefix(TaskSpec.reservedTypePrefix)
-            && (components.slots.serves(spec.type) || node.taskTypesOfWorkers.contains(spec.type))
+            && (components.slots.serves(spec.type) || node.capabilities.taskTypesOfWorkers.contains(spec.type))
     }
 
     /// Interleaves the outcomes of two parts of a submission to restore the original order.
@@ -113,7 +113,9 @@ final class NodeService: ClusterService {
         let localTypes = components.slots.taskTypes
         // Types with an endpoint are served as soon as the setting takes effect, which happens on all nodes at once.
         let endpointTypes = (settings?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
-        let others = node.taskTypesOfOthers.union(node.taskTypesOfWorkers).union(endpointTypes).subtracting(localTypes)
+        let others = node.capabilities.taskTypesOfOthers.union(node.capabilities.taskTypesOfWorkers).union(
+            endpointTypes
+        ).subtracting(localTypes)
         return (others.isEmpty ? localTypes : (localTypes + others).sorted()).filter {
             !$0.hasPrefix(TaskSpec.reservedTypePrefix)
         }
@@ -123,7 +125,7 @@ final class NodeService: ClusterService {
 
     // MARK: Node status
 
-    func isLive() async -> Bool { node.now - node.lastTurn() < .seconds(1) }
+    func isLive() async -> Bool { node.now - node.platform.lastTurn() < .seconds(1) }
 
     func notReadyReason() async -> String? { await components.queue.notReadyReason }
 

@@ -107,7 +107,7 @@ extension NodeService {
         let specs = makeSpecs(range, ids)
         let unconfirmed = ForwardOutcome.settled(ids.map { .rejected(.unconfirmed($0)) })
         let request = ForwardRequest(ids: ids, specs: specs)
-        switch await node.call(.forward, request, of: target.id, within: .seconds(5)) {
+        switch await node.rpc.call(.forward, request, of: target.id, within: .seconds(5)) {
         case .success(.accepted(let accepted, let holders)) where accepted.count == specs.count:
             node.meters.forwarded.add(accepted.count)
             return .settled(zip(accepted, specs).map { .accepted(makeAcceptedTask($0, $1, at: target, holders)) })
@@ -180,7 +180,8 @@ extension NodeService {
         let loads = Dictionary(members.map { ($0.id, $0.load) }, uniquingKeysWith: { first, _ in first })
         return view.ledgers.compactMap { ledger -> (Target, UInt32)? in
             guard ledger.primary == ledger.founder, let member = view.member(ledger.primary.name),
-                member.id.name != node.name, let load = loads[member.id], !load.isDraining, node.isLinked(member.id)
+                member.id.name != node.name, let load = loads[member.id], !load.isDraining,
+                node.links.isLinked(member.id)
             else { return nil }
             return (Target(id: member.id, ledger: ledger.id, copies: Int(view.settings.copies)), load.unfinished)
         }.sorted { ($0.1, $0.0.id) < ($1.1, $1.0.id) }.map(\.0)

@@ -27,7 +27,8 @@ extension NodeService {
                 return .applied(try await findTask(id, wait: .zero).get())
             }
         }
-        switch await node.call(.changeTask, TaskChangeRequest(task: id, change: change), at: owner, within: .seconds(5))
+        switch await node.rpc.call(
+            .changeTask, TaskChangeRequest(task: id, change: change), at: owner, within: .seconds(5))
         {
         case .success(let reply):
             let view = node.view
@@ -148,7 +149,7 @@ extension NodeService {
 
     func inspectTask(_ id: TaskID, at owner: NodeName) async -> TaskInspection? {
         node.valueOrLog(
-            await node.call(.inspect, id, at: owner, within: .seconds(2)), at: .request,
+            await node.rpc.call(.inspect, id, at: owner, within: .seconds(2)), at: .request,
             Self.incompleteExplanation) ?? nil
     }
 }

@@ -54,7 +54,7 @@ extension NodeService {
         var isEvicted = false
         func queryNode(_ name: NodeName, wait: Duration) async -> TaskSnapshot? {
             queried.insert(name)
-            switch await node.call(
+            switch await node.rpc.call(
                 .lookup, LookupRequest(id: id, wait: wait), at: name,
                 within: wait + Limits.outcomeCommitTimeout + .milliseconds(500))
             {
@@ -76,7 +76,7 @@ extension NodeService {
         if isEvicted { return await lookUpInRegistry(id, view, problems, isEvicted: true) }
         // Include all owners in the view. An owner that gossip has declared dead must be reported as unreachable, not
         // skipped.
-        let others = Set([node.name] + node.peers.keys + (view?.ledgers.map(\.primary.name) ?? []))
+        let others = Set([node.name] + node.links.peers.keys + (view?.ledgers.map(\.primary.name) ?? []))
         for name in others.subtracting(queried).sorted() {
             if let found = await queryNode(name, wait: .zero) { return .found(found) }
         }
@@ -155,8 +155,8 @@ extension NodeService {
     func callAllNodes<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, featureLevel: UInt64 = 0
     ) async -> (responses: [NodeName: Reply], missing: [NodeName]) {
-        async let localResult = node.call(call, request, at: node.name, within: limit)
-        var (responses, missing) = await node.callPeers(call, request, within: limit, featureLevel: featureLevel)
+        async let localResult = node.rpc.call(call, request, at: node.name, within: limit)
+        var (responses, missing) = await node.rpc.callPeers(call, request, within: limit, featureLevel: featureLevel)
         responses[node.name] = node.valueOrLog(await localResult, at: .request, "the report omits \(node.name)")
         let view = node.view
         missing += (view?.ledgers ?? []).filter { !isAvailable($0, view) || responses[$0.primary.name] == nil }
@@ -244,7 +244,7 @@ extension NodeService {
         let task = try await findTask(id, wait: .zero).get()
         guard !task.status.isFinal else { return .finished(task) }
         let owner = task.owner ?? node.name
-        guard case .success(let reply) = await node.call(.cancel, id, at: owner, within: .seconds(5)) else {
+        guard case .success(let reply) = await node.rpc.call(.cancel, id, at: owner, within: .seconds(5)) else {
             throw .unavailable("the task's owner, \(owner), did not respond; the task may have been cancelled")
         }
         guard let record = reply.record else { throw .unavailable("the task is moving to another node; try again") }

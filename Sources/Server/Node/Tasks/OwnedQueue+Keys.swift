@@ -54,7 +54,7 @@ extension OwnedQueue {
         guard let home = (view?.ledger(shipment.to)?.primary.name).flatMap(node.nodeID) else {
             return handleShipmentResult(shipment, false)
         }
-        node.call(.transferKeys, shipment, at: home, within: .seconds(2)) { [self] result in
+        node.rpc.call(.transferKeys, shipment, at: home, within: .seconds(2)) { [self] result in
             let isBound = node.valueOrLog(result, at: .keys, "moving idempotency keys to \(home.name) will be retried")
             onLoop { $0.handleShipmentResult(shipment, isBound ?? false) }
         }

@@ -14,7 +14,7 @@ extension Call {
     /// Announces the task types and queues that the sender runs.
     static var capabilities: Call<NodeCapabilities, Void> {
         .init(.serves, from: .anyNode, .capabilities, .none, by: \.queue) { queue, capabilities, executor in
-            queue.node.setTaskTypes(Set(capabilities.types), in: capabilities.queues, of: executor)
+            queue.node.capabilities.setTaskTypes(Set(capabilities.types), in: capabilities.queues, of: executor)
             queue.scheduleTurn()
         }
     }

@@ -151,7 +151,7 @@ actor SlotPool {
     }
 
     func handlePeersChange() {
-        let linked = node.peers.values.filter { node.isLinked($0) }.sorted()
+        let linked = node.links.peers.values.filter { node.links.isLinked($0) }.sorted()
         thief.setVictims(linked)
         reportAndSteal()
     }
@@ -214,7 +214,7 @@ actor SlotPool {
             if let owner = owner(of: assignment.ledger) { tasksRunByOwner[owner, default: 0] += 1 }
             mayCrashProcess = mayCrashProcess || isolableTypes.contains(assignment.spec.type)
         }
-        if mayCrashProcess, node.suspects != nil {
+        if mayCrashProcess, node.platform.suspects != nil {
             // Report the starts first, because an owner blames a crash only on attempts that it knows to have started.
             reportStarts()
             node.transport.flush()
@@ -454,7 +454,7 @@ actor SlotPool {
     /// Sends reports to an owner, and returns false if they certainly will not arrive.
     private func send(_ reports: [AttemptReport], to name: NodeName) -> Bool {
         guard let owner = node.nodeID(named: name) else { return false }
-        return node.notify(.reportOutcomes, reports, to: owner, within: .reports, \.cost)
+        return node.rpc.notify(.reportOutcomes, reports, to: owner, within: .reports, \.cost)
     }
 
     private func reportStarts() {
@@ -465,8 +465,8 @@ actor SlotPool {
         }
         newlyStarted.removeAll()
         for name in byOwner.keys.sorted() {
-            guard let id = node.peers[name], let attempts = byOwner[name] else { continue }
-            node.notify(.attemptsStarted, attempts, to: id)
+            guard let id = node.links.peers[name], let attempts = byOwner[name] else { continue }
+            node.rpc.notify(.attemptsStarted, attempts, to: id)
         }
     }
 
@@ -489,7 +489,7 @@ actor SlotPool {
             headPriority: queue.head, isPaused: queue.isPaused || isDraining)
         for request in thief.makeRequests(own, at: node.now) {
             guard let minimum = Priority(Int(request.minimumPriority)) else { continue }
-            node.notify(.steal, StealRequest(wanted: request.wanted, minimumPriority: minimum), to: request.victim)
+            node.rpc.notify(.steal, StealRequest(wanted: request.wanted, minimumPriority: minimum), to: request.victim)
         }
     }
 }

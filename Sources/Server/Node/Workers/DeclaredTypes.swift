@@ -21,7 +21,7 @@ extension NodeService {
     func submittableTypes(including wanted: Set<String>) async -> [String] {
         let known = taskTypes + TaskSpec.submittableTypes.filter(wanted.contains)
         guard !wanted.isSubset(of: known), node.typeSearch.tryAcquire(at: node.now) else { return known }
-        let others = await node.callPeers(.status, (), within: Limits.statusTimeout).responses.values
+        let others = await node.rpc.callPeers(.status, (), within: Limits.statusTimeout).responses.values
         let discovered = others.reduce(into: Set<String>()) { discovered, status in
             discovered.formUnion(status.taskTypes)
             discovered.formUnion(status.newTypes)

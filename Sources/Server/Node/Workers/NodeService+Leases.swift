@@ -152,7 +152,7 @@ extension NodeService {
             } ?? []
         }
         let responses = await concurrentMap(parts) { [self] part in
-            let result = await node.call(
+            let result = await node.rpc.call(
                 .workerOutcomes, part.reports.map(\.report), at: part.owner, within: Limits.commitDeadline + .seconds(1)
             )
             return node.valueOrLog(result, at: .request, "the worker must resend its task results")
@@ -228,7 +228,7 @@ extension NodeService {
         while let view = node.view {
             if ledger < view.nextLedger, view.ledger(ledger) == nil { return .stop(.lost) }
             if let owner = view.ledger(ledger)?.primary.name {
-                let result = await node.call(
+                let result = await node.rpc.call(
                     .reportProgress, ProgressRequest(holder: holder, update: update), at: owner,
                     within: Limits.commitDeadline + .seconds(1))
                 if let response = node.valueOrLog(result, at: .request, "the progress update is delayed") {
@@ -255,7 +255,7 @@ extension NodeService {
             }
             let renewal = WorkerLeaseRequest(
                 worker: worker, leaseMilliseconds: UInt32(clamping: leaseDuration.milliseconds), held: ownerLeases)
-            let response = await node.call(.acquireLeases, renewal, at: owner, within: Limits.ownerLeaseTimeout)
+            let response = await node.rpc.call(.acquireLeases, renewal, at: owner, within: Limits.ownerLeaseTimeout)
             guard let grant = node.valueOrLog(response, at: .request, "the worker must repeat its lease request") else {
                 return nil
             }

@@ -106,9 +106,9 @@ extension NodeService {
         let offersRequest = WorkerLeaseRequest(
             worker: node.name, leaseMilliseconds: 0, taskTypes: interest.types, queues: interest.queues, offerLimit: 1)
         let best = await concurrentMap(Set(view.ledgers.map(\.primary.name)).sorted()) { [self] owner in
-            let response = await node.call(
+            let response = await node.rpc.call(
                 .acquireLeases, offersRequest, at: owner,
-                within: Limits.freshOfferTimeout + node.roundTripTimes.allowance(to: owner))
+                within: Limits.freshOfferTimeout + node.links.roundTripTimes.allowance(to: owner))
             return node.valueOrLog(
                 response, at: .request, "this lease request gives the worker no tasks from node \(owner)")?.offers?
                 .tasks.first
@@ -135,7 +135,7 @@ extension NodeService {
             ($0, round.ownerRequest(for: $0, renewsLeases: ownersToContact.contains($0.owner)))
         }
         let grants = await concurrentMap(requests) { [self] portion, ownerRequest in
-            let response = await node.call(
+            let response = await node.rpc.call(
                 .acquireLeases, ownerRequest, at: portion.owner, within: Limits.ownerLeaseTimeout)
             let grant = node.valueOrLog(
                 response, at: .request, "this lease request gives the worker no tasks from node \(portion.owner)")

@@ -68,12 +68,12 @@ extension OwnedQueue {
     func notifyWorkers() {
         for (workerNode, workers) in owner.takeWorkersToNotify() {
             guard let process = node.nodeID(named: workerNode) else { continue }
-            node.notify(.wakeWorkers, WorkerWakeup(workers: workers, taskTypes: []), to: process)
+            node.rpc.notify(.wakeWorkers, WorkerWakeup(workers: workers, taskTypes: []), to: process)
         }
         for (workerNode, types) in waitingWorkerNodes.takeNodesToNotify(
             upTo: owner.readyCount, at: node.now, where: { owner.mayHaveReadyTasks([$0]) })
         {
-            node.notify(.wakeWorkers, WorkerWakeup(workers: [], taskTypes: types), to: workerNode)
+            node.rpc.notify(.wakeWorkers, WorkerWakeup(workers: [], taskTypes: types), to: workerNode)
         }
     }
 

@@ -95,7 +95,7 @@ extension WorkerRequests {
     // MARK: Fetching offers
 
     private func offerTimeout(for owner: NodeName) -> Duration {
-        Limits.offerTimeout + node.roundTripTimes.allowance(to: owner)
+        Limits.offerTimeout + node.links.roundTripTimes.allowance(to: owner)
     }
 
     /// Requests new offers from the owners, and returns once all owners worth waiting for have responded or timed out.
@@ -113,7 +113,8 @@ extension WorkerRequests {
                 handleOffers(.failure(.unknownPeer), from: name, for: interest)
                 continue
             }
-            node.call(.acquireLeases, offersRequest, at: owner, within: Limits.ownerLeaseTimeout) { [self] response in
+            node.rpc.call(.acquireLeases, offersRequest, at: owner, within: Limits.ownerLeaseTimeout) {
+                [self] response in
                 onLoop { $0.handleOffers(response, from: name, for: interest) }
             }
         }

@@ -56,17 +56,17 @@ extension WorkerRequests {
     /// it again.
     private func persistAndBroadcast(_ updates: [WorkerTypes.Entry]) {
         guard !updates.isEmpty else { return }
-        node.taskTypesOfWorkers = types.served
-        node.volume.replace(Self.typesFileName, with: types.fileBytes) { [node] result in
+        node.capabilities.taskTypesOfWorkers = types.served
+        node.platform.volume.replace(Self.typesFileName, with: types.fileBytes) { [node] result in
             guard case .failure(let error) = result else { return }
             node.logger.warning(
                 "cannot save the list of task types", metadata: ["error": "\(error)"])
         }
-        for id in node.peers.values.sorted() { node.notify(.workerTypes, updates, to: id) }
+        for id in node.links.peers.values.sorted() { node.rpc.notify(.workerTypes, updates, to: id) }
     }
 
     func sendTypes(to peer: NodeID) {
-        if !types.all.isEmpty { node.notify(.workerTypes, types.all, to: peer) }
+        if !types.all.isEmpty { node.rpc.notify(.workerTypes, types.all, to: peer) }
     }
 
     // MARK: Maintenance
@@ -76,7 +76,7 @@ extension WorkerRequests {
 
     func runMaintenance() {
         guard !isStopped else { return }
-        node.expireDepartedNodes()
+        node.capabilities.expireDepartedNodes(except: node.links.linkedNames)
         deleteIdleTypes()
         maintenanceTimer = node.scheduler.schedule(after: typeMaintenanceInterval) { [self] in
             onLoop { $0.runMaintenance() }

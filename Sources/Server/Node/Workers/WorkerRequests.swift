@@ -61,7 +61,7 @@ actor WorkerRequests {
     init(_ node: NodeContext, types: WorkerTypes) {
         self.node = node
         self.types = types
-        node.taskTypesOfWorkers = types.served
+        node.capabilities.taskTypesOfWorkers = types.served
     }
 
     func start() { runMaintenance() }
@@ -138,7 +138,7 @@ actor WorkerRequests {
             let request = WorkerLeaseRequest(
                 worker: worker, leaseMilliseconds: UInt32(Limits.workerReconnectGracePeriod.milliseconds), held: held,
                 isDisconnected: true)
-            node.call(.acquireLeases, request, at: owner, within: Limits.ownerLeaseTimeout) { [node] result in
+            node.rpc.call(.acquireLeases, request, at: owner, within: Limits.ownerLeaseTimeout) { [node] result in
                 _ = node.valueOrLog(
                     result, at: .request, "the disconnected worker's tasks are released when their leases expire")
             }
@@ -186,7 +186,9 @@ actor WorkerRequests {
 
     private func announceDemand() {
         let interest = interest
-        for id in ([node.identity] + node.peers.values).sorted() { node.notify(.workerDemand, interest, to: id) }
+        for id in ([node.identity] + node.links.peers.values).sorted() {
+            node.rpc.notify(.workerDemand, interest, to: id)
+        }
     }
 
     /// Repeats the demand announcement periodically, because an owner discards the demand when it sends a wakeup, and
@@ -221,7 +223,7 @@ actor WorkerRequests {
         wakeLongestWaitingWorker(for: Set(wakeup.taskTypes))
         // The owner discarded the demand with this wakeup, so announce the workers that are still waiting.
         let remainder = interest
-        if remainder.wanted > 0 { node.notify(.workerDemand, remainder, to: owner) }
+        if remainder.wanted > 0 { node.rpc.notify(.workerDemand, remainder, to: owner) }
     }
 
     /// Wakes the worker that has waited longest for one of these task types.

@@ -28,11 +28,11 @@ extension NodeService {
 
     /// Fetches the progress of workflows from one owner in batches, and stops at the first batch that fails.
     private func fetchWorkflowProgress(from owner: NodeName, for ids: [TaskID]) async -> [WorkflowProgress] {
-        guard await node.peerSupports(owner) else { return [] }
+        guard await node.rpc.peerSupports(owner) else { return [] }
         var progress: [WorkflowProgress] = []
         for start in stride(from: 0, to: ids.count, by: Limits.workflowsPerProgressRequest) {
             let part = Array(ids[start...].prefix(Limits.workflowsPerProgressRequest))
-            let response = await node.call(.workflowProgress, part, at: owner, within: .seconds(2))
+            let response = await node.rpc.call(.workflowProgress, part, at: owner, within: .seconds(2))
             guard
                 let reported = node.valueOrLog(
                     response, at: .request, "the workflow list omits the step details of some workflows")

@@ -76,7 +76,7 @@ extension NodeService {
         let ids = await components.queue.makeIDs(for: ledger, count: more.steps.count)
         var request = WorkflowExtensionRequest(workflow: id, ids: ids, specs: more.specs(of: id, ids: ids))
         request.isLastPart = more.isLastPart
-        switch await node.call(.extendWorkflow, request, at: owner, within: .seconds(5)) {
+        switch await node.rpc.call(.extendWorkflow, request, at: owner, within: .seconds(5)) {
         case .success(.done): return .accepted(ids)
         case .success(.unknown): throw .unavailable("the workflow is moving to another node; try again")
         case .success(.closed): return .closed
@@ -110,7 +110,7 @@ extension NodeService {
         for part in refs.filter({ $0.utf8.count <= Limits.nameBytes }).parts(within: .refs, cost: \.utf8.count) {
             let (ids, _, _) = try await queryOwner(of: workflow) { _, owner in
                 let request = GroupedStepsRequest(workflow: workflow, refs: Array(part))
-                let response = await node.call(.groupedSteps, request, at: owner, within: .seconds(2))
+                let response = await node.rpc.call(.groupedSteps, request, at: owner, within: .seconds(2))
                 return node.valueOrLog(response, at: .request, "the request to the workflow's owner will be retried")
                     ?? nil
             }
@@ -130,7 +130,7 @@ extension NodeService {
         let (page, _, _) = try await queryOwner(of: root) { workflow, owner -> ParentPage?? in
 
             let request = ParentPageRequest(task: task, cursor: cursor)
-            let response = await node.call(.pagedParents, request, at: owner, within: .seconds(2))
+            let response = await node.rpc.call(.pagedParents, request, at: owner, within: .seconds(2))
             let reported: ParentPage?? = node.valueOrLog(
                 response, at: .request, "the request to the workflow's owner will be retried")
             if case .some(nil) = reported, workflow.status.isFinal { return .some(nil) }
@@ -144,7 +144,7 @@ extension NodeService {
     /// Returns whether `owner` reports a feature level below `featureLevel`, and so lacks the behavior of that level.
     func hasLowerFeatureLevel(_ owner: NodeName?, than featureLevel: UInt64) async -> Bool {
         guard let owner, owner != node.name, (settings?.featureLevel ?? 0) < featureLevel,
-            case .success(let status) = await node.call(.status, (), at: owner, within: .seconds(2))
+            case .success(let status) = await node.rpc.call(.status, (), at: owner, within: .seconds(2))
         else { return false }
         return status.featureLevel < featureLevel
     }
@@ -152,7 +152,7 @@ extension NodeService {
     private func workflowRecords(of task: TaskSnapshot, at owner: NodeName) async -> [TaskRecord]? {
         guard task.spec.isWorkflow else { return [] }
         return node.valueOrLog(
-            await node.call(.workflow, task.id, at: owner, within: .seconds(2)), at: .request,
+            await node.rpc.call(.workflow, task.id, at: owner, within: .seconds(2)), at: .request,
             "the request to the workflow's owner will be retried") ?? nil
     }
 }

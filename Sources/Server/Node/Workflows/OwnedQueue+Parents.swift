@@ -77,8 +77,8 @@ extension OwnedQueue {
             for name in names { updates[name, default: []].append(ParentUpdate(parent: record.id, outcome: outcome)) }
         }
         for name in updates.keys.sorted() {
-            guard let peer = node.peers[name], let all = updates[name] else { continue }
-            node.notify(.parentsFinished, all, to: peer, within: .parentUpdates, \.outcome.cost)
+            guard let peer = node.links.peers[name], let all = updates[name] else { continue }
+            node.rpc.notify(.parentsFinished, all, to: peer, within: .parentUpdates, \.outcome.cost)
         }
     }
 

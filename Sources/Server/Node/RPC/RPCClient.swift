@@ -3,11 +3,15 @@ import ApusPrimitives
 import ApusWire
 
 /// Sends requests and one-way messages to nodes. A call to this node invokes the handler directly, and a call to
-/// another node is sent as a frame.
+/// another node is sent as a frame, through a relay if necessary (see `RelayedMessage`).
 ///
 /// The generic functions here, and others that only pass a request or a reply along, are marked so that the optimizer
 /// does not specialize them. A copy for each message type makes the build much longer and the node no faster.
-extension NodeContext {
+struct RPCClient: Sendable {
+    let node: NodeContext
+
+    init(_ node: NodeContext) { self.node = node }
+
     // MARK: Callable from any thread
 
     /// Sends a request to the node called `name`, which may be this node, and waits for the reply.
@@ -19,11 +23,11 @@ extension NodeContext {
     func call<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, at name: NodeName, within timeout: Duration
     ) async -> Result<Reply, PeerError> {
-        guard name == self.name else {
-            guard let peer = peers[name] else { return .failure(.unknownPeer) }
+        guard name == node.name else {
+            guard let peer = node.links.peers[name] else { return .failure(.unknownPeer) }
             return await self.call(call, request, of: peer, within: timeout)
         }
-        return Self.localResult(await awaitOnLoop { [self] in callLocally(call, request, $0) })
+        return Self.localResult(await node.awaitOnLoop { [self] in callLocally(call, request, $0) })
     }
 
     /// Sends a request to a specific remote process, and waits for the reply.
@@ -33,7 +37,8 @@ extension NodeContext {
     ) async -> Result<Reply, PeerError> {
         let frame = encodeFrame(call.request, call.tag, request)
         return decodeReply(
-            await awaitOnLoop { [self] in self.sendRequest(frame, to: peer, within: timeout, $0) }, call, from: peer)
+            await node.awaitOnLoop { [self] in self.sendRequest(frame, to: peer, within: timeout, $0) }, call,
+            from: peer)
     }
 
     /// Sends a request to all other nodes concurrently.
@@ -45,14 +50,14 @@ extension NodeContext {
     func callPeers<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, within timeout: Duration, featureLevel: UInt64 = 0
     ) async -> (responses: [NodeName: Reply], missing: [NodeName]) {
-        let reachable = await awaitOnLoop { [self] in $0(Set(peers.values.filter(isReachable))) }
+        let reachable = await node.awaitOnLoop { [self] in $0(Set(node.links.peers.values.filter(isReachable))) }
         return await withTaskGroup(of: (NodeName, Reply?).self) { group in
-            for (name, peer) in peers.sorted(by: { $0.key < $1.key }) {
+            for (name, peer) in node.links.peers.sorted(by: { $0.key < $1.key }) {
                 group.addTask { [self] in
                     guard reachable.contains(peer) else { return (name, nil) }
                     if featureLevel > 0, await !peerSupports(name, featureLevel: featureLevel) { return (name, nil) }
                     let response = await self.call(call, request, of: peer, within: timeout)
-                    return (name, valueOrLog(response, at: .request, "the report omits \(name)"))
+                    return (name, node.valueOrLog(response, at: .request, "the report omits \(name)"))
                 }
             }
             var responses: [NodeName: Reply] = [:]
@@ -67,23 +72,10 @@ extension NodeContext {
     /// Returns whether a node understands the requests of `featureLevel`. An older version would not even reject them,
     /// so the caller would wait until its timeout.
     func peerSupports(_ name: NodeName, featureLevel: UInt64 = Limits.historyFeatureLevel) async -> Bool {
-        await awaitOnLoop { [self] in history.checkSupport(name, featureLevel: featureLevel, $0) }
-    }
-
-    /// Runs `operation` on the event loop, and returns the value that it passes to its completion handler. The
-    /// operation must call the handler exactly once.
-    func awaitOnLoop<Value: Sendable>(
-        _ operation: @escaping @Sendable (@escaping @Sendable (Value) -> Void) -> Void
-    ) async -> Value {
-        await withCheckedContinuation { continuation in
-            scheduler.execute { operation { continuation.resume(returning: $0) } }
-        }
+        await node.awaitOnLoop { [self] in node.featureLevels.checkSupport(name, featureLevel: featureLevel, $0) }
     }
 
     // MARK: Callable only on the event loop
-
-    /// Returns the ID of the process that currently has `name`, or nil if the name is neither this node's nor a peer's.
-    func nodeID(named name: NodeName) -> NodeID? { name == self.name ? identity : peers[name] }
 
     /// Sends a request to `process`. `completion` runs on the event loop, and may run before this function returns if
     /// the call is local.
@@ -92,7 +84,7 @@ extension NodeContext {
         _ call: Call<Request, Reply>, _ request: Request, at process: NodeID, within timeout: Duration,
         _ completion: @escaping @Sendable (Result<Reply, PeerError>) -> Void
     ) {
-        guard process != identity else {
+        guard process != node.identity else {
             return callLocally(call, request) { completion(Self.localResult($0)) }
         }
         self.sendRequest(encodeFrame(call.request, call.tag, request), to: process, within: timeout) { [self] in
@@ -105,7 +97,7 @@ extension NodeContext {
     /// - Returns: false if the message certainly will not arrive.
     @discardableResult
     func notify<Content>(_ call: Call<Content, Void>, _ content: Content, to process: NodeID) -> Bool {
-        guard process != identity else {
+        guard process != node.identity else {
             callLocally(call, content) { _ in }  // Dropped: a one-way message has no reply.
             return true
         }
@@ -125,12 +117,12 @@ extension NodeContext {
 
     /// Sends a best-effort message to the process that listens at `address`, over a separate connection.
     func notify<Content>(_ call: Call<Content, Void>, _ content: Content, at address: Address) {
-        transport.request(
+        node.transport.request(
             encodeFrame(call.request, call.tag, content), at: address,
-            within: .seconds(1) + roundTripTimes.longestAllowance
+            within: .seconds(1) + node.links.roundTripTimes.longestAllowance
         ) {
             [self] result in
-            _ = valueOrLog(result, at: .request, "the message to \(address) will be resent")
+            _ = node.valueOrLog(result, at: .request, "the message to \(address) will be resent")
         }
     }
 
@@ -139,12 +131,12 @@ extension NodeContext {
     /// Encodes a frame. If `verifiesEncoding` is set, also decodes the frame, and stops the node if decoding fails.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func encodeFrame<Value>(_ codec: Codec<Value>, _ tag: MessageTag, _ value: Value) -> Frame {
-        let frame = codec.encode(tag, value, at: now)
-        if configuration.verifiesEncoding {
+        let frame = codec.encode(tag, value, at: node.now)
+        if node.configuration.verifiesEncoding {
             do throws(WireError) {
-                _ = try codec.decode(frame, at: now)
+                _ = try codec.decode(frame, at: node.now)
             } catch {
-                components.node.requestStop(
+                node.components.node.requestStop(
                     "internal error: encoded a `\(tag)` message that cannot be decoded: \(error)")
             }
         }
@@ -159,9 +151,11 @@ extension NodeContext {
     private func callLocally<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, _ completion: @escaping @Sendable (Reply?) -> Void
     ) {
-        guard configuration.verifiesEncoding else { return call.handler(components, request, identity, completion) }
+        guard node.configuration.verifiesEncoding else {
+            return call.handler(node.components, request, node.identity, completion)
+        }
         _ = encodeFrame(call.request, call.tag, request)
-        call.handler(components, request, identity) { [self] reply in
+        call.handler(node.components, request, node.identity) { [self] reply in
             if let reply { _ = encodeFrame(call.reply, call.tag, reply) }
             completion(reply)
         }
@@ -179,9 +173,9 @@ extension NodeContext {
     ) -> Result<Reply, PeerError> {
         response.flatMap { frame in
             do throws(WireError) {
-                return .success(try call.reply.decode(frame, at: now))
+                return .success(try call.reply.decode(frame, at: node.now))
             } catch {
-                logger.warning(
+                node.logger.warning(
                     "cannot decode a response from a peer",
                     metadata: ["from": "\(peer)", "to": "\(call.tag)", "reason": "\(error)"])
                 return .failure(.timedOut(sent: true))
