@@ -12,12 +12,12 @@ import Testing
         #expect(renderForTerminal(line) == line)
     }
 
-    @Test func onlyTheProgramsOwnColorsPass() {
+    @Test func onlyProgramGeneratedColorCodesAreLeftUnescaped() {
         let painted = terminal.colorize("\u{1B}[32mok\u{600}", .red)
         #expect(renderForTerminal(escapeControlCharacters(painted)) == "\u{1B}[31m\\u{1b}[32mok\u{600}\u{1B}[0m")
     }
 
-    @Test func aCellStaysInItsRowAndColumn() {
+    @Test func lineBreakInCellDoesNotBreakTableLayout() {
         let table = Table(columns: [.init(title: "a"), .init(title: "b")], rows: [["x\r\ny", "1"], ["z", "2"]])
         #expect(table.lines(width: nil, terminal: terminal).dropFirst() == [#"x\u{d}\ny  1"#, "z          2"])
     }
@@ -53,11 +53,12 @@ import Testing
 
     private static let sources = Result {
         try ["CLI/ClientCommands", "CLI/NodeCommand"].flatMap { target in
-            let folder = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "../../Sources/\(target)")
-            return try FileManager.default.subpathsOfDirectory(atPath: folder.standardized.path).filter {
+            let directory = URL(filePath: #filePath).deletingLastPathComponent().appending(
+                path: "../../Sources/\(target)")
+            return try FileManager.default.subpathsOfDirectory(atPath: directory.standardized.path).filter {
                 $0.hasSuffix(".swift")
             }
-            .map { folder.appending(path: $0) }
+            .map { directory.appending(path: $0) }
             .map { (name: $0.lastPathComponent, text: try String(contentsOf: $0, encoding: .utf8)) }
         }
     }

@@ -4,17 +4,17 @@ import Testing
 
 @testable import ApusEventLoop
 
-/// A directory that is removed with everything in it.
-func withDirectory(_ body: (String) async throws -> Void) async throws {
+/// Runs `body` with a temporary directory, and removes the directory and its contents afterwards.
+func withTemporaryDirectory(_ body: (String) async throws -> Void) async throws {
     let path = FileManager.default.temporaryDirectory.appendingPathComponent("apus-\(UUID().uuidString)").path
     try FileManager.default.createDirectory(atPath: path, withIntermediateDirectories: true)
-    defer { try? FileManager.default.removeItem(atPath: path) }  // It lies in the temporary directory.
+    defer { try? FileManager.default.removeItem(atPath: path) }  // Best-effort cleanup.
     try await body(path)
 }
 
 struct FileTests {
-    @Test func aFileIsReplacedAsAWhole() async throws {
-        try await withDirectory { directory in
+    @Test func replaceOverwritesWholeFile() async throws {
+        try await withTemporaryDirectory { directory in
             let path = directory + "/promise"
             #expect(try DurableFile.read(path, upTo: 100) == nil)
             try DurableFile.replace(path, with: [1, 2, 3])
@@ -28,8 +28,8 @@ struct FileTests {
         }
     }
 
-    @Test func aFileOverTheLimitIsRefused() async throws {
-        try await withDirectory { directory in
+    @Test func readRejectsFileOverLimit() async throws {
+        try await withTemporaryDirectory { directory in
             try DurableFile.replace(directory + "/f", with: [UInt8](repeating: 0, count: 101))
             let error = #expect(throws: SystemError.self) { try DurableFile.read(directory + "/f", upTo: 100) }
             #expect(error?.code == EFBIG)
@@ -38,16 +38,16 @@ struct FileTests {
 
     /// Address 0 of a process is not mapped, so reading it gives an I/O error.
     @Test(arguments: [("/proc/self/mem", EIO), ("/", EISDIR)])
-    func aReadErrorIsNotTheEndOfTheFile(path: String, code: Int32) {
+    func readErrorIsNotTreatedAsEndOfFile(path: String, code: Int32) {
         let error = #expect(throws: SystemError.self) { try DurableFile.read(path, upTo: 100) }
         #expect(error?.code == code)
     }
 
-    /// procfs answers `fsync` with EINVAL.
-    @Test func aDirectoryThatCannotBeSyncedIsNoError() throws { try DurableFile.sync(directory: "/proc") }
+    /// On procfs, `fsync` fails with EINVAL.
+    @Test func syncIgnoresDirectoryThatDoesNotSupportIt() throws { try DurableFile.sync(directory: "/proc") }
 
-    @Test func aMissingDirectoryIsAnErrorThatNamesIt() async throws {
-        try await withDirectory { directory in
+    @Test func missingDirectoryErrorIncludesPath() async throws {
+        try await withTemporaryDirectory { directory in
             let path = directory + "/missing/f"
             let error = #expect(throws: SystemError.self) { try DurableFile.replace(path, with: [1]) }
             #expect(error?.code == ENOENT)
@@ -55,9 +55,9 @@ struct FileTests {
         }
     }
 
-    /// A directory at the file's place makes the rename fail: the old state stays, and nothing is left behind.
-    @Test func aFailureLeavesNothingBehind() async throws {
-        try await withDirectory { directory in
+    /// A directory at the target path makes the rename fail.
+    @Test func failedReplaceLeavesNoTemporaryFile() async throws {
+        try await withTemporaryDirectory { directory in
             let path = directory + "/f"
             try FileManager.default.createDirectory(atPath: path, withIntermediateDirectories: true)
             #expect(throws: SystemError.self) { try DurableFile.replace(path, with: [1]) }
@@ -66,8 +66,8 @@ struct FileTests {
     }
 
     @Test(.enabled(if: geteuid() != 0, "root may write to what is read-only"))
-    func aReadOnlyDirectoryIsAnError() async throws {
-        try await withDirectory { directory in
+    func replaceFailsInReadOnlyDirectory() async throws {
+        try await withTemporaryDirectory { directory in
             chmod(directory, 0o500)
             defer { chmod(directory, 0o700) }
             let error = #expect(throws: SystemError.self) { try DurableFile.replace(directory + "/f", with: [1]) }
@@ -75,13 +75,13 @@ struct FileTests {
         }
     }
 
-    /// Read-only for everybody, root included.
-    @Test func aFileSystemThatTakesNoFilesIsAnError() async throws {
+    /// `/proc` rejects new files from every user, including root.
+    @Test func replaceFailsOnFileSystemThatRejectsNewFiles() async throws {
         #expect(throws: SystemError.self) { try DurableFile.replace("/proc/apus", with: [1]) }
     }
 
-    @Test func reservedRoomIsTakenAndTheLengthStays() async throws {
-        try await withDirectory { directory in
+    @Test func reserveAllocatesSpaceWithoutChangingLength() async throws {
+        try await withTemporaryDirectory { directory in
             let descriptor = try DurableFile.open(directory + "/f", O_RDWR | O_CREAT | O_CLOEXEC)
             defer { close(descriptor) }
             let result = DurableFile.reserveSpace(1 << 20, for: descriptor)
@@ -93,18 +93,18 @@ struct FileTests {
         }
     }
 
-    @Test func aDirectoryIsSynced() async throws {
-        try await withDirectory { directory in
+    @Test func syncSucceedsOnlyForExistingDirectory() async throws {
+        try await withTemporaryDirectory { directory in
             try DurableFile.sync(directory: directory)
             let error = #expect(throws: SystemError.self) { try DurableFile.sync(directory: directory + "/missing") }
             #expect(error?.code == ENOENT)
         }
     }
 
-    @Test func filesAreReplacedOffTheLoop() async throws {
-        try await withDirectory { directory in
+    @Test func fileStoreReplacesFilesAsynchronously() async throws {
+        try await withTemporaryDirectory { directory in
             try await withLoop { loop in
-                let record = Record<Bool>()
+                let record = ValueCollector<Bool>()
                 loop.execute {
                     let store = FileStore(on: loop)
                     for number in 0..<100 {
@@ -115,8 +115,8 @@ struct FileTests {
                     store.replaceFile(directory + "/g", with: [1]) { _ in record.append(loop.isCurrent) }
                     #expect(record.values == [])
                 }
-                let told = try await record.wait(count: 101)
-                #expect(told == [Bool](repeating: true, count: 101))
+                let completions = try await record.wait(count: 101)
+                #expect(completions == [Bool](repeating: true, count: 101))
                 let newest = try DurableFile.read(directory + "/f", upTo: 1)
                 #expect(newest == [99])
                 let other = try DurableFile.read(directory + "/g", upTo: 1)
@@ -125,31 +125,31 @@ struct FileTests {
         }
     }
 
-    /// When a call is told, its bytes or later ones are in the file.
-    @Test func completionsComeAfterTheirBytes() async throws {
-        try await withDirectory { directory in
+    /// When a completion runs, the file contains the bytes of that call or of a later one.
+    @Test func completionRunsAfterBytesAreWritten() async throws {
+        try await withTemporaryDirectory { directory in
             try await withLoop { loop in
-                let record = Record<Bool>()
+                let record = ValueCollector<Bool>()
                 let store = FileStore(on: loop)
                 for number in 0..<50 {
                     loop.execute {
                         store.replaceFile(directory + "/f", with: [UInt8(number)]) { _ in
-                            // Throws if the file is not there, which fails the expectation below.
+                            // A missing file or a read error yields nil, which fails the expectation below.
                             let present = (try? DurableFile.read(directory + "/f", upTo: 1))?.first
                             record.append(present.map { $0 >= UInt8(number) } ?? false)
                         }
                     }
                 }
-                let told = try await record.wait(count: 50)
-                #expect(told == [Bool](repeating: true, count: 50))
+                let completions = try await record.wait(count: 50)
+                #expect(completions == [Bool](repeating: true, count: 50))
             }
         }
     }
 
-    @Test func aFailedReplacementIsToldAndTheNextOneWorks() async throws {
-        try await withDirectory { directory in
+    @Test func failedReplaceIsReportedAndNextOneSucceeds() async throws {
+        try await withTemporaryDirectory { directory in
             try await withLoop { loop in
-                let record = Record<Int32>()
+                let record = ValueCollector<Int32>()
                 let store = FileStore(on: loop)
                 loop.execute {
                     store.replaceFile(directory + "/missing/f", with: [1]) { result in
@@ -169,10 +169,10 @@ struct FileTests {
         }
     }
 
-    @Test func waitersAreBounded() async throws {
-        try await withDirectory { directory in
+    @Test func pendingReplacementsAreBounded() async throws {
+        try await withTemporaryDirectory { directory in
             try await withLoop { loop in
-                let record = Record<Int32>()
+                let record = ValueCollector<Int32>()
                 loop.execute {
                     let store = FileStore(on: loop)
                     for _ in 0..<FileStore.maxWaiters + 2 {
@@ -188,11 +188,11 @@ struct FileTests {
         }
     }
 
-    @Test func writesUnderWayEndBeforeTheShutdownDoes() async throws {
-        try await withDirectory { directory in
+    @Test func shutdownWaitsForPendingWrites() async throws {
+        try await withTemporaryDirectory { directory in
             let loop = try EventLoop(name: "test")
             loop.start()
-            let record = Record<String>()
+            let record = ValueCollector<String>()
             try await loop.run {
                 let store = FileStore(on: loop)
                 for name in ["a", "b", "c"] {
@@ -204,8 +204,8 @@ struct FileTests {
         }
     }
 
-    @Test func aDirectoryIsLockedByOneOnly() async throws {
-        try await withDirectory { directory in
+    @Test func directoryLockIsExclusive() async throws {
+        try await withTemporaryDirectory { directory in
             let lock = try DirectoryLock(directory)
             let conflict = #expect(throws: DirectoryLock.Conflict.self) { _ = try DirectoryLock(directory) }
             #expect(conflict?.holderPID == getpid())
@@ -217,8 +217,8 @@ struct FileTests {
         }
     }
 
-    @Test func aLockOfAnotherProcessNamesIt() async throws {
-        try await withDirectory { directory in
+    @Test func lockConflictReportsHolderProcess() async throws {
+        try await withTemporaryDirectory { directory in
             let holder = Process()
             holder.executableURL = URL(fileURLWithPath: "/bin/sh")
             holder.arguments = ["-c", "exec 9>\(directory)/lock; flock 9; echo $$ >&9; echo ready; read line"]
@@ -237,13 +237,13 @@ struct FileTests {
         }
     }
 
-    @Test func aDirectoryThatIsMissingCannotBeLocked() async throws {
+    @Test func lockingMissingDirectoryFails() async throws {
         #expect(throws: SystemError.self) { _ = try DirectoryLock("/nonexistent/apus") }
     }
 
-    @Test func namesAreLookedUpOffTheLoop() async throws {
+    @Test func hostNamesAreResolvedAsynchronously() async throws {
         try await withLoop { loop in
-            let record = Record<[String]>()
+            let record = ValueCollector<[String]>()
             loop.execute {
                 loop.resolve("127.0.0.1") { record.append((try? $0.get()) ?? []) }
                 loop.resolve("localhost") { record.append((try? $0.get()) ?? []) }
@@ -252,10 +252,10 @@ struct FileTests {
                     record.append([error.description.contains("name.invalid") ? "failed" : "unnamed"])
                 }
             }
-            let answers = try await record.wait(count: 3)
-            #expect(answers.contains(["127.0.0.1"]))
-            #expect(answers.contains { $0 == ["failed"] })
-            #expect(answers.contains { $0.contains("127.0.0.1") || $0.contains("::1") })
+            let results = try await record.wait(count: 3)
+            #expect(results.contains(["127.0.0.1"]))
+            #expect(results.contains { $0 == ["failed"] })
+            #expect(results.contains { $0.contains("127.0.0.1") || $0.contains("::1") })
         }
     }
 }

@@ -5,7 +5,7 @@ import Testing
 
 @testable import ApusEventLoop
 
-/// An actor of the loop, as a node has them.
+/// An actor that runs on the event loop, like the actors of a node.
 actor Counter {
     private let loop: EventLoop
     private(set) var value = 0
@@ -16,11 +16,12 @@ actor Counter {
     nonisolated var unownedExecutor: UnownedSerialExecutor { loop.serialExecutor }
 
     func increment() { value += 1 }
-    func note(_ number: Int) { log.append(number) }
+    func appendToLog(_ number: Int) { log.append(number) }
     func isOnLoop() -> Bool { loop.isCurrent }
 
-    /// Two hops between actors of the loop; true if all of it ran there.
-    func bounce(off other: Counter) async -> Bool {
+    /// Hops to another actor of the loop and back. Returns true if this actor was on the loop before and after the
+    /// call.
+    func staysOnLoop(calling other: Counter) async -> Bool {
         let before = loop.isCurrent
         await other.increment()
         return before && loop.isCurrent
@@ -28,18 +29,18 @@ actor Counter {
 }
 
 struct JobTests {
-    @Test func jobsOfOneThreadRunInOrder() async throws {
+    @Test func jobsFromOneThreadRunInOrder() async throws {
         try await withLoop { loop in
-            let record = Record<Int>()
+            let record = ValueCollector<Int>()
             for number in 0..<5000 { loop.execute { record.append(number) } }
             let values = try await record.wait(count: 5000)
             #expect(values == Array(0..<5000))
         }
     }
 
-    @Test func jobsHandedOverBeforeTheStartRunAfterIt() async throws {
+    @Test func jobsSubmittedBeforeStartRunAfterStart() async throws {
         let loop = try EventLoop(name: "test")
-        let record = Record<Bool>()
+        let record = ValueCollector<Bool>()
         loop.execute { record.append(loop.isCurrent) }
         #expect(record.values == [])
         loop.start()
@@ -47,12 +48,12 @@ struct JobTests {
         await loop.shutdown()
     }
 
-    @Test func noWakeUpIsLostUnderManyThreads() async throws {
+    @Test func noWakeUpIsLostWithManySubmittingThreads() async throws {
         try await withLoop { loop in
             let threads = 8
             let jobs = 5000
             let done = Atomic<Int>(0)
-            let record = Record<Int>()
+            let record = ValueCollector<Int>()
             let last = Mutex([Int](repeating: -1, count: threads))
             for thread in 0..<threads {
                 DispatchQueue(label: "\(thread)").async {
@@ -72,45 +73,45 @@ struct JobTests {
         }
     }
 
-    /// One job at a time, each handed over when the loop has gone to wait. The heartbeat would run them all, one each.
-    @Test func everySingleJobWakesTheLoop() async throws {
+    /// Submits one job at a time to the idle loop. Without a wake-up, each job would wait for a heartbeat.
+    @Test func eachJobWakesIdleLoop() async throws {
         try await withLoop { loop in
             let start = loop.now
             let jobs = 200
             for number in 0..<jobs {
-                let answer = try await loop.run { number }
-                #expect(answer == number)
+                let result = try await loop.run { number }
+                #expect(result == number)
             }
             let elapsed: Duration = loop.now - start
             #expect(elapsed < EventLoop.heartbeatInterval * (jobs / 2))
         }
     }
 
-    /// While jobs remain the loop does not wait for I/O, which would last a heartbeat each time.
-    @Test func jobsBeyondABatchDoNotWaitForTheHeartbeat() async throws {
+    /// While jobs remain, the loop must not block on I/O, which would cost one heartbeat per turn.
+    @Test func jobsBeyondOneBatchDoNotWaitForHeartbeat() async throws {
         try await withLoop { loop in
             let turns = 100
-            let record = Record<Int>()
-            @Sendable func chain(_ rest: Int) {
-                if rest == 0 { record.append(0) } else { loop.execute { chain(rest - 1) } }
+            let record = ValueCollector<Int>()
+            @Sendable func submitNextJob(_ remaining: Int) {
+                if remaining == 0 { record.append(0) } else { loop.execute { submitNextJob(remaining - 1) } }
             }
             let start = loop.now
-            loop.execute { chain(turns * 2 * JobQueue.batchSize) }
+            loop.execute { submitNextJob(turns * 2 * JobQueue.batchSize) }
             try await record.wait(count: 1)
             let elapsed: Duration = loop.now - start
             #expect(elapsed < EventLoop.heartbeatInterval * (turns / 2))
         }
     }
 
-    @Test func aChainOfJobsDoesNotStarveTimers() async throws {
+    @Test func jobChainDoesNotStarveTimers() async throws {
         try await withLoop { loop in
-            let record = Record<String>()
-            let isOver = Atomic<Bool>(false)
-            @Sendable func chain() { if !isOver.load(ordering: .relaxed) { loop.execute(chain) } }
+            let record = ValueCollector<String>()
+            let isStopped = Atomic<Bool>(false)
+            @Sendable func submitNextJob() { if !isStopped.load(ordering: .relaxed) { loop.execute(submitNextJob) } }
             loop.execute {
-                chain()
+                submitNextJob()
                 _ = loop.schedule(after: .milliseconds(5)) {
-                    isOver.store(true, ordering: .relaxed)
+                    isStopped.store(true, ordering: .relaxed)
                     record.append("timer")
                 }
             }
@@ -119,7 +120,7 @@ struct JobTests {
         }
     }
 
-    @Test func actorsRunOnTheLoop() async throws {
+    @Test func actorsRunOnLoop() async throws {
         try await withLoop { loop in
             let counter = Counter(loop: loop)
             #expect(await counter.isOnLoop())
@@ -130,31 +131,31 @@ struct JobTests {
         }
     }
 
-    @Test func aTaskThatPrefersTheLoopNeverLeavesIt() async throws {
+    @Test func taskWithExecutorPreferenceStaysOnLoop() async throws {
         try await withLoop { loop in
             let first = Counter(loop: loop)
             let second = Counter(loop: loop)
             let task = Task(executorPreference: loop.taskExecutor) {
-                var isAlways = loop.isCurrent
+                var stayedOnLoop = loop.isCurrent
                 for _ in 0..<100 {
-                    isAlways = await first.bounce(off: second) && isAlways && loop.isCurrent
+                    stayedOnLoop = await first.staysOnLoop(calling: second) && stayedOnLoop && loop.isCurrent
                 }
-                return isAlways
+                return stayedOnLoop
             }
             #expect(await task.value)
             #expect(await second.value == 100)
         }
     }
 
-    @Test func callbacksAreIsolatedToTheActorsOfTheLoop() async throws {
+    @Test func callbacksCanAssumeIsolationOfLoopActors() async throws {
         try await withLoop { loop in
             let counter = Counter(loop: loop)
-            let record = Record<Int>()
+            let record = ValueCollector<Int>()
             loop.execute {
-                counter.assumeIsolated { $0.note(1) }
-                _ = loop.schedule(after: .zero) { counter.assumeIsolated { $0.note(2) } }
+                counter.assumeIsolated { $0.appendToLog(1) }
+                _ = loop.schedule(after: .zero) { counter.assumeIsolated { $0.appendToLog(2) } }
                 _ = loop.schedule(after: .milliseconds(1)) {
-                    counter.assumeIsolated { $0.note(3) }
+                    counter.assumeIsolated { $0.appendToLog(3) }
                     record.append(0)
                 }
             }
@@ -163,7 +164,7 @@ struct JobTests {
         }
     }
 
-    @Test func onlyTheLoopsThreadIsCurrent() async throws {
+    @Test func isCurrentIsTrueOnlyOnLoopThread() async throws {
         try await withLoop { loop in
             #expect(!loop.isCurrent)
             let other = try EventLoop(name: "other")
@@ -174,15 +175,15 @@ struct JobTests {
         }
     }
 
-    /// `assumeIsolated` on a foreign thread traps: no data race goes unseen.
-    @Test func assumingIsolationElsewhereTraps() async throws {
+    /// `assumeIsolated` traps on any other thread, so that a data race cannot go unnoticed.
+    @Test func assumingIsolationOffLoopTraps() async throws {
         await #expect(processExitsWith: .failure) {
             let loop = try EventLoop(name: "test")
             loop.start()
-            trespass(Counter(loop: loop))
+            assumeIsolationOnCurrentThread(Counter(loop: loop))
         }
     }
 }
 
-/// On the calling thread, whichever it is.
-private func trespass(_ counter: Counter) { counter.assumeIsolated { $0.note(1) } }
+/// Calls `assumeIsolated` on the calling thread, even if that is not the loop's thread.
+private func assumeIsolationOnCurrentThread(_ counter: Counter) { counter.assumeIsolated { $0.appendToLog(1) } }

@@ -1,7 +1,7 @@
 import ApusEventLoop
 import ApusPrimitives
 
-/// Runs a test with a loop, which is shut down afterwards whatever the test does.
+/// Runs `body` with a started event loop, and shuts the loop down afterwards even if `body` throws.
 func withLoop(_ body: (EventLoop) async throws -> Void) async throws {
     let loop = try EventLoop(name: "test")
     loop.start()
@@ -12,7 +12,7 @@ func withLoop(_ body: (EventLoop) async throws -> Void) async throws {
 }
 
 extension EventLoop {
-    /// Runs `body` on the loop and waits for what it returns.
+    /// Runs `body` on the loop and returns its result.
     func run<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async throws -> Value {
         try await withCheckedThrowingContinuation { continuation in
             execute { continuation.resume(with: Result { try body() }) }

@@ -6,7 +6,7 @@ import Testing
 @testable import ApusEventLoop
 
 struct ShutdownTests {
-    @Test func jobsHandedOverBeforeTheShutdownRun() async throws {
+    @Test func jobsSubmittedBeforeShutdownRun() async throws {
         let loop = try EventLoop(name: "test")
         loop.start()
         let count = Atomic<Int>(0)
@@ -15,7 +15,7 @@ struct ShutdownTests {
         #expect(count.load(ordering: .relaxed) == 10_000)
     }
 
-    @Test func timersThatDidNotFireNeverDo() async throws {
+    @Test func shutdownCompletesWithPendingTimers() async throws {
         let loop = try EventLoop(name: "test")
         loop.start()
         let marker = Marker()
@@ -23,20 +23,20 @@ struct ShutdownTests {
             for _ in 0..<100 { _ = loop.schedule(after: .seconds(3600)) { [marker] in _ = marker } }
         }
         await loop.shutdown()
-        #expect(Marker.living.load(ordering: .relaxed) == 1)
+        #expect(Marker.liveCount.load(ordering: .relaxed) == 1)
         withExtendedLifetime(marker) {}
     }
 
     private final class Marker: Sendable {
-        static let living = Atomic<Int>(0)
-        init() { Self.living.add(1, ordering: .relaxed) }
-        deinit { Self.living.subtract(1, ordering: .relaxed) }
+        static let liveCount = Atomic<Int>(0)
+        init() { Self.liveCount.add(1, ordering: .relaxed) }
+        deinit { Self.liveCount.subtract(1, ordering: .relaxed) }
     }
 
-    @Test func hooksRunInOrderOnTheLoopAndOpenNothing() async throws {
+    @Test func shutdownHooksRunInOrderAndCannotOpenSockets() async throws {
         let loop = try EventLoop(name: "test")
         loop.start()
-        let record = Record<String>()
+        let record = ValueCollector<String>()
         try await loop.run {
             for name in ["a", "b", "c"] {
                 loop.addShutdownHook { record.append(loop.isCurrent ? name : "elsewhere") }
@@ -55,7 +55,7 @@ struct ShutdownTests {
         #expect(record.values == ["a", "b", "c", "refused"])
     }
 
-    @Test func repeatedShutdownsAllReturn() async throws {
+    @Test func repeatedShutdownCallsAllReturn() async throws {
         let loop = try EventLoop(name: "test")
         loop.start()
         await withTaskGroup(of: Void.self) { group in
@@ -70,7 +70,7 @@ struct ShutdownTests {
         }
     }
 
-    @Test func actorsOutliveTheirLoop() async throws {
+    @Test func actorsRemainUsableAfterShutdown() async throws {
         let loop = try EventLoop(name: "test")
         loop.start()
         let counter = Counter(loop: loop)
@@ -80,13 +80,13 @@ struct ShutdownTests {
             for _ in 0..<1000 { group.addTask { await counter.increment() } }
         }
         #expect(await counter.value == 1001)
-        let record = Record<Bool>()
+        let record = ValueCollector<Bool>()
         loop.execute { counter.assumeIsolated { _ in record.append(loop.isCurrent) } }
         #expect(try await record.wait(count: 1) == [true])
         #expect(await Task(executorPreference: loop.taskExecutor) { await counter.value }.value == 1001)
     }
 
-    @Test func noJobIsLostAcrossTheShutdown() async throws {
+    @Test func noJobIsLostDuringShutdown() async throws {
         for _ in 0..<20 {
             let loop = try EventLoop(name: "test")
             loop.start()
@@ -100,18 +100,18 @@ struct ShutdownTests {
         }
     }
 
-    @Test func aChainThatNeverEndsDoesNotHoldTheShutdownUp() async throws {
+    @Test func endlessJobChainDoesNotBlockShutdown() async throws {
         let loop = try EventLoop(name: "test")
         loop.start()
-        let isOver = Atomic<Bool>(false)
-        @Sendable func chain() { if !isOver.load(ordering: .relaxed) { loop.execute(chain) } }
-        loop.execute(chain)
+        let isStopped = Atomic<Bool>(false)
+        @Sendable func submitNextJob() { if !isStopped.load(ordering: .relaxed) { loop.execute(submitNextJob) } }
+        loop.execute(submitNextJob)
         await loop.shutdown()
-        isOver.store(true, ordering: .relaxed)
+        isStopped.store(true, ordering: .relaxed)
     }
 
-    @Test func aLoopThatNeverStartedIsReleased() async throws {
-        let record = Record<Int>()
+    @Test func unstartedLoopIsDeallocated() async throws {
+        let record = ValueCollector<Int>()
         weak var weakLoop: EventLoop?
         do {
             let loop = try EventLoop(name: "test")
@@ -122,9 +122,9 @@ struct ShutdownTests {
         #expect(try await record.wait(count: 1) == [1])
     }
 
-    @Test func aLoopIsReleasedAfterItsShutdown() async throws {
+    @Test func loopIsDeallocatedAfterShutdown() async throws {
         weak var weakLoop: EventLoop?
-        let record = Record<Int>()
+        let record = ValueCollector<Int>()
         do {
             let loop = try EventLoop(name: "test")
             weakLoop = loop
@@ -132,7 +132,7 @@ struct ShutdownTests {
             _ = try await loop.run { loop.schedule(after: .seconds(1000)) { record.append(1) } }
             await loop.shutdown()
         }
-        // The thread lets go of the loop a moment after it has told.
+        // The loop's thread releases the loop shortly after it signals the end of the shutdown.
         let start = ContinuousClock.now
         while weakLoop != nil, start.duration(to: .now) < .seconds(10) { await Task.yield() }
         #expect(weakLoop == nil)

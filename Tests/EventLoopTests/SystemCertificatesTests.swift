@@ -2,8 +2,8 @@ import ApusEventLoop
 import Testing
 
 struct SystemCertificatesTests {
-    @Test func anotherBundleIsUsedOnlyIfTheBuiltInOneIsMissing() async throws {
-        try await withDirectory { directory in
+    @Test func fallbackBundleIsUsedOnlyIfBuiltInBundleIsMissing() async throws {
+        try await withTemporaryDirectory { directory in
             let (builtIn, missing, other) = (directory + "/built-in", directory + "/missing", directory + "/other")
             #expect(SystemCertificates.bundle(replacing: builtIn, among: [missing, other]) == nil)
             try DurableFile.replace(other, with: [1])

@@ -5,11 +5,11 @@ import Testing
 
 @testable import ApusEventLoop
 
-/// Writes down what it is told, and does with the stream what the test says.
-private final class Listener: ByteStreamDelegate, @unchecked Sendable {
-    enum Told: Hashable, Sendable { case connected, bytes(Int), finished, drained, failed(Int32) }
+/// A stream delegate that records every callback and runs the hooks that a test sets.
+private final class RecordingStreamDelegate: ByteStreamDelegate, @unchecked Sendable {
+    enum Event: Hashable, Sendable { case connected, bytes(Int), finished, drained, failed(Int32) }
 
-    let record = Record<Told>()
+    let record = ValueCollector<Event>()
     var received: [UInt8] = []
     var onBytes: ((UnsafeRawBufferPointer) -> Void)?
     var onFinished: (() -> Void)?
@@ -29,7 +29,7 @@ private final class Listener: ByteStreamDelegate, @unchecked Sendable {
 }
 
 struct TCPStreamTests {
-    /// A port whose connections go to `accepted`.
+    /// Listens on a free loopback port, and passes each accepted connection to `accepted`.
     private func listen(
         _ loop: EventLoop, _ accepted: @escaping @Sendable (any ByteStream) -> Void
     ) async throws -> any StreamListener {
@@ -43,21 +43,21 @@ struct TCPStreamTests {
         }
     }
 
-    /// More than any buffer of the system holds, through an echo that reads only what it has written.
-    @Test func everythingArrivesInOrder() async throws {
+    /// Sends more data than the kernel buffers hold through an echo server.
+    @Test func largeTransferArrivesInOrder() async throws {
         try await withLoop { loop in
             let port = try await listen(loop) { stream in
-                let echo = Listener()
+                let echo = RecordingStreamDelegate()
                 echo.onBytes = { stream.write(Array($0)) }
                 echo.onFinished = { stream.finishWriting() }
                 stream.setDelegate(echo)
                 stream.setReading(true)
             }
-            let client = Listener()
+            let client = RecordingStreamDelegate()
             let bytes = (0..<20_000_000).map { UInt8(truncatingIfNeeded: $0 &* 2_654_435_761 >> 13) }
             let stream = try await loop.run {
                 let stream = TCPStream(on: loop, to: port.localAddress, delegate: client)
-                // Before the connection is there.
+                // These writes happen before the connection is established.
                 stream.write(Array(bytes.prefix(10)))
                 stream.write(Array(bytes.dropFirst(10)))
                 stream.finishWriting()
@@ -71,28 +71,28 @@ struct TCPStreamTests {
         }
     }
 
-    @Test func aPortThatNobodyHasRefuses() async throws {
+    @Test func connectingToClosedPortIsRefused() async throws {
         try await withLoop { loop in
-            // Bound, so that nobody else gets it, and not listening.
-            let vacant = socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
-            defer { close(vacant) }
+            // The socket is bound, so that no other test gets the port, but does not listen.
+            let boundSocket = socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
+            defer { close(boundSocket) }
             var address = sockaddr_in()
             address.sin_family = sa_family_t(AF_INET)
             address.sin_addr.s_addr = UInt32(0x7F00_0001).bigEndian
             var size = socklen_t(MemoryLayout<sockaddr_in>.size)
             withUnsafeMutablePointer(to: &address) {
                 $0.withMemoryRebound(to: sockaddr.self, capacity: 1) { pointer in
-                    #expect(bind(vacant, pointer, size) == 0 && getsockname(vacant, pointer, &size) == 0)
+                    #expect(bind(boundSocket, pointer, size) == 0 && getsockname(boundSocket, pointer, &size) == 0)
                 }
             }
             let target = Address(host: "127.0.0.1", port: UInt16(bigEndian: address.sin_port))
-            let client = Listener()
+            let client = RecordingStreamDelegate()
             _ = try await loop.run { TCPStream(on: loop, to: target, delegate: client) }
             #expect(try await client.record.wait(count: 1) == [.failed(ECONNREFUSED)])
         }
     }
 
-    @Test func aTakenPortAndANameAreSaid() async throws {
+    @Test func listeningOnUsedPortOrHostNameFails() async throws {
         try await withLoop { loop in
             let port = try await listen(loop) { $0.close() }
             for address in [port.localAddress, Address(host: "localhost", port: 1)] {
@@ -105,10 +105,10 @@ struct TCPStreamTests {
         }
     }
 
-    @Test func halfAConnectionGoesOn() async throws {
+    @Test func halfClosedConnectionStillReceives() async throws {
         try await withLoop { loop in
             let port = try await listen(loop) { stream in
-                let server = Listener()
+                let server = RecordingStreamDelegate()
                 server.onFinished = {
                     stream.write(Array("answer".utf8))
                     stream.finishWriting()
@@ -116,7 +116,7 @@ struct TCPStreamTests {
                 stream.setDelegate(server)
                 stream.setReading(true)
             }
-            let client = Listener()
+            let client = RecordingStreamDelegate()
             let stream = try await loop.run { TCPStream(on: loop, to: port.localAddress, delegate: client) }
             try await client.record.wait(count: 1)
             try await loop.run {
@@ -129,16 +129,16 @@ struct TCPStreamTests {
         }
     }
 
-    /// What nobody reads is not taken from the system either, and the writer knows.
-    @Test func aSlowReaderIsNotFlooded() async throws {
+    /// While the receiver does not read, the bytes stay in the sender's queue, where `queuedBytes` reports them.
+    @Test func slowReaderAppliesBackpressure() async throws {
         try await withLoop { loop in
-            let accepted = Record<any ByteStream>()
-            let reader = Listener()
+            let accepted = ValueCollector<any ByteStream>()
+            let reader = RecordingStreamDelegate()
             let port = try await listen(loop) { stream in
                 stream.setDelegate(reader)
                 accepted.append(stream)
             }
-            let client = Listener()
+            let client = RecordingStreamDelegate()
             let stream = try await loop.run { TCPStream(on: loop, to: port.localAddress, delegate: client) }
             try await client.record.wait(count: 1)
             let other = try #require(try await accepted.wait(count: 1).first)
@@ -152,19 +152,19 @@ struct TCPStreamTests {
         }
     }
 
-    @Test func whatIsOpenEndsWithTheLoop() async throws {
-        let told = Listener()
-        let accepted = Record<any ByteStream>()
+    @Test func loopShutdownFailsOpenStreams() async throws {
+        let serverDelegate = RecordingStreamDelegate()
+        let accepted = ValueCollector<any ByteStream>()
         try await withLoop { loop in
             let port = try await listen(loop) { stream in
-                stream.setDelegate(told)
+                stream.setDelegate(serverDelegate)
                 stream.setReading(true)
                 accepted.append(stream)
             }
-            let client = Listener()
+            let client = RecordingStreamDelegate()
             _ = try await loop.run { TCPStream(on: loop, to: port.localAddress, delegate: client) }
             try await accepted.wait(count: 1)
         }
-        #expect(told.record.values == [.failed(ESHUTDOWN)])
+        #expect(serverDelegate.record.values == [.failed(ESHUTDOWN)])
     }
 }

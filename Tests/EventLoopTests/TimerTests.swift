@@ -5,9 +5,9 @@ import Testing
 @testable import ApusEventLoop
 
 struct TimerTests {
-    @Test func timersFireInTheOrderOfTheirTimes() async throws {
+    @Test func timersFireInDeadlineOrder() async throws {
         try await withLoop { loop in
-            let record = Record<Int>()
+            let record = ValueCollector<Int>()
             loop.execute {
                 for delay in [30, 10, 20, 0, 40] {
                     _ = loop.schedule(after: .milliseconds(delay)) { record.append(delay) }
@@ -18,26 +18,26 @@ struct TimerTests {
         }
     }
 
-    @Test func timersOfOneTimeFireInTheOrderOfTheCalls() async throws {
+    @Test func timersWithSameDeadlineFireInSchedulingOrder() async throws {
         try await withLoop { loop in
-            let record = Record<Int>()
+            let record = ValueCollector<Int>()
             loop.execute {
                 for number in 0..<200 { _ = loop.schedule(after: .milliseconds(5)) { record.append(number) } }
             }
             let values = try await record.wait(count: 200)
-            // The calls may straddle a millisecond, and stay in order.
+            // The order holds even if the calls straddle a millisecond boundary.
             #expect(values == Array(0..<200))
         }
     }
 
     @Test(arguments: [Duration.microseconds(300), .milliseconds(1), .microseconds(2700), .milliseconds(15)])
-    func noTimerIsEarly(delay: Duration) async throws {
+    func timerNeverFiresEarly(delay: Duration) async throws {
         try await withLoop { loop in
-            let record = Record<Duration>()
+            let record = ValueCollector<Duration>()
             for round in 0..<20 {
                 loop.execute {
                     let start = loop.now
-                    // A turn that has lasted for a while does not count against the timer.
+                    // Time already spent in the current turn must not count toward the delay.
                     while loop.now - start < .microseconds(700) {}
                     let scheduled = loop.now
                     _ = loop.schedule(after: delay) { record.append(loop.now - scheduled) }
@@ -48,9 +48,9 @@ struct TimerTests {
         }
     }
 
-    @Test func aCancelledTimerDoesNotFire() async throws {
+    @Test func cancelledTimerDoesNotFire() async throws {
         try await withLoop { loop in
-            let record = Record<String>()
+            let record = ValueCollector<String>()
             loop.execute {
                 let cancelled = loop.schedule(after: .milliseconds(5)) { record.append("cancelled") }
                 let immediate = loop.schedule(after: .zero) { record.append("cancelled") }
@@ -59,7 +59,7 @@ struct TimerTests {
                 cancelled.cancel()
                 immediate.cancel()
                 _ = loop.schedule(after: .milliseconds(30)) {
-                    // After it has fired, cancelling is harmless.
+                    // Cancelling a timer that has already fired is harmless.
                     late.cancel()
                     record.append("last")
                 }
@@ -69,9 +69,9 @@ struct TimerTests {
         }
     }
 
-    @Test func timersOfOneTurnCanCancelEachOther() async throws {
+    @Test func timerCanCancelAnotherDueInSameTurn() async throws {
         try await withLoop { loop in
-            let record = Record<String>()
+            let record = ValueCollector<String>()
             loop.execute {
                 let victim = Mutex<(any ScheduledAction)?>(nil)
                 _ = loop.schedule(after: .milliseconds(5)) {
@@ -87,20 +87,20 @@ struct TimerTests {
         }
     }
 
-    /// An action that schedules itself with no delay lets other timers and I/O through.
-    @Test func aTimerOfZeroThatSchedulesItselfStarvesNobody() async throws {
+    /// An action that reschedules itself with no delay must let other timers and I/O run.
+    @Test func selfReschedulingZeroDelayTimerDoesNotStarveOthers() async throws {
         try await withLoop { loop in
-            let record = Record<Int>()
-            let isOver = Atomic<Bool>(false)
+            let record = ValueCollector<Int>()
+            let isStopped = Atomic<Bool>(false)
             let rounds = Atomic<Int>(0)
-            @Sendable func again() {
+            @Sendable func reschedule() {
                 rounds.add(1, ordering: .relaxed)
-                if !isOver.load(ordering: .relaxed) { _ = loop.schedule(after: .zero, again) }
+                if !isStopped.load(ordering: .relaxed) { _ = loop.schedule(after: .zero, reschedule) }
             }
             loop.execute {
-                again()
+                reschedule()
                 _ = loop.schedule(after: .milliseconds(10)) {
-                    isOver.store(true, ordering: .relaxed)
+                    isStopped.store(true, ordering: .relaxed)
                     record.append(rounds.load(ordering: .relaxed))
                 }
             }
@@ -109,14 +109,14 @@ struct TimerTests {
         }
     }
 
-    @Test func timersScheduleTimers() async throws {
+    @Test func timerCanScheduleAnotherTimer() async throws {
         try await withLoop { loop in
-            let record = Record<Int>()
-            @Sendable func step(_ number: Int) {
+            let record = ValueCollector<Int>()
+            @Sendable func recordAndScheduleNext(_ number: Int) {
                 record.append(number)
-                if number < 20 { _ = loop.schedule(after: .milliseconds(1)) { step(number + 1) } }
+                if number < 20 { _ = loop.schedule(after: .milliseconds(1)) { recordAndScheduleNext(number + 1) } }
             }
-            loop.execute { step(0) }
+            loop.execute { recordAndScheduleNext(0) }
             let values = try await record.wait(count: 21)
             #expect(values == Array(0...20))
         }

@@ -2,9 +2,9 @@ import ApusEventLoop
 import Testing
 
 struct TurnEndTests {
-    @Test func phasesComeInTheirOrderWhateverOrderTheyWereAskedIn() async throws {
+    @Test func phasesRunInFixedOrderRegardlessOfSubmissionOrder() async throws {
         try await withLoop { loop in
-            let ran = Record<TurnPhase>()
+            let ran = ValueCollector<TurnPhase>()
             loop.execute {
                 for phase in TurnPhase.allCases.reversed() { loop.execute(in: phase) { ran.append(phase) } }
             }
@@ -13,26 +13,26 @@ struct TurnEndTests {
         }
     }
 
-    /// Nil: the work is ordinary jobs.
-    @Test(arguments: [nil, TurnPhase.decide, .dispatch]) func workWithoutAnEndHoldsUpNoWrite(_ phase: TurnPhase?)
+    /// A nil phase submits the work as ordinary jobs.
+    @Test(arguments: [nil, TurnPhase.decide, .dispatch]) func endlessWorkDoesNotStarveWritePhase(_ phase: TurnPhase?)
         async throws
     {
         try await withLoop { loop in
-            let writes = Record<Bool>()
-            @Sendable func work() {
+            let writes = ValueCollector<Bool>()
+            @Sendable func resubmitWork() {
                 guard writes.values.isEmpty, !loop.isShuttingDown else { return }
-                if let phase { loop.execute(in: phase, work) } else { loop.execute(work) }
+                if let phase { loop.execute(in: phase, resubmitWork) } else { loop.execute(resubmitWork) }
             }
             loop.execute {
                 loop.execute(in: .write) { writes.append(true) }
-                work()
+                resubmitWork()
             }
             try await writes.wait(count: 1)
         }
     }
 
-    @Test func whatIsAskedForDuringAShutdownRuns() async throws {
-        let writes = Record<Bool>()
+    @Test func phaseJobSubmittedDuringShutdownRuns() async throws {
+        let writes = ValueCollector<Bool>()
         try await withLoop { loop in
             _ = try await loop.run { loop.addShutdownHook { loop.execute(in: .write) { writes.append(true) } } }
         }

@@ -6,10 +6,10 @@ import Testing
 @testable import ApusEventLoop
 
 struct TurnTests {
-    @Test func anIdleLoopTurnsWithItsHeartbeat() async throws {
+    @Test func idleLoopTurnsOnHeartbeat() async throws {
         try await withLoop { loop in
             let first = loop.lastTurn
-            let record = Record<LoopTurn>()
+            let record = ValueCollector<LoopTurn>()
             loop.execute { _ = loop.schedule(after: .milliseconds(350)) { record.append(loop.lastTurn) } }
             let turn = try await record.wait(count: 1)[0]
             #expect(turn.number >= first.number + 3)
@@ -18,10 +18,10 @@ struct TurnTests {
         }
     }
 
-    @Test func aHeldLoopIsSeenFromOutside() async throws {
+    @Test func blockedLoopIsDetectableFromAnotherThread() async throws {
         try await withLoop { loop in
             let isSeen = DispatchSemaphore(value: 0)
-            let entered = Record<Bool>()
+            let entered = ValueCollector<Bool>()
             loop.execute {
                 entered.append(true)
                 entered.append(isSeen.wait(timeout: .now() + 20) == .success)
@@ -35,9 +35,9 @@ struct TurnTests {
         }
     }
 
-    @Test func aPauseIsReportedBeforeAnyCallbackThatFollowsIt() async throws {
+    @Test func pauseIsReportedBeforeNextIOCallback() async throws {
         try await withLoop { loop in
-            let record = Record<String>()
+            let record = ValueCollector<String>()
             let (receiver, sender) = try await loop.run {
                 (
                     try UDPSocket(on: loop, bind: loopback) { _, _ in record.append("datagram") },
@@ -58,10 +58,10 @@ struct TurnTests {
         }
     }
 
-    /// The process is stopped in the middle of a batch of jobs: none of the jobs after it runs unaware.
-    @Test func aPauseInTheMiddleOfABatchIsReportedBeforeTheNextJob() async throws {
+    /// Simulates a process pause in the middle of a batch of jobs. No later job may run before the pause is reported.
+    @Test func pauseWithinJobBatchIsReportedBeforeNextJob() async throws {
         try await withLoop { loop in
-            let record = Record<String>()
+            let record = ValueCollector<String>()
             loop.execute {
                 loop.observePauses(longerThan: .milliseconds(150)) { _ in record.append("pause") }
                 loop.execute { record.append("before") }
@@ -73,10 +73,10 @@ struct TurnTests {
         }
     }
 
-    /// Timers run first in a turn of libuv's loop, before anything that waits for I/O.
-    @Test func aPauseIsReportedBeforeATimerThatFellDueInIt() async throws {
+    /// libuv runs timers at the start of a turn, before it polls for I/O.
+    @Test func pauseIsReportedBeforeOverdueTimer() async throws {
         try await withLoop { loop in
-            let record = Record<String>()
+            let record = ValueCollector<String>()
             loop.execute {
                 loop.observePauses(longerThan: .milliseconds(150)) { _ in record.append("pause") }
                 for delay in [20, 30, 40] {
@@ -91,10 +91,10 @@ struct TurnTests {
         }
     }
 
-    /// Each pause once, however many looks at the clock follow.
-    @Test func aPauseIsReportedOnce() async throws {
+    /// The loop reads the clock many times after a pause, but reports the pause only once.
+    @Test func eachPauseIsReportedOnce() async throws {
         try await withLoop { loop in
-            let record = Record<String>()
+            let record = ValueCollector<String>()
             loop.execute {
                 loop.observePauses(longerThan: .milliseconds(150)) { gap in
                     #expect(gap >= .milliseconds(200) && gap < .seconds(10))
@@ -110,9 +110,9 @@ struct TurnTests {
         }
     }
 
-    @Test func waitingForIOIsNoPause() async throws {
+    @Test func waitingForIOIsNotAPause() async throws {
         try await withLoop { loop in
-            let record = Record<String>()
+            let record = ValueCollector<String>()
             try await loop.run {
                 loop.observePauses(longerThan: .seconds(2)) { _ in record.append("pause") }
                 _ = loop.schedule(after: .milliseconds(450)) { record.append("over") }

@@ -8,9 +8,9 @@ struct UDPSocketTests {
     @Test(arguments: ["127.0.0.1", "::1"])
     func datagramsAreEchoed(host: String) async throws {
         try await withLoop { loop in
-            let record = Record<[UInt8]>()
+            let record = ValueCollector<[UInt8]>()
             try await loop.run {
-                let echo = Holder()
+                let echo = SocketHolder()
                 echo.socket = try UDPSocket(on: loop, bind: Address(host: host, port: 0)) { bytes, sender in
                     echo.socket?.send(Array(bytes), to: sender)
                 }
@@ -28,14 +28,14 @@ struct UDPSocketTests {
         }
     }
 
-    /// `@unchecked`: only touched on the loop.
-    final class Holder: @unchecked Sendable {
+    /// `@unchecked`: only accessed on the loop.
+    final class SocketHolder: @unchecked Sendable {
         var socket: UDPSocket?
     }
 
-    @Test func aBurstArrivesInOrder() async throws {
+    @Test func burstArrivesInOrder() async throws {
         try await withLoop { loop in
-            let record = Record<UInt8>()
+            let record = ValueCollector<UInt8>()
             let (receiver, sender) = try await loop.run {
                 (
                     try UDPSocket(on: loop, bind: loopback) { bytes, _ in record.append(bytes.first ?? 0) },
@@ -49,11 +49,11 @@ struct UDPSocketTests {
         }
     }
 
-    @Test func anUnreachablePortIsReportedWithItsAddress() async throws {
+    @Test func unreachablePortIsReportedWithAddress() async throws {
         try await withLoop { loop in
-            let refused = Record<Address>()
-            let received = Record<[UInt8]>()
-            let free = try await loop.run {
+            let refused = ValueCollector<Address>()
+            let received = ValueCollector<[UInt8]>()
+            let closedAddress = try await loop.run {
                 let socket = try UDPSocket(on: loop, bind: loopback) { _, _ in }
                 socket.close()
                 return socket.localAddress
@@ -67,18 +67,19 @@ struct UDPSocketTests {
                     try UDPSocket(on: loop, bind: loopback) { bytes, _ in received.append(Array(bytes)) }
                 )
             }
-            // The error of the first makes the system refuse the second, which is for somebody else.
+            // The ICMP error for the first datagram makes the kernel fail the second send, which has a different
+            // destination.
             loop.execute {
-                sender.send([1], to: free)
+                sender.send([1], to: closedAddress)
                 sender.send([2], to: receiver.localAddress)
-                sender.send([3], to: free)
+                sender.send([3], to: closedAddress)
                 sender.send([4], to: receiver.localAddress)
             }
             #expect(try await received.wait(count: 2) == [[2], [4]])
-            #expect(try await refused.wait(count: 2) == [free, free])
-            // The error queue is empty again: else it would keep the loop awake.
+            #expect(try await refused.wait(count: 2) == [closedAddress, closedAddress])
+            // The socket's error queue must be empty now, or the loop would spin.
             let before = loop.lastTurn.number
-            let turns = Record<UInt64>()
+            let turns = ValueCollector<UInt64>()
             loop.execute { _ = loop.schedule(after: .milliseconds(300)) { turns.append(loop.lastTurn.number) } }
             #expect(try await turns.wait(count: 1)[0] - before < 50)
             let counters = try await loop.run { sender.counters }
@@ -86,10 +87,10 @@ struct UDPSocketTests {
         }
     }
 
-    @Test func errorsOfOneDestinationDoNotWakeTheLoopForEver() async throws {
+    @Test func unreachableErrorsDoNotKeepLoopSpinning() async throws {
         try await withLoop { loop in
-            let refused = Record<Address>()
-            let free = try await loop.run {
+            let refused = ValueCollector<Address>()
+            let closedAddress = try await loop.run {
                 let socket = try UDPSocket(on: loop, bind: loopback) { _, _ in }
                 socket.close()
                 return socket.localAddress
@@ -98,9 +99,9 @@ struct UDPSocketTests {
                 try UDPSocket(on: loop, bind: loopback, onReceive: { _, _ in }) { address, _ in refused.append(address)
                 }
             }
-            loop.execute { for _ in 0..<200 { sender.send([1], to: free) } }
+            loop.execute { for _ in 0..<200 { sender.send([1], to: closedAddress) } }
             try await refused.wait(count: 100)
-            let turns = Record<UInt64>()
+            let turns = ValueCollector<UInt64>()
             loop.execute { _ = loop.schedule(after: .milliseconds(100)) { turns.append(loop.lastTurn.number) } }
             let before = try await turns.wait(count: 1)[0]
             loop.execute { _ = loop.schedule(after: .milliseconds(300)) { turns.append(loop.lastTurn.number) } }
@@ -108,7 +109,7 @@ struct UDPSocketTests {
         }
     }
 
-    @Test func addressesThatAreNoneAreRefused() async throws {
+    @Test func nonNumericOrInvalidAddressesAreRejected() async throws {
         try await withLoop { loop in
             for host in ["localhost", "", "256.0.0.1", "::g"] {
                 await #expect(throws: SystemError.self) {
@@ -124,7 +125,7 @@ struct UDPSocketTests {
         }
     }
 
-    @Test func aPortInUseIsAnErrorThatNamesIt() async throws {
+    @Test func portInUseErrorIncludesAddress() async throws {
         try await withLoop { loop in
             let taken = try await loop.run { try UDPSocket(on: loop, bind: loopback) { _, _ in } }
             let error = await #expect(throws: SystemError.self) {
@@ -136,9 +137,9 @@ struct UDPSocketTests {
         }
     }
 
-    @Test func aDatagramThatIsTooLongFailsAndTheSocketLives() async throws {
+    @Test func oversizedDatagramFailsAndSocketStaysUsable() async throws {
         try await withLoop { loop in
-            let record = Record<Int>()
+            let record = ValueCollector<Int>()
             let (receiver, sender) = try await loop.run {
                 (
                     try UDPSocket(on: loop, bind: loopback) { bytes, _ in record.append(bytes.count) },
@@ -157,9 +158,9 @@ struct UDPSocketTests {
 
     @Test func closingWhileSendingIsHarmless() async throws {
         try await withLoop { loop in
-            let record = Record<Int>()
+            let record = ValueCollector<Int>()
             try await loop.run {
-                let holder = Holder()
+                let holder = SocketHolder()
                 let receiver = try UDPSocket(on: loop, bind: loopback) { bytes, _ in
                     record.append(bytes.count)
                     holder.socket?.close()
@@ -173,20 +174,20 @@ struct UDPSocketTests {
                 #expect(sender.counters.sent == 50)
             }
             try await record.wait(count: 1)
-            // The receiver closed itself in its first callback: no other came.
-            let turns = Record<Int>()
+            // The receiver closed itself in its first callback, so no second callback may follow.
+            let turns = ValueCollector<Int>()
             loop.execute { _ = loop.schedule(after: .milliseconds(50)) { turns.append(0) } }
             try await turns.wait(count: 1)
             #expect(record.values == [1])
         }
     }
 
-    @Test func theBacklogIsBounded() async throws {
+    @Test func sendBacklogIsBounded() async throws {
         try await withLoop { loop in
             let counters = try await loop.run {
                 let receiver = try UDPSocket(on: loop, bind: loopback) { _, _ in }
                 let sender = try UDPSocket(on: loop, bind: loopback) { _, _ in }
-                // As if the system took nothing: everything goes to the backlog.
+                // Queue every datagram in the backlog, as if the kernel's send buffer were full.
                 let bytes = [UInt8](repeating: 0, count: 60_000)
                 for _ in 0..<40 { sender.enqueueForTesting(bytes, to: receiver.localAddress) }
                 return sender.counters
@@ -195,7 +196,7 @@ struct UDPSocketTests {
         }
     }
 
-    @Test func socketsAreReleasedWhenTheyAreClosed() async throws {
+    @Test func closedSocketIsDeallocated() async throws {
         weak var weakSocket: UDPSocket?
         try await withLoop { loop in
             weakSocket = try await loop.run { try UDPSocket(on: loop, bind: loopback) { _, _ in } }

@@ -13,7 +13,7 @@ extension APICluster {
         try self.init(settings)
     }
 
-    /// Returns the id of what was created.
+    /// Sends a POST request that must succeed, and returns the ID in the response, or an empty string if there is none.
     @discardableResult
     func post(
         _ path: String, _ body: String = "", at node: Int? = nil, sourceLocation: SourceLocation = #_sourceLocation
@@ -28,7 +28,7 @@ extension APICluster {
         try post("/api/tasks", #"{"task_type": "work"\#(fields.isEmpty ? "" : ", " + fields)}"#, at: node)
     }
 
-    /// Each step is its ref and its further fields.
+    /// Submits a workflow. `steps` maps each ref to the step's additional JSON fields.
     @discardableResult
     func submitWorkflow(_ steps: KeyValuePairs<String, String>, _ members: String = "") throws -> String {
         let tasks = steps.map { ref, fields in
@@ -46,14 +46,14 @@ extension APICluster {
         try wait(for: "\(id) to be \(status)") { try get(id)["status"] == status }
     }
 
-    func step(_ ref: String, of workflow: String) throws -> String {
+    func stepID(_ ref: String, of workflow: String) throws -> String {
         let id = try #require(TaskID(workflow))
         return try #require(try call { try? await $0.stepIDs([ref], of: id)[ref] }).description
     }
 
-    /// Acts as the worker until nothing is ready. Returns the refs that ran, or the payloads of tasks without one.
+    /// Acts as a worker until no task is ready. Returns the ref of each task that ran, or its payload if it has no ref.
     @discardableResult
-    func work(failing: Set<String> = []) throws -> [String] {
+    func runReadyTasks(failing: Set<String> = []) throws -> [String] {
         var ran: [String] = []
         while true {
             world.run(for: .milliseconds(300))
@@ -69,8 +69,8 @@ extension APICluster {
         }
     }
 
-    /// Completes so many other tasks at each node.
-    func churn(_ count: Int) throws {
+    /// Completes `count` unrelated tasks on each node.
+    func completeUnrelatedTasks(_ count: Int) throws {
         for node in world.nodes.indices {
             for _ in 0..<count { try post("/api/tasks", #"{"task_type": "run_number"}"#, at: node) }
         }

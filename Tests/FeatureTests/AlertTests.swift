@@ -7,7 +7,7 @@ import Testing
 
 /// Alerts, and how they relate to the health of the cluster.
 @Suite struct AlertTests {
-    /// The names of all alerts. Also checks that none of them makes the cluster degraded.
+    /// Returns the names of all alerts, and checks that the cluster is still healthy.
     private func alerts(of cluster: APICluster) throws -> [String] {
         let status = try cluster.request("GET", "/api/cluster")
         #expect(status["status"] == "healthy" && status["warnings"] == "[]", "\(status["warnings"] ?? "")")
@@ -48,7 +48,7 @@ import Testing
             try cluster.submit(#""ordering_key": "k\#(key)""#)
             cluster.world.run(for: .seconds(1))
         }
-        // Its second task is not due, so nothing is blocked.
+        // The second task of this key is not due, so the key is not stalled.
         for _ in 0..<2 { try cluster.submit(#""ordering_key": "later", "delay": 3600"#) }
         cluster.world.run(for: Limits.stalledKeyAge + .seconds(1))
         #expect(try alerts(of: cluster) == Array(repeating: "stalled_key", count: Limits.stalledKeys))
@@ -57,7 +57,7 @@ import Testing
         #expect(response["alerts.9.text"]?.hasSuffix("(2 more stalled keys not listed)") == true)
     }
 
-    @Test func aTypeWithoutAWorkerIsOneAlert() throws {
+    @Test func typeWithoutWorkerRaisesOneAlert() throws {
         let cluster = try APICluster(nodes: 2)
         _ = try cluster.call { await $0.declareTaskTypes(["invoice"]) }
         try cluster.post("/api/tasks", #"{"task_type": "invoice"}"#)
@@ -67,13 +67,13 @@ import Testing
         #expect(text == "no worker for type invoice in queue default; 1 task waiting")
     }
 
-    @Test func anOpenBreakerIsOneAlert() throws {
+    @Test func openCircuitBreakerRaisesOneAlert() throws {
         let cluster = try APICluster(nodes: 2)
         _ = try cluster.openBreaker()
         #expect(try alerts(of: cluster) == ["breaker_open"])
     }
 
-    @Test func stuckHandlersAndSharedNamesAreOneAlertEach() throws {
+    @Test func stuckHandlersAndSharedNamesRaiseOneAlertEach() throws {
         let cluster = try APICluster(nodes: 2)
         for process: UInt32 in [1, 2, 1] {
             var request = LeaseRequest(worker: try #require(NodeName("pdf")), taskTypes: ["work"])
@@ -95,33 +95,34 @@ import Testing
 /// The finish-time filters and retry tracking of dead letters.
 @Suite struct DeadLetterSelectionTests {
     private let cluster: APICluster
-    private var letters: [TaskID] = []
+    private var deadLetters: [TaskID] = []
 
     init() throws {
         cluster = try APICluster(nodes: 3)
         for _ in 0..<3 {
             let id = TaskID(try cluster.submit())
-            letters.append(try #require(id))
+            deadLetters.append(try #require(id))
             try cluster.failNextTask(isRetryable: false)
             cluster.world.run(for: .seconds(2))
         }
     }
 
-    @Test func aPurgeTakesOnlyTheFailuresInItsTimeRange() throws {
-        let times = try letters.map { id in try cluster.call { try? await $0.task(id, wait: nil).get().finishedAt } }
+    @Test func purgeRemovesOnlyFailuresInItsTimeRange() throws {
+        let times = try deadLetters.map { id in try cluster.call { try? await $0.task(id, wait: nil).get().finishedAt }
+        }
         var purge = DeadLetterChange(isPurge: true)
         (purge.endedSince, purge.endedBefore) = (times[1], times[2])
         let outcome = try cluster.call { [purge] in await $0.changeDeadLetters(purge) }
         #expect(outcome.changed == 1)
         let left = try cluster.call { await $0.tasks(matching: TaskQuery(statuses: [.failed])) }.tasks.map(\.id)
-        #expect(left == [letters[2], letters[0]])
+        #expect(left == [deadLetters[2], deadLetters[0]])
     }
 
     @Test func aRetryByIDCountsTasksThatFinishBeforeAndAfterItIsTracked() throws {
-        try cluster.post("/api/tasks/\(letters[0])/retry")
-        try cluster.work()
-        try cluster.post("/api/tasks/\(letters[1])/retry")
-        let ids = [letters[0], letters[1]]
+        try cluster.post("/api/tasks/\(deadLetters[0])/retry")
+        try cluster.runReadyTasks()
+        try cluster.post("/api/tasks/\(deadLetters[1])/retry")
+        let ids = [deadLetters[0], deadLetters[1]]
         let tracked = try cluster.call { await $0.trackRetry(of: ids) }
         let retry = try #require(tracked)
         var outcome = try cluster.request("GET", "/api/dead-letters/retries/\(retry)")

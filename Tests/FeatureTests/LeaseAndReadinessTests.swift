@@ -43,7 +43,7 @@ import Testing
         }
     }
 
-    @Test func minCopiesPrefersARejectionToASingleCopy() throws {
+    @Test func submissionsAreRejectedBelowMinReplicas() throws {
         let cluster = try APICluster(nodes: 2) { $0.minCopies = 2 }
         try cluster.submit(at: 0)
         cluster.world.nodes[1].leave()

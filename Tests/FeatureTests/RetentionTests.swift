@@ -5,7 +5,7 @@ import Testing
 
 @testable import ApusSimulator
 
-/// Results, files, signals and failed workflows live as long as promised, and no longer.
+/// Results, files, signals and failed workflows are retained exactly as long as documented.
 @Suite struct RetentionTests {
     @Test(arguments: ["emptied Redis", "restore", "no Redis"]) func filesAndSignalsOutliveOtherOutcomes(event: String)
         throws
@@ -19,7 +19,7 @@ import Testing
         let contents = ["\"small\"", "\"\(String(repeating: "x", count: 500))\""]
         let files = try contents.map { try cluster.post("/api/files?ttl=604800", $0) }
         try cluster.post("/api/signals/x", "7")
-        try cluster.churn(10)
+        try cluster.completeUnrelatedTasks(10)
         if event == "restore" { try cluster.replaceByRestoredBackup(nodes: 2) } else { cluster.world.redis?.flush() }
         #expect(try files.map { try cluster.request("GET", "/api/files/\($0)").text } == contents)
         #expect(try cluster.request("POST", "/api/signals/x", "8")["recorded"] == "false")
@@ -39,13 +39,13 @@ import Testing
         try cluster.wait(for: try cluster.submit(#""depends_on": [{"signal": "x"}]"#), toBe: "pending")
     }
 
-    @Test func aRestoredWorkflowTakesMoreSteps() throws {
+    @Test func restoredWorkflowAcceptsMoreSteps() throws {
         let cluster = try APICluster(nodes: 2)
         let id = try cluster.post(
             "/api/workflows", #"{"more": true, "tasks": [{"ref": "a", "task_type": "work"}]}"#, at: 1)
         try cluster.replaceByRestoredBackup(nodes: 1)
         try cluster.post("/api/workflows/\(id)/tasks", #"{"last": true, "tasks": [{"ref": "b", "task_type": "work"}]}"#)
-        #expect(try cluster.work().sorted() == ["a", "b"])
+        #expect(try cluster.runReadyTasks().sorted() == ["a", "b"])
     }
 
     @Test func signalsAndFilesAreRejectedAtTheirCapacityAndTasksAreNot() throws {
@@ -63,7 +63,7 @@ import Testing
         let cluster = try APICluster(nodes: 2) { $0.hasRedis = hasRedis }
         let id = try cluster.submit(#""payload": "secret", "result_ttl": 2"#)
         let workflow = try cluster.submitWorkflow(["a": #""payload": "secret", "result_ttl": 2"#])
-        try cluster.work()
+        try cluster.runReadyTasks()
         #expect(try cluster.get(id)["payload"] == "secret")
         cluster.world.run(for: .seconds(2))
         for path in ["/api/tasks/\(id)", "/api/tasks/\(id)/events", "/api/workflows/\(workflow)"] {
@@ -76,19 +76,19 @@ import Testing
         )
     }
 
-    @Test func aStepIsNotServedForTheLongerTTLOfAnotherStep() throws {
+    @Test func eachWorkflowStepExpiresByItsOwnTTL() throws {
         let cluster = try APICluster()
         let id = try cluster.submitWorkflow(["short": #""result_ttl": 2"#, "long": ""])
-        let (short, long) = (try cluster.step("short", of: id), try cluster.step("long", of: id))
-        try cluster.work()
+        let (short, long) = (try cluster.stepID("short", of: id), try cluster.stepID("long", of: id))
+        try cluster.runReadyTasks()
         cluster.world.run(for: .seconds(2))
         #expect(try cluster.get(short).status == 410 && cluster.get(long).status == 200)
     }
 
-    @Test func aFailoverDoesNotExtendALifetimeInRedis() throws {
+    @Test func failoverDoesNotExtendResultTTLInRedis() throws {
         let cluster = try APICluster()
         let id = try cluster.submit(#""result_ttl": 8"#)
-        try cluster.work()
+        try cluster.runReadyTasks()
         let end = cluster.world.now + .seconds(8)
         cluster.world.run(for: .seconds(3))
         cluster.world.redis?.flush()
@@ -100,20 +100,20 @@ import Testing
     @Test func aFailedWorkflowCanBeRetriedAfterManyRollingRestarts() throws {
         let cluster = try APICluster(nodes: 2)
         let id = try cluster.submitWorkflow(["a": "", "b": #""depends_on": ["a"]"#])
-        try cluster.work(failing: ["b"])
+        try cluster.runReadyTasks(failing: ["b"])
         for round in 0..<(Limits.rememberedLedgers + 3) {
             let node = cluster.world.nodes[round % 2]
-            try cluster.churn(1)
+            try cluster.completeUnrelatedTasks(1)
             node.leave()
             try cluster.wait(for: "the node to leave") { !node.isUp }
             node.start()
             try cluster.waitUntilReplicated()
         }
         try cluster.post("/api/workflows/\(id)/retry")
-        #expect(try cluster.work() == ["b"])
+        #expect(try cluster.runReadyTasks() == ["b"])
     }
 
-    @Test func aRestoreKeepsATaskScheduledThatMayStartOnlyOnce() throws {
+    @Test func restoreKeepsFutureAtMostOnceTaskScheduled() throws {
         let cluster = try APICluster()
         let later = try cluster.submit(#""delay": 2592000, "delivery": "at_most_once""#)
         let due = try cluster.submit(#""delivery": "at_most_once""#)

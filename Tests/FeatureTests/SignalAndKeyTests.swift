@@ -11,14 +11,14 @@ import Testing
 
     init() throws { cluster = try APICluster() }
 
-    @Test(arguments: [false, true]) func aRetriedWaiterGetsASignalUnderItsName(isSentFirst: Bool) throws {
+    @Test(arguments: [false, true]) func retriedTaskReceivesSignalWithSameName(isSentFirst: Bool) throws {
         let id = try cluster.submit(#""depends_on": [{"signal": "x"}]"#)
         try cluster.post("/api/tasks/\(try #require(try cluster.get(id)["depends_on.0"]))/fail")
         try cluster.wait(for: id, toBe: "failed")
         if isSentFirst { try cluster.post("/api/signals/x", "7") }
         try cluster.post("/api/tasks/\(id)/retry")
         if !isSentFirst {
-            #expect(try cluster.work().isEmpty)
+            #expect(try cluster.runReadyTasks().isEmpty)
             try cluster.post("/api/signals/x", "7")
         }
         try cluster.wait(for: id, toBe: "pending")
@@ -57,7 +57,7 @@ import Testing
         let id = try cluster.submit(key + #", "payload": 1, "delay": 1, "expires_in": 2"#)
         #expect(try cluster.submit(key + #", "payload": 2, "delay": 3"#) == id)
         cluster.world.run(for: .seconds(4))
-        #expect(try cluster.work() == [mode == "replace" ? "2" : "[1,2]"])
+        #expect(try cluster.runReadyTasks() == [mode == "replace" ? "2" : "[1,2]"])
     }
 
     @Test func anExpiryBeforeTheEndOfAnAlignedWindowIsRejected() throws {
@@ -67,13 +67,13 @@ import Testing
         #expect(response.status == 422 && response["errors.0.pointer"] == "/expires_in")
     }
 
-    @Test(arguments: [0, 5]) func aCancelledTaskFreesItsKeyForThePeriod(laterTasks: Int) throws {
+    @Test(arguments: [0, 5]) func cancelledTaskFreesItsUniqueKeyBeforePeriodEnds(laterTasks: Int) throws {
         let cluster = try APICluster { $0.retention.cachedOutcomes = 1 }
         let key = #""unique": {"key": "k", "until": 600}"#
         _ = try cluster.request("DELETE", "/api/tasks/\(try cluster.submit(key + #", "payload": 1"#))")
-        if laterTasks > 0 { try cluster.churn(laterTasks) }
+        if laterTasks > 0 { try cluster.completeUnrelatedTasks(laterTasks) }
         let second = try cluster.submit(key + #", "payload": 2"#)
-        #expect(try cluster.work() == ["2"])
+        #expect(try cluster.runReadyTasks() == ["2"])
         #expect(try cluster.submit(key + #", "payload": 3"#) == second)
     }
 
@@ -81,13 +81,13 @@ import Testing
         let cluster = try APICluster { $0.retention.cachedOutcomes = 1 }
         let key = #""unique": {"key": "k", "on_repeat": "replace"}"#
         let old = try cluster.submit(key + #", "payload": 1"#)
-        try cluster.work(failing: ["1"])
+        try cluster.runReadyTasks(failing: ["1"])
         try cluster.submit(key + #", "payload": 2"#)
         #expect(try cluster.request("POST", "/api/tasks/\(old)/retry").status == 409)
-        try cluster.work()
-        try cluster.churn(5)
+        try cluster.runReadyTasks()
+        try cluster.completeUnrelatedTasks(5)
         #expect(try cluster.request("POST", "/api/dead-letters/retry", "{}")["rejected"] == "1")
         try cluster.post("/api/tasks/\(old)/retry", #"{"payload": 3}"#)
-        #expect(try cluster.work() == ["3"])
+        #expect(try cluster.runReadyTasks() == ["3"])
     }
 }

@@ -15,7 +15,7 @@ import Testing
         try cluster.request("GET", "/api/tasks/\(id)/why", at: node)
     }
 
-    @Test func everyNodeNamesTheHeadOfAnOrderingKey() throws {
+    @Test func everyNodeReportsHeadOfOrderingKeyAsBlocker() throws {
         let tasks = try cluster.blockKey("shop-7", waiting: 2)
         for node in 0..<3 {
             let why = try self.why(tasks[2], at: node)
@@ -30,7 +30,7 @@ import Testing
         }
     }
 
-    @Test func theHeadIsNamedAfterAFailover() throws {
+    @Test func headOfOrderingKeyIsReportedAfterFailover() throws {
         let tasks = try cluster.blockKey("shop-7", waiting: 2)
         let owner = try cluster.get(tasks[0])["node"]
         try #require(cluster.world.nodes.first { $0.name.rawValue == owner }).crash(.kill)
@@ -38,7 +38,7 @@ import Testing
         #expect(try why(tasks[2])["node"] != owner && why(tasks[2])["blockers.0.error.type"] == "PaymentError")
     }
 
-    @Test func cancelAndRetryChangeTheHead() throws {
+    @Test func cancelAndRetryChangeHeadOfOrderingKey() throws {
         let tasks = try cluster.blockKey("shop-7", waiting: 2)
         _ = try cluster.request("DELETE", "/api/tasks/\(tasks[0])")
         #expect(try why(tasks[2])["blockers.0.id"] == tasks[1] && why(tasks[2])["blockers.0.error"] == nil)
@@ -47,7 +47,7 @@ import Testing
         #expect(try why(tasks[0])["blockers.0.id"] == tasks[1] && why(tasks[0])["ahead"] == "2")
     }
 
-    @Test func aSignalIsNamed() throws {
+    @Test func awaitedSignalIsReportedAsBlocker() throws {
         let id = try cluster.submit(#""depends_on": [{"signal": "order-7-paid"}]"#)
         let waiter = try why(id)
         #expect(waiter["detail"] == #"Waiting for signal \"order-7-paid\"."#)
@@ -61,7 +61,7 @@ import Testing
         #expect(try why(id)["blockers.0.name"] == "order-7-paid")
     }
 
-    @Test func manyDependenciesAreCountedAndTheFirstAreNamed() throws {
+    @Test func onlyFirstOfManyDependenciesAreListedAndRestAreCounted() throws {
         let parents = try (0..<12).map { _ in try cluster.submit(#""delay": 600"#) }
         let id = try cluster.submit(#""depends_on": [\#(parents.map { "\"\($0)\"" }.joined(separator: ","))]"#)
         let why = try self.why(id)
@@ -70,23 +70,23 @@ import Testing
         #expect(why["detail"]?.hasSuffix(" and 9 more.") == true)
     }
 
-    @Test func anApprovalIsNamedByItsDependentAndItsWorkflow() throws {
+    @Test func approvalIsReportedAsBlockerOfDependentAndWorkflow() throws {
         let workflow = try cluster.submitWorkflow([
             "review": #""task_type": "apus.wait""#, "ship": #""depends_on": ["review"]"#,
         ])
-        let review = try cluster.step("review", of: workflow)
-        let ship = try why(try cluster.step("ship", of: workflow))
+        let review = try cluster.stepID("review", of: workflow)
+        let ship = try why(try cluster.stepID("ship", of: workflow))
         #expect(ship["detail"] == #"Waiting for approval of step \"review\" (task \#(review))."#)
         #expect(ship["blockers.0.task_type"] == "apus.wait" && ship["blockers.0.name"] == "review")
         #expect(try why(workflow)["blockers.0.id"] == review)
         #expect(try why(review)["detail"]?.hasPrefix("Waiting for approval.") == true)
     }
 
-    @Test func aJoinNamesTheUnfinishedStepsOfItsGroup() throws {
+    @Test func joinStepReportsUnfinishedStepsOfItsGroup() throws {
         let workflow = try cluster.submitWorkflow([
             "a": #""group": "pages""#, "b": #""group": "pages""#, "merge": #""after_group": "pages""#,
         ])
-        let why = try self.why(try cluster.step("merge", of: workflow))
+        let why = try self.why(try cluster.stepID("merge", of: workflow))
         #expect([why["blockers.0.name"], why["blockers.1.name"], why["blockers.2"]] == ["a", "b", nil], "\(why.text)")
     }
 
@@ -98,7 +98,9 @@ import Testing
         ),
         ("/api/task-types/work", #"{"concurrency_per_node": 1}"#, "type_limit", "1", "concurrency limit of 1 task on"),
     ])
-    func aLimitIsNamedWithItsValue(path: String, change: String, name: String, value: String, phrase: String) throws {
+    func limitIsReportedAsBlockerWithItsValue(path: String, change: String, name: String, value: String, phrase: String)
+        throws
+    {
         let response = try cluster.request("PATCH", path, change)
         try #require(response.status == 200, "\(response.text)")
         let tasks = try (0..<3).map { _ in try cluster.submit(at: 0) }
@@ -112,13 +114,13 @@ import Testing
         #expect(why["detail"]?.contains(phrase) == true, "\(why.text)")
     }
 
-    @Test func aPauseIsNamed() throws {
+    @Test func pausedQueueIsReportedAsBlocker() throws {
         _ = try cluster.request("PATCH", "/api/queues/mail", #"{"paused": true}"#)
         let why = try self.why(try cluster.submit(#""queue": "mail""#))
         #expect(why["blockers"] == #"[{"kind":"limit","name":"queue_paused","queue":"mail"}]"#)
     }
 
-    @Test func aCircuitBreakerIsNamed() throws {
+    @Test func openCircuitBreakerIsReportedAsBlocker() throws {
         let why = try self.why(try cluster.openBreaker())
         #expect(why["blockers.0.name"] == "breaker_open" && why["blockers.0.task_type"] == "work", "\(why.text)")
         #expect(why["blockers.0.value"] == "1" && why["blockers.0.run_at"] == why["until"])
@@ -169,7 +171,8 @@ import Testing
 }
 
 extension APICluster {
-    /// Fails a task into a long backoff, and queues others behind it. Returns their IDs, the failed task first.
+    /// Fails a task so that it enters a long backoff, and queues other tasks behind it. Returns all IDs, starting with
+    /// the failed task.
     func blockKey(_ key: String, waiting: Int, queue: String = "default") throws -> [String] {
         let tasks = try (0...waiting).map { _ in try submit(#""queue": "\#(queue)", "ordering_key": "\#(key)""#) }
         try failNextTask()
@@ -177,7 +180,7 @@ extension APICluster {
         return tasks
     }
 
-    /// Opens the circuit breaker of `workType`, and returns a task that it holds back.
+    /// Opens the circuit breaker of `workType`, and returns the ID of a task that the breaker blocks.
     func openBreaker() throws -> String {
         let response = try request("PATCH", "/api/task-types/work", #"{"breaker": {"failures": 1, "rest": 600}}"#)
         try #require(response.status == 200, "\(response.text)")

@@ -3,22 +3,23 @@ import Testing
 
 @testable import ApusHTTPAPI
 
-/// The dashboard, as it lies in the program.
+/// Tests the dashboard files that are embedded in the binary.
 @Suite struct DashboardTests {
-    private static let folder = URL(fileURLWithPath: #filePath).deletingLastPathComponent().deletingLastPathComponent()
+    private static let directory = URL(fileURLWithPath: #filePath).deletingLastPathComponent()
+        .deletingLastPathComponent()
         .deletingLastPathComponent().appendingPathComponent("Sources/Server/Dashboard/page")
-    private static let files = Result { try FileManager.default.contentsOfDirectory(atPath: folder.path).sorted() }
+    private static let files = Result { try FileManager.default.contentsOfDirectory(atPath: directory.path).sorted() }
 
-    private let api = Routes()
+    private let api = RouteHarness()
 
-    @Test func theProgramHasEveryFile() async throws {
+    @Test func binaryEmbedsEveryDashboardFile() async throws {
         let names = try Self.files.get()
         #expect(DashboardFile.all.keys.sorted() == names, "dashboard.c lists what is in the program")
         for name in names {
-            let answer = try await api(.get, "/assets/\(name)")
-            #expect(answer.body == Array(try Data(contentsOf: Self.folder.appendingPathComponent(name))))
-            #expect(answer.headers[.contentType] != "application/octet-stream", "\(name)")
-            let tag = try #require(answer.headers[.eTag])
+            let response = try await api(.get, "/assets/\(name)")
+            #expect(response.body == Array(try Data(contentsOf: Self.directory.appendingPathComponent(name))))
+            #expect(response.headers[.contentType] != "application/octet-stream", "\(name)")
+            let tag = try #require(response.headers[.eTag])
             let again = try await api(.get, "/assets/\(name)", headers: [.ifNoneMatch: tag])
             #expect(again.status == 304 && again.body.isEmpty)
         }
@@ -33,10 +34,10 @@ import Testing
 
     @Test func gzipFollowsAcceptEncoding() async throws {
         let accepting = ["gzip", "br, GZIP;q=0.5", "*", "x-gzip", "identity;q=0.1, gzip ; q=0.2"]
-        let refusing = [
+        let rejecting = [
             "", "br", "identity", "gzip;q=0", "gzip; q=0.000, *", "*;q=0", "gzip;q=0.5, identity", "gzip;q=x",
         ]
-        for value in accepting + refusing {
+        for value in accepting + rejecting {
             let response = try await api(.get, "/assets/app.js", headers: [.acceptEncoding: value])
             let isCompressed = accepting.contains(value)
             #expect((response.headers[.contentEncoding] == "gzip") == isCompressed, "\(value)")
@@ -56,8 +57,8 @@ import Testing
         #expect(otherEncoding.status == 200)
     }
 
-    /// What users name and send gets into the page as text alone, and nothing is asked of anybody but the members.
-    @Test func nothingOfItRunsWhatItIsGiven() throws {
+    /// User-supplied content must enter the page only as text, and the page must send requests only to cluster members.
+    @Test func dashboardUsesNoUnsafeDOMAPIsOrExternalResources() throws {
         let forbidden = [
             "innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", "new Function", "srcdoc",
             "javascript:",
@@ -69,7 +70,7 @@ import Testing
         }
     }
 
-    @Test func itMaySpeakWithMembersAlone() async throws {
+    @Test func contentSecurityPolicyAllowsOnlyClusterMembers() async throws {
         let page = try await api(.get, "/")
         let policy = try #require(page.headers[.contentSecurityPolicy])
         #expect(

@@ -10,29 +10,29 @@ import Testing
 
 @testable import ApusHTTPAPI
 
-/// Answers that clients know: the files of `Golden` have them byte for byte.
+/// Compares the API responses that clients depend on with the files in `Golden`, byte for byte.
 ///
-/// With `APUS_RECORD=1` the files are written anew: read their diff, which may only add.
+/// Run with `APUS_RECORD=1` to rewrite the files, then review the diff: it may only contain additions.
 @Suite struct GoldenTests {
-    private let api = Routes()
+    private let api = RouteHarness()
 
     private static let parents = (2...4).map { TaskID(high: 0x0190_0000_0000_7000, low: 1 << 63 | $0) }
 
-    /// Every field that a task of a schedule, too, may have.
-    private static let common =
+    /// The task fields that are also allowed in a schedule's task.
+    private static let commonFields =
         #""task_type":"echo","payload":{"b" : 1.50},"priority":"high","queue":"mail","max_retries":7,"#
         + #""retry":{"backoff":"linear","base":0.5,"max":60,"jitter":0.25},"timeout":1.5,"expires_in":60,"#
         + #""delivery":"at_most_once","result_ttl":3600,"metadata":{"k":"v","a\"b":"c\n"},"fairness_key":"f""#
 
-    /// Every field.
-    private static let full =
-        "{" + common
+    /// A submission that sets every field.
+    private static let fullSubmission =
+        "{" + commonFields
         + #","delay":0.25,"idempotency_key":"i","idempotency_window":120,"ordering_key":"o","depends_on":["#
         + parents.map { "\"\($0)\"" }.joined(separator: ",")
         + #"],"on_dependency_failure":"run","callback_url":"https://example.com/done"}"#
 
-    /// Every field, with a value that is refused.
-    private static let wrong =
+    /// A submission with an invalid value in every field.
+    private static let invalidSubmission =
         #"{"name":7,"type":"echo","priority":11,"queue":"A","max_retries":-1,"retry":{"bas":1},"timeout":0,"delay":-1,"#
         + #""run_at":"now","expires_in":"x","expires_at":5,"delivery":"once","result_ttl":0,"metadata":{"a":1},"#
         + #""idempotency_key":"","idempotency_window":0,"ordering_key":[],"fairness_key":"","depends_on":["x"],"#
@@ -46,10 +46,10 @@ import Testing
         return spec
     }
 
-    /// Ended, with all that a task can have.
-    private func task() throws -> TaskSnapshot {
+    /// Returns a finished task with every optional field set.
+    private func fullTask() throws -> TaskSnapshot {
         var task = Samples.task
-        task.spec = try spec(Self.full)
+        task.spec = try spec(Self.fullSubmission)
         let failure = TaskFailure(type: "e", message: "m", isRetryable: false)
         task.parents = [
             ParentOutcome(end: .completed, result: Array("[1.0]".utf8)), ParentOutcome(end: .failed, failure: failure),
@@ -68,70 +68,71 @@ import Testing
         )
     }
 
-    private func expect(_ answer: some Collection<UInt8>, _ name: String) throws {
-        let folder = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "Golden")
+    private func expectMatchesGolden(_ actual: some Collection<UInt8>, _ name: String) throws {
+        let directory = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "Golden")
         if ProcessInfo.processInfo.environment["APUS_RECORD"] == "1" {
-            try Data(Array(answer) + [10]).write(to: folder.appending(path: name))
+            try Data(Array(actual) + [10]).write(to: directory.appending(path: name))
         }
-        let golden = String(decoding: try Data(contentsOf: folder.appending(path: name)), as: UTF8.self)
-        #expect(String(decoding: answer, as: UTF8.self) + "\n" == golden)
+        let golden = String(decoding: try Data(contentsOf: directory.appending(path: name)), as: UTF8.self)
+        #expect(String(decoding: actual, as: UTF8.self) + "\n" == golden)
     }
 
-    @Test func tasks() throws {
-        try expect(JSONWriter.bytes(of: TaskDocument(try task(), callbackStatus: "pending")), "task.json")
-        try expect(JSONWriter.bytes(of: TaskDocument(try plainTask())), "task-plain.json")
-        let page = TaskPage(tasks: [try task(), try plainTask()], next: Samples.id, missing: [Samples.node(2)])
-        try expect(JSONWriter.bytes(of: TaskListDocument(page)), "tasks.json")
+    @Test func tasksMatchGoldenFiles() throws {
+        try expectMatchesGolden(
+            JSONWriter.bytes(of: TaskDocument(try fullTask(), callbackStatus: "pending")), "task.json")
+        try expectMatchesGolden(JSONWriter.bytes(of: TaskDocument(try plainTask())), "task-plain.json")
+        let page = TaskPage(tasks: [try fullTask(), try plainTask()], next: Samples.id, missing: [Samples.node(2)])
+        try expectMatchesGolden(JSONWriter.bytes(of: TaskListDocument(page)), "tasks.json")
     }
 
-    /// What clients send, and what they are answered.
-    @Test func submissions() async throws {
+    /// Covers both the requests that clients send and the responses that they receive.
+    @Test func submissionsMatchGoldenFiles() async throws {
         var document = SubmissionDocument(taskType: "echo", payload: RawJSON(Array("[1.50]".utf8)))
         document.priority = 7
         document.queue = "mail"
         document.maxRetries = 1
         document.timeout = 1.5
         document.delay = 0.25
-        try expect(JSONWriter.bytes(of: document), "submission.json")
-        try expect(JSONWriter.bytes(of: SubmissionDocument(taskType: "echo")), "submission-plain.json")
-        let accepted = AcceptedDocument(Samples.accepted, of: try spec(Self.full))
-        try expect(JSONWriter.bytes(of: accepted), "accepted.json")
-        try expect(try await api.submit(Self.wrong).body, "refused.json")
+        try expectMatchesGolden(JSONWriter.bytes(of: document), "submission.json")
+        try expectMatchesGolden(JSONWriter.bytes(of: SubmissionDocument(taskType: "echo")), "submission-plain.json")
+        let accepted = AcceptedDocument(Samples.accepted, of: try spec(Self.fullSubmission))
+        try expectMatchesGolden(JSONWriter.bytes(of: accepted), "accepted.json")
+        try expectMatchesGolden(try await api.submit(Self.invalidSubmission).body, "refused.json")
     }
 
-    /// The digest tells whether a request is the same one again, also when a later version reads it.
-    @Test func digests() throws {
-        let body = try #require(try spec(Self.full).idempotency?.body)
+    /// The digest identifies a repeated request, so later versions must compute the same value.
+    @Test func idempotencyDigestIsStable() throws {
+        let body = try #require(try spec(Self.fullSubmission).idempotency?.body)
         #expect(body == BodyDigest(high: 6_628_485_394_239_100_224, low: 15_417_502_878_226_902_533), "\(body)")
     }
 
-    @Test func schedules() async throws {
+    @Test func schedulesMatchGoldenFiles() async throws {
         func put(_ body: String) async throws -> [UInt8] {
             try await api(.put, "/api/schedules/nightly", headers: [.contentType: "application/json"], body: body).body
         }
-        try expect(try await put(#"{"interval":30,"task":{"task_type":"t"}}"#), "schedule-plain.json")
+        try expectMatchesGolden(try await put(#"{"interval":30,"task":{"task_type":"t"}}"#), "schedule-plain.json")
         let timing = #""cron":"0 3 * * *","time_zone":"Europe/Zurich","jitter":2.5,"overlap":"queue","catch_up":"all""#
-        try expect(try await put("{\(timing),\"task\":{\(Self.common)}}"), "schedule.json")
-        try expect(try await put("{\(timing),\"task\":\(Self.full)}"), "schedule-refused.json")
+        try expectMatchesGolden(try await put("{\(timing),\"task\":{\(Self.commonFields)}}"), "schedule.json")
+        try expectMatchesGolden(try await put("{\(timing),\"task\":\(Self.fullSubmission)}"), "schedule-refused.json")
     }
 
-    @Test func subscriptions() async throws {
+    @Test func subscriptionsMatchGoldenFiles() async throws {
         func put(_ task: String) async throws -> [UInt8] {
             try await api(
                 .put, "/api/subscriptions/s", headers: [.contentType: "application/json"],
                 body: "{\"topic\":\"a\",\"task\":\(task)}"
             ).body
         }
-        try expect(try await put(Self.full), "subscription-refused.json")
-        try expect(try await put(#"{"task_type":"t"}"#), "subscription-plain.json")
+        try expectMatchesGolden(try await put(Self.fullSubmission), "subscription-refused.json")
+        try expectMatchesGolden(try await put(#"{"task_type":"t"}"#), "subscription-plain.json")
     }
 
-    @Test func workers() throws {
-        try expect(JSONWriter.bytes(of: WorkersDocument(Samples.workforce)), "workers.json")
+    @Test func workersMatchGoldenFile() throws {
+        try expectMatchesGolden(JSONWriter.bytes(of: WorkersDocument(Samples.workerList)), "workers.json")
     }
 
-    /// One member tells all that it can, and one does not answer.
-    @Test func cluster() throws {
+    /// One member reports every optional field, and one member is unreachable.
+    @Test func clusterMatchesGoldenFile() throws {
         var report = Samples.cluster
         let member = Samples.member(3)
         report.members.append(
@@ -141,13 +142,13 @@ import Testing
         report.members[0].status?.files = .init(count: 10, bytes: 11, limit: 12)
         report.members[0].status?.disk.workBytes = 13
         report.retention = .init(outcomes: 14, outcomeBytes: 15, evicted: 16, queuedBytes: 17)
-        try expect(JSONWriter.bytes(of: ClusterDocument(report)), "cluster.json")
+        try expectMatchesGolden(JSONWriter.bytes(of: ClusterDocument(report)), "cluster.json")
     }
 
-    /// The file has a line for each.
-    @Test func smallerReports() throws {
+    /// The golden file has one line per report.
+    @Test func smallReportsMatchGoldenFile() throws {
         let (node, missing) = (Samples.node(1), [Samples.node(2)])
-        let moment = NodeStatsSample(
+        let sample = NodeStatsSample(
             second: 1_799_999_999, accepted: 1, completed: 2, failed: 3, ready: 4, running: 5, oldestAge: 6)
         var queue = Samples.queues[0]
         (queue.statistics.arrivals, queue.statistics.completions, queue.statistics.span) = (5, 4, .seconds(2))
@@ -159,36 +160,36 @@ import Testing
             HealthDocument(Samples.health), StatusDocument(status: "live", node: "n"),
             LogLevelDocument(node: node, level: "debug", duration: .milliseconds(1500)),
             SampleHistoryDocument(
-                ClusterSamples(nodes: [node: [moment]], missing: missing), seconds: 2, until: Samples.time),
+                ClusterSamples(nodes: [node: [sample]], missing: missing), seconds: 2, until: Samples.time),
             RecoveryDocument(Samples.recovery), QueuesDocument(Samples.queues + [queue]), TaskTypesDocument([type]),
             ScalingDocument(ScalingReport([queue], Samples.workers, at: Samples.time)),
             CancelledDocument(
                 CancelAllOutcome(cancelled: 1, requested: 2, next: nil, missing: missing), isDryRun: true),
             DeadLetterChangeDocument(
                 DeadLetterChangeOutcome(changed: 1, remaining: 2, missing: missing), isPurge: true),
-            DeadLetterGroupsDocument(Samples.letterGroups), TaskEventsDocument(Samples.story),
-            TaskExplanationDocument(Samples.story),
+            DeadLetterGroupsDocument(Samples.deadLetterGroups), TaskEventsDocument(Samples.diagnosis),
+            TaskExplanationDocument(Samples.diagnosis),
         ]
         let lines = documents.map { JSONWriter.bytes(of: $0) }
-        try expect(Array(lines.joined(separator: "\n".utf8)), "reports.jsonl")
+        try expectMatchesGolden(Array(lines.joined(separator: "\n".utf8)), "reports.jsonl")
     }
 
-    @Test func workflows() async throws {
-        var root = try task()
+    @Test func workflowsMatchGoldenFiles() async throws {
+        var root = try fullTask()
         root.spec.metadata = [.init(key: WorkflowDraft.nameLabel, value: "order")]
         root.spec.workflow = WorkflowPart(
             workflow: root.id, ref: "", role: .root(WorkflowPlan(stopsOnFailure: false)))
-        var step = try task()
+        var step = try fullTask()
         step.id = Self.parents[0]
         step.spec.workflow = WorkflowPart(workflow: root.id, ref: "a", role: .step)
         let full = WorkflowSnapshot(root: root, tasks: [step], failedBy: step.id)
-        try expect(JSONWriter.bytes(of: WorkflowDocument(full)), "workflow.json")
+        try expectMatchesGolden(JSONWriter.bytes(of: WorkflowDocument(full)), "workflow.json")
         var plain = try plainTask()
         plain.spec.workflow = WorkflowPart(workflow: plain.id, ref: "", role: .root(WorkflowPlan()))
-        try expect(
+        try expectMatchesGolden(
             JSONWriter.bytes(of: WorkflowDocument(WorkflowSnapshot(root: plain, tasks: [], failedBy: nil))),
             "workflow-plain.json")
-        let body = "{\"tasks\":[{\"ref\":\"a\",\(Self.full.dropFirst())],\"always\":\(Self.full)}"
-        try expect(try await api.submit(body, to: "/api/workflows").body, "workflow-refused.json")
+        let body = "{\"tasks\":[{\"ref\":\"a\",\(Self.fullSubmission.dropFirst())],\"always\":\(Self.fullSubmission)}"
+        try expectMatchesGolden(try await api.submit(body, to: "/api/workflows").body, "workflow-refused.json")
     }
 }

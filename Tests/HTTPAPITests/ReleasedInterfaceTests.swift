@@ -4,29 +4,30 @@ import Testing
 
 @testable import ApusHTTPAPI
 
-/// What clients of released versions use is still offered. `Released/VERSION.json` has that version's OpenAPI document, without
-/// texts and limits.
+/// Tests that the API still supports everything that clients of released versions use. `Released/VERSION.json` holds
+/// that version's OpenAPI document without descriptions and limits.
 @Suite struct ReleasedInterfaceTests {
-    private static let folder = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "Released")
+    private static let directory = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "Released")
 
-    @Test(arguments: [1, 2]) func nothingIsMissing(version: Int) async throws {
+    @Test(arguments: [1, 2]) func releasedInterfaceIsStillSupported(version: Int) async throws {
         let released = try JSONDecoder().decode(
-            JSONValue.self, from: try Data(contentsOf: Self.folder.appending(path: "\(version).json")))
-        let answer = try await Routes()(.get, "/openapi.json")
-        let present = try JSONDecoder().decode(JSONValue.self, from: Data(answer.body))
-        let offered = Interface(document: released).offers
-        #expect(offered.count > 2000)
-        #expect(offered.subtracting(Interface(document: present).offers).sorted() == [])
+            JSONValue.self, from: try Data(contentsOf: Self.directory.appending(path: "\(version).json")))
+        let response = try await RouteHarness()(.get, "/openapi.json")
+        let current = try JSONDecoder().decode(JSONValue.self, from: Data(response.body))
+        let releasedFeatures = Interface(document: released).features
+        #expect(releasedFeatures.count > 2000)
+        #expect(releasedFeatures.subtracting(Interface(document: current).features).sorted() == [])
     }
 }
 
-/// All that an OpenAPI document offers, a line each: more is right, less is a break.
+/// Lists the routes, parameters and fields of an OpenAPI document, one string each. Adding an entry is compatible;
+/// removing one is a breaking change.
 private struct Interface {
     let document: JSONValue
 
     private static let methods = ["get", "put", "post", "patch", "delete"]
 
-    var offers: Set<String> {
+    var features: Set<String> {
         var found: Set<String> = []
         for (path, operations) in members(document["paths"]) {
             for (method, operation) in members(operations) where Self.methods.contains(method) {
@@ -39,9 +40,9 @@ private struct Interface {
                     found.insert("\(route) takes \(kind)")
                     found.formUnion(fields(content["schema"]).map { "\(route) takes \($0)" })
                 }
-                for (status, answer) in members(operation["responses"]) where status.hasPrefix("2") {
+                for (status, response) in members(operation["responses"]) where status.hasPrefix("2") {
                     found.insert("\(route) answers \(status)")
-                    for (_, content) in members(resolved(answer)?["content"]) {
+                    for (_, content) in members(resolved(response)?["content"]) {
                         found.formUnion(fields(content["schema"]).map { "\(route) answers \(status) \($0)" })
                     }
                 }
@@ -50,18 +51,18 @@ private struct Interface {
         return found
     }
 
-    /// Every field of a schema, with its path. Some schemas contain themselves.
-    private func fields(_ schema: JSONValue?, at place: String = "", depth: Int = 0) -> Set<String> {
+    /// Returns the path of every field in a schema. The depth is limited because some schemas are recursive.
+    private func fields(_ schema: JSONValue?, at path: String = "", depth: Int = 0) -> Set<String> {
         guard depth <= 6, let schema = resolved(schema) else { return [] }
         var found: Set<String> = []
         for (name, value) in members(schema["properties"]) {
-            found.insert("\(place)/\(name)")
-            found.formUnion(fields(value, at: "\(place)/\(name)", depth: depth + 1))
+            found.insert("\(path)/\(name)")
+            found.formUnion(fields(value, at: "\(path)/\(name)", depth: depth + 1))
         }
         for part in ["allOf", "anyOf", "oneOf"].flatMap({ elements(schema[$0]) }) {
-            found.formUnion(fields(part, at: place, depth: depth + 1))
+            found.formUnion(fields(part, at: path, depth: depth + 1))
         }
-        return found.union(fields(schema["items"], at: "\(place)/*", depth: depth + 1))
+        return found.union(fields(schema["items"], at: "\(path)/*", depth: depth + 1))
     }
 
     private func resolved(_ node: JSONValue?) -> JSONValue? {

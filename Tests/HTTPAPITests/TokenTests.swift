@@ -10,10 +10,10 @@ import Testing
 
 @testable import ApusHTTPAPI
 
-/// Who is let in, for what, and how often.
+/// Tests token authentication, scopes and rate limits.
 @Suite(.timeLimit(.minutes(2))) struct TokenTests {
-    private let api = GuardedRoutes()
-    private let root = GuardedRoutes.root
+    private let api = AuthenticatedRouteHarness()
+    private let root = AuthenticatedRouteHarness.root
 
     /// Every route, by the scopes that allow it. This repeats the route table on purpose, so that no permission changes by accident.
     private static let routesByScopes: [String: [String]] = [
@@ -73,14 +73,14 @@ import Testing
         return try #require(row?.key, "\(route)").split(separator: " ").map { String($0) }
     }
 
-    private func manual(_ page: String) throws -> String {
+    private func readManualPage(_ page: String) throws -> String {
         let file = URL(filePath: #filePath).deletingLastPathComponent()
             .appending(path: "../../Sources/Apus/Documentation.docc/\(page)").standardized
         return try String(contentsOf: file, encoding: .utf8)
     }
 
     @Test func theManualListsEveryScopeAndPublicRoute() throws {
-        let sections = try manual("Security.md").split(separator: "\n## ")
+        let sections = try readManualPage("Security.md").split(separator: "\n## ")
         let section = try #require(sections.first { $0.hasPrefix("Scopes\n") })
         let rows = section.matches(of: /(?m)^\| `(\w+)` \|.*\| `([A-Z]+ \/[^`]*)` \|$/)
         #expect(rows.map { String($0.output.1) }.sorted() == TokenScopes.all.names.sorted())
@@ -92,13 +92,13 @@ import Testing
     }
 
     @Test func theManualListsEveryResourceAndAlert() throws {
-        let paragraphs = try manual("HTTP.md").split(separator: "\n\n")
+        let paragraphs = try readManualPage("HTTP.md").split(separator: "\n\n")
         let table = try #require(paragraphs.first { $0.hasPrefix("| Resource | Paths |") })
         let documented = table.matches(of: /`\/api\/([^`]+)`/).map { String($0.output.1) }
         let current = Route.all.filter { $0.replacedBy == nil && $0.path.hasPrefix("/api/") }
         #expect(Set(documented) == Set(current.map { String($0.path.split(separator: "/")[1]) }))
 
-        let alerts = try manual("Troubleshooting.md").matches(of: /Alert `(\w+)`:/).map { String($0.output.1) }
+        let alerts = try readManualPage("Troubleshooting.md").matches(of: /Alert `(\w+)`:/).map { String($0.output.1) }
         #expect(alerts.sorted() == ClusterAlert.Name.allCases.map(\.rawValue).sorted())
     }
 
@@ -109,7 +109,7 @@ import Testing
             "submit": [], "work": [], "watch": [], "read": ["watch"], "admin": ["submit", "work", "watch", "read"],
         ]
         var tokens: [String: String] = [:]
-        for scope in includes.keys { tokens[scope] = try await api.add(scope, scope) }
+        for scope in includes.keys { tokens[scope] = try await api.createToken(scope, scope) }
         for route in Route.all {
             let allowed = try scopes(allowing: "\(route.method) \(route.path)")
             for path in [route.path] + route.aliases {
@@ -133,30 +133,32 @@ import Testing
         ("127.0.0.1", false, false, 200), ("::1", true, false, 200), ("127.0.0.1", false, true, 401),
         ("10.0.0.7", false, false, 200), ("10.0.0.7", true, false, 401), ("0.0.0.0", true, false, 401),
     ])
-    func whoNeedsOne(host: String, isRequired: Bool, isAlwaysRequired: Bool, status: Int) async {
-        let api = GuardedRoutes(host: host, isRequired: isRequired, isAlwaysRequired: isAlwaysRequired)
-        let answer = await api(.get, "/health", as: nil, from: "127.0.0.1")
-        #expect(answer.status == status)
-        #expect((answer.headers[.wwwAuthenticate] != nil) == (status == 401))
+    func tokenRequirementDependsOnAddressAndSettings(
+        host: String, isRequired: Bool, isAlwaysRequired: Bool, status: Int
+    ) async {
+        let api = AuthenticatedRouteHarness(host: host, isRequired: isRequired, isAlwaysRequired: isAlwaysRequired)
+        let response = await api(.get, "/health", as: nil, from: "127.0.0.1")
+        #expect(response.status == status)
+        #expect((response.headers[.wwwAuthenticate] != nil) == (status == 401))
         #expect(await api(.get, "/health", as: nil, headers: [.authorization: "Basic YTpi"]).status == status)
     }
 
-    @Test(arguments: [true, false]) func aNodeWithoutAViewWantsOneIfItHasAKey(hasKey: Bool) async {
-        let api = GuardedRoutes(hasRoot: hasKey)
+    @Test(arguments: [true, false]) func nodeWithoutAViewRequiresATokenIfItHasAKey(hasKey: Bool) async {
+        let api = AuthenticatedRouteHarness(hasRoot: hasKey)
         api.service.update { $0.settings = nil }
         #expect(await api(.get, "/health", as: nil).status == (hasKey ? 401 : 200))
     }
 
-    @Test func aTokenOfAnotherClusterIsOverlookedOnlyWhereThereAreNone() async throws {
-        let api = GuardedRoutes(isRequired: false)
+    @Test func unknownTokenIsIgnoredOnlyIfClusterHasNoTokens() async throws {
+        let api = AuthenticatedRouteHarness(isRequired: false)
         let foreign = Caller.newToken(named: "shop")
         #expect(await api(.get, "/health", as: foreign).status == 200)
-        _ = try await api.add("shop", "watch")
+        _ = try await api.createToken("shop", "watch")
         #expect(await api(.get, "/health", as: foreign).status == 401)
     }
 
-    @Test func onlyTheHashIsKeptAndARevokedTokenIsRefused() async throws {
-        let token = try await api.add("mailer", "watch")
+    @Test func onlyTheHashIsStoredAndRevokedTokenIsRejected() async throws {
+        let token = try await api.createToken("mailer", "watch")
         #expect(
             token.hasPrefix("apus_mailer_") && api.service.settings?.tokens.map(\.digest) == [Caller.digest(of: token)])
         #expect(await !api(.get, "/api/tokens", as: root).text.contains(token.suffix(20)))
@@ -168,9 +170,9 @@ import Testing
         #expect(await api(.delete, "/api/tokens/mailer", as: root).status == 404)
     }
 
-    @Test func theOperatorsTokenChangesWithTheKey() async {
+    @Test func rootTokenChangesWithTheClusterKey() async {
         let next = Caller.newToken(named: "root")
-        api.gate.setRootTokens([next])
+        api.authenticator.setRootTokens([next])
         #expect(await api(.get, "/api/tokens", as: next).status == 200)
         #expect(await api(.get, "/api/tokens", as: root).status == 401)
     }
@@ -183,39 +185,41 @@ import Testing
         ("a", #"{"scopes":["read"],"expires_in":315360001}"#, "/expires_in"),
         ("a", #"{"scopes":["read"],"types":\#((0...32).map { "t\($0)" })}"#, "/types"),
     ])
-    func whatIsWrongIsNamed(name: String, body: String, pointer: String) async throws {
+    func invalidTokenRequestIsRejectedWithFieldPointer(name: String, body: String, pointer: String) async throws {
         #expect(
             try await api(.post, "/api/tokens/\(name)", as: root, body: body).problem().errors.map(\.pointer) == [
                 pointer
             ])
     }
 
-    @Test func theGreatestValuesAreTaken() async throws {
-        _ = try await api.add(
+    @Test func maximumValuesAreAccepted() async throws {
+        _ = try await api.createToken(
             "a", "read", #","rate":1000000,"expires_in":315360000,"types":\#((0..<32).map { "t\($0)" })"#)
     }
 
-    @Test func aTokenExpiresAndGivesUpItsName() async throws {
-        let token = try await api.add("brief", "watch", #","expires_in":60"#)
-        api.pass(.milliseconds(59_999))
+    @Test func expiredTokenIsRejectedAndItsNameIsReusable() async throws {
+        let token = try await api.createToken("brief", "watch", #","expires_in":60"#)
+        api.advanceClock(by: .milliseconds(59_999))
         #expect(await api(.get, "/health", as: token).status == 200)
-        api.pass(.milliseconds(1))
+        api.advanceClock(by: .milliseconds(1))
         #expect(try await api(.get, "/health", as: token).problem().detail.contains("expired at"))
-        _ = try await api.add("brief", "watch")
+        _ = try await api.createToken("brief", "watch")
     }
 
-    @Test func aRateHoldsForEachSecond() async throws {
-        let (token, other) = (try await api.add("slow", "watch", #","rate":3"#), try await api.add("other", "watch"))
+    @Test func rateLimitAppliesPerTokenPerSecond() async throws {
+        let (token, other) = (
+            try await api.createToken("slow", "watch", #","rate":3"#), try await api.createToken("other", "watch")
+        )
         for _ in 0..<2 {
             for _ in 0..<3 { #expect(await api(.get, "/health", as: token).status == 200) }
-            let answer = await api(.get, "/health", as: token)
-            #expect(answer.status == 429 && answer.headers[.retryAfter] == "1")
+            let response = await api(.get, "/health", as: token)
+            #expect(response.status == 429 && response.headers[.retryAfter] == "1")
             #expect(await api(.get, "/health", as: other).status == 200)
-            api.pass(.seconds(1))
+            api.advanceClock(by: .seconds(1))
         }
     }
 
-    @Test func wrongTokensAreLimitedForEachAddress() async {
+    @Test func invalidTokensAreRateLimitedPerAddress() async {
         let wrong = Caller.newToken(named: "old")
         for _ in 0..<Limits.invalidTokensPerSecond { #expect(await api(.get, "/health", as: wrong).status == 401) }
         #expect(await api(.get, "/health", as: wrong).status == 429)
@@ -223,18 +227,18 @@ import Testing
         #expect(api.audit.count == Limits.auditedRejectionsPerSecond)
         let metrics = await api(.get, "/metrics", as: root).text
         #expect(metrics.contains("apus_http_refusals_total{code=\"401\"} 11\n"))
-        api.pass(.seconds(1))
+        api.advanceClock(by: .seconds(1))
         #expect(await api(.get, "/health", as: wrong).status == 401)
     }
 
-    @Test func longPollsAreLimitedAndEndWithTheirToken() async throws {
-        let token = try await api.add("shop", "submit")
+    @Test func longPollsAreLimitedAndEndWhenTokenIsRevoked() async throws {
+        let token = try await api.createToken("shop", "submit")
         let task = try await api.submit(#""task_type":"echo""#, as: token)
         let statuses = try await withThrowingTaskGroup(of: Int.self) { [api] group in
             for _ in 0..<Limits.longPollsPerToken {
                 group.addTask { await api(.get, task + "?wait=5", as: token).status }
             }
-            _ = try await eventually { api.service.update { $0.waits } == Limits.longPollsPerToken ? true : nil }
+            _ = try await eventually { api.service.update { $0.waitCount } == Limits.longPollsPerToken ? true : nil }
             #expect(await api(.get, task + "?wait=5", as: token).status == 429)
             #expect(await api(.get, task, as: token).status == 200)
             #expect(await api(.delete, "/api/tokens/shop", as: root).status == 204)
@@ -243,49 +247,49 @@ import Testing
         #expect(statuses == [401])
     }
 
-    @Test func aSubmissionThatWaitsIsToldOnlyThatItWasAccepted() async throws {
-        let token = try await api.add("shop", "submit")
-        async let answer = api(.post, "/api/tasks?wait=5", as: token, body: #"{"task_type":"echo"}"#)
+    @Test func submitAndWaitWithholdsResultAfterTokenIsRevoked() async throws {
+        let token = try await api.createToken("shop", "submit")
+        async let response = api(.post, "/api/tasks?wait=5", as: token, body: #"{"task_type":"echo"}"#)
         let id = try await eventually { [api] in api.service.update { $0.waiters.keys.first } }
         api.service.update { $0.settings?.tokens = [] }
         api.service.finish(id, result: #""secret""#)
-        let told = await answer
-        #expect(told.status == 202 && !told.text.contains("secret"))
+        let reply = await response
+        #expect(reply.status == 202 && !reply.text.contains("secret"))
     }
 
-    @Test func aNodeWithoutAPermitTellsTokensOnlyNumbers() async throws {
-        let token = try await api.add("operator", "admin")
-        api.service.update { $0.knowsNewestSettings = false }
+    @Test func nodeWithoutAPermitServesTokensOnlyMonitoringRoutes() async throws {
+        let token = try await api.createToken("operator", "admin")
+        api.service.update { $0.hasLatestSettings = false }
         #expect(await api(.get, "/api/cluster", as: token).status == 200)
-        for asker in [token, Caller.newToken(named: "new")] {
-            let answer = await api(.get, "/api/tasks", as: asker)
-            #expect(answer.status == 503 && answer.headers[.retryAfter] != nil)
+        for callerToken in [token, Caller.newToken(named: "new")] {
+            let response = await api(.get, "/api/tasks", as: callerToken)
+            #expect(response.status == 503 && response.headers[.retryAfter] != nil)
         }
         #expect(await api(.post, "/api/cluster/recover", as: token).status == 503)
         #expect(await api(.post, "/api/cluster/recover", as: root).status == 200)
     }
 
-    @Test func requiringThemWantsAWayBackAndMembersThatKnowThem() async throws {
-        let api = GuardedRoutes(isRequired: false, hasRoot: false)
+    @Test func requiringTokensNeedsAnAdminTokenAndUpgradedMembers() async throws {
+        let api = AuthenticatedRouteHarness(isRequired: false, hasRoot: false)
         #expect(try await api(.post, "/api/access/require", as: nil).problem().detail.contains("--scopes admin"))
-        api.service.update { $0.hindrance = .memberTooOld(Samples.node(2)) }
-        let refused = try await api(.post, "/api/tokens/a", as: nil, body: #"{"scopes":["admin"]}"#).problem()
-        #expect(refused.status == 409 && refused.detail.hasPrefix("node-2 runs an older version"))
-        api.service.update { $0.hindrance = nil }
-        _ = try await api.add("operator", "admin")
+        api.service.update { $0.upgradeBlocker = .memberTooOld(Samples.node(2)) }
+        let rejected = try await api(.post, "/api/tokens/a", as: nil, body: #"{"scopes":["admin"]}"#).problem()
+        #expect(rejected.status == 409 && rejected.detail.hasPrefix("node-2 runs an older version"))
+        api.service.update { $0.upgradeBlocker = nil }
+        _ = try await api.createToken("operator", "admin")
         #expect(
             try await api(.get, "/api/access", as: nil).decoded(as: AccessDocument.self).withoutToken == ["10.0.0.9"])
         #expect(await api(.post, "/api/access/require", as: nil).status == 200)
         #expect(await api(.get, "/api/access", as: nil).status == 401)
     }
 
-    @Test func changesAndRefusalsAreAuditedWithoutSecrets() async throws {
-        let token = try await api.add("viewer", "read")
+    @Test func changesAndRejectionsAreAuditedWithoutSecrets() async throws {
+        let token = try await api.createToken("viewer", "read")
         _ = await api(.get, "/api/tasks", as: token)
         _ = await api(.delete, "/api/tasks?all=true&dry_run=true", as: root)
         _ = await api(.patch, "/api/queues/mail", as: token, body: #"{"paused":true}"#)
         _ = await api(.delete, "/api/tokens/\(token)", as: root)
-        // It knows no trials, and does it.
+        // The drain route does not support dry runs, so the request takes effect and is audited.
         _ = await api(.post, "/api/cluster/drain?dry_run=true", as: root)
         let lines = api.audit.map { line in ["who", "from", "what", "which", "outcome"].map { line[$0] ?? "" } }
         #expect(
@@ -297,37 +301,37 @@ import Testing
             ])
     }
 
-    @Test func aKeyBelongsToItsTokenAndAConflictHidesTheTask() async throws {
-        let (one, other) = (try await api.add("one", "submit"), try await api.add("other", "submit"))
+    @Test func idempotencyKeyIsBoundToItsTokenAndConflictHidesTheTask() async throws {
+        let (one, other) = (try await api.createToken("one", "submit"), try await api.createToken("other", "submit"))
         let fields = #""task_type":"echo","idempotency_key":"order-7""#
         for token in [one, one, other] { _ = try await api.submit(fields, as: token) }
         let bodies = api.service.submitted.map(\.idempotency?.body)
         #expect(bodies[0] == bodies[1] && bodies[0] != bodies[2])
         #expect(api.service.submitted.map(\.submittedBy) == ["one", "one", "other"])
-        api.service.update { $0.refusal = .keyConflict(Samples.id) }
-        let told = await api(.post, "/api/tasks", as: other, body: "{\(fields)}")
-        #expect(told.status == 422 && !told.text.contains("\(Samples.id)") && told.headers[.location] == nil)
+        api.service.update { $0.rejection = .keyConflict(Samples.id) }
+        let reply = await api(.post, "/api/tasks", as: other, body: "{\(fields)}")
+        #expect(reply.status == 422 && !reply.text.contains("\(Samples.id)") && reply.headers[.location] == nil)
         #expect(try await api(.post, "/api/tasks", as: root, body: "{\(fields)}").problem().id == Samples.id)
     }
 
-    @Test func aWebSocketBringsItsTokenAsAProtocolAndEndsWithIt() async throws {
+    @Test func webSocketSendsTokenAsSubprotocolAndClosesOnRevocation() async throws {
         let token = Caller.newToken(named: "page")
         try await withServer { server in
             let tokens = [token, Caller.newToken(named: "other")].map {
                 APITokenSettings(name: "page", digest: Caller.digest(of: $0), scopes: .watch, createdAt: Samples.time)
             }
             server.service.update { $0.settings?.tokens = tokens }
-            try await server.connected { client in
+            try await server.withConnection { client in
                 try await client.send(
                     "GET /api/events HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
                         + "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
                         + "Sec-WebSocket-Protocol: apus, apus.token.\(token)\r\n\r\n")
-                let answer = try await client.response(hasBody: false)
-                #expect(answer.status == 101 && answer.headers[.secWebSocketProtocol] == "apus")
+                let response = try await client.response(hasBody: false)
+                #expect(response.status == 101 && response.headers[.secWebSocketProtocol] == "apus")
                 _ = try await client.read(upTo: "hello")
                 server.service.update { state in
                     state.settings?.tokens.removeFirst()
-                    state.pulse.members[1].state = .dead
+                    state.liveStats.members[1].state = .dead
                 }
                 await #expect(throws: ConnectionEnded.self) { try await client.read(upTo: #""was":"alive""#) }
             }

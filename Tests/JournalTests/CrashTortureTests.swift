@@ -5,59 +5,63 @@ import Testing
 
 @testable import ApusJournal
 
-let policies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never]
+let syncPolicies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never]
 
-/// The machine stops at every operation. What is durable is found, in order and without a gap, and the journal goes on.
+/// Crashes the machine at every file operation. Recovery must find all durable records, in order and without gaps, and
+/// the journal must remain usable.
 ///
-/// Each round lets other tests run: some of them measure time.
+/// Each round yields to other tests, some of which are timing-sensitive.
 @Suite(.serialized) struct CrashTortureTests {
-    /// Runs until the crash, and returns the disk as it then is.
-    private func crash(
+    /// Runs the workload until the crash, and returns the volume and the workload's result at that point.
+    private func runUntilCrash(
         _ workload: Workload, at operation: Int, _ fault: MemoryVolume.Fault
-    ) throws -> (MemoryVolume, Tally) {
+    ) throws -> (MemoryVolume, WorkloadResult) {
         let scheduler = VirtualScheduler()
         let volume = MemoryVolume(scheduler)
         volume.faults[operation] = fault
-        let tally = try workload.run(on: volume, scheduler, try Found(volume))
-        return (volume, tally)
+        let result = try workload.run(on: volume, scheduler, try RecoveryResult(volume))
+        return (volume, result)
     }
 
-    private func operations(_ workload: Workload) throws -> [FileOperation] {
+    private func fileOperations(_ workload: Workload) throws -> [FileOperation] {
         let scheduler = VirtualScheduler()
         let volume = MemoryVolume(scheduler)
-        try workload.run(on: volume, scheduler, try Found(volume))
+        try workload.run(on: volume, scheduler, try RecoveryResult(volume))
         return volume.log
     }
 
-    /// The next process finds what it has to, and goes on with it.
-    private func goOn(
-        _ disk: MemoryVolume, _ scheduler: VirtualScheduler, after tally: Tally, isDurable: Bool, _ policy: SyncPolicy
+    /// Checks that a new process recovers the required records and can continue to append.
+    private func recoverAndContinue(
+        _ disk: MemoryVolume, _ scheduler: VirtualScheduler, after result: WorkloadResult, isDurable: Bool,
+        _ policy: SyncPolicy
     ) throws {
-        let found = try Found(disk)
-        guard found.numbered <= tally.appended, !isDurable || found.numbered >= tally.durable else {
-            throw Violation(
-                description: "\(found.numbered) are found, \(tally.durable) were durable, \(tally.appended) appended")
+        let found = try RecoveryResult(disk)
+        guard found.recordCount <= result.appended, !isDurable || found.recordCount >= result.durable else {
+            throw InvariantViolation(
+                description:
+                    "\(found.recordCount) are found, \(result.durable) were durable, \(result.appended) appended")
         }
-        // What was told is durable, and recovery leaves nothing to be cut.
-        let again = try Found(disk.survivor(.synced, scheduler))
-        guard again.numbered == found.numbered, again.journal.truncation == nil else {
-            throw Violation(description: "\(found.numbered) were told, and then \(again.numbered)")
+        // Recovered records must be durable, and a second recovery must find nothing to truncate.
+        let again = try RecoveryResult(disk.afterCrash(.synced, scheduler))
+        guard again.recordCount == found.recordCount, again.journal.truncation == nil else {
+            throw InvariantViolation(description: "\(found.recordCount) were told, and then \(again.recordCount)")
         }
         let second = try Workload(policy: policy, turns: 3, seed: 99).run(on: disk, scheduler, found)
-        let last = try Found(disk.survivor(.synced, scheduler))
-        guard last.numbered == second.appended, second.closed == true else {
-            throw Violation(description: "\(last.numbered) of \(second.appended) are found after a second life")
+        let last = try RecoveryResult(disk.afterCrash(.synced, scheduler))
+        guard last.recordCount == second.appended, second.closed == true else {
+            throw InvariantViolation(
+                description: "\(last.recordCount) of \(second.appended) are found after a second life")
         }
     }
 
-    @Test(arguments: policies)
-    func aCrashAtEveryOperationLosesNothingThatWasDurable(_ policy: SyncPolicy) async throws {
+    @Test(arguments: syncPolicies)
+    func crashAtAnyOperationLosesNoDurableRecord(_ policy: SyncPolicy) async throws {
         let workload = Workload(policy: policy)
-        let count = try operations(workload).count
+        let count = try fileOperations(workload).count
         #expect(count > 80)
         for operation in TestScale.sample(0..<count, every: 5) {
             for fault in [MemoryVolume.Fault.crashBefore, .crashAfter] {
-                let (volume, tally) = try crash(workload, at: operation, fault)
+                let (volume, result) = try runUntilCrash(workload, at: operation, fault)
                 let survivals: [MemoryVolume.Survival] = [
                     .everything, .synced, .some(seed: UInt64(operation)), .some(seed: UInt64(operation + 1000)),
                 ]
@@ -66,8 +70,9 @@ let policies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never]
                     let scheduler = VirtualScheduler()
                     let isDurable = policy == .always || survival == .everything
                     do {
-                        try goOn(
-                            volume.survivor(survival, scheduler), scheduler, after: tally, isDurable: isDurable, policy)
+                        try recoverAndContinue(
+                            volume.afterCrash(survival, scheduler), scheduler, after: result, isDurable: isDurable,
+                            policy)
                     } catch {
                         Issue.record("operation \(operation), \(fault), \(survival), \(policy): \(error)")
                     }
@@ -76,29 +81,29 @@ let policies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never]
         }
     }
 
-    /// Whatever is being written may be there up to any byte: groups as well as headers.
-    @Test(arguments: policies)
-    func everyPrefixOfWhatIsBeingWrittenIsATornTail(_ policy: SyncPolicy) async throws {
+    /// A write of a group or of a segment header may be torn at any byte.
+    @Test(arguments: syncPolicies)
+    func partialWriteOfAnyLengthIsTreatedAsTornTail(_ policy: SyncPolicy) async throws {
         let workload = Workload(policy: policy)
-        for (operation, kind) in try operations(workload).enumerated() {
+        for (operation, kind) in try fileOperations(workload).enumerated() {
             guard case .append(let file, let bytes) = kind else { continue }
-            let (volume, tally) = try crash(workload, at: operation, .crashAfter)
+            let (volume, result) = try runUntilCrash(workload, at: operation, .crashAfter)
             let length = volume.contents[file]?.count ?? 0
             for torn in length - bytes.count...length {
                 await Task.yield()
-                let disk = volume.survivor(.prefix(of: file, bytes: torn), VirtualScheduler())
+                let disk = volume.afterCrash(.prefix(of: file, bytes: torn), VirtualScheduler())
                 let context =
                     "operation \(operation), \(torn - length + bytes.count) of \(bytes.count) bytes, \(policy)"
                 do {
-                    let found = try Found(disk)
-                    guard found.numbered >= tally.durable else {
-                        Issue.record("\(found.numbered) are found, \(tally.durable) were durable: \(context)")
+                    let found = try RecoveryResult(disk)
+                    guard found.recordCount >= result.durable else {
+                        Issue.record("\(found.recordCount) are found, \(result.durable) were durable: \(context)")
                         continue
                     }
                     let isHeader = bytes.count == SegmentHeader.bytes
                     let isWhole = torn == length || torn == length - bytes.count
-                    let cut = isHeader || isWhole ? nil : torn - (length - bytes.count)
-                    if found.journal.truncation?.bytes != cut {
+                    let truncatedBytes = isHeader || isWhole ? nil : torn - (length - bytes.count)
+                    if found.journal.truncation?.bytes != truncatedBytes {
                         Issue.record("the cut is \(found.journal.truncation as Any): \(context)")
                     }
                 } catch {
@@ -108,42 +113,45 @@ let policies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never]
         }
     }
 
-    /// Recovery itself is stopped at each of its operations.
-    @Test func aCrashDuringRecoveryChangesNothingOfWhatIsFound() async throws {
-        var stopped = 0
-        for policy in policies {
+    /// Crashes the recovery at each of its own file operations.
+    @Test func crashDuringRecoveryDoesNotChangeRecoveredRecords() async throws {
+        var crashCount = 0
+        for policy in syncPolicies {
             let workload = Workload(policy: policy)
-            for operation in TestScale.sample(0..<(try operations(workload).count), every: 5) {
-                let (volume, tally) = try crash(workload, at: operation, .crashAfter)
+            for operation in TestScale.sample(0..<(try fileOperations(workload).count), every: 5) {
+                let (volume, result) = try runUntilCrash(workload, at: operation, .crashAfter)
                 for survival in [MemoryVolume.Survival.everything, .some(seed: UInt64(operation))] {
                     await Task.yield()
-                    let clean = volume.survivor(survival, VirtualScheduler())
-                    let expected = try Found(clean).numbered
-                    // What was written and not synced is durable only when recovery is done.
-                    let durable = try Found(volume.survivor(.synced, VirtualScheduler())).numbered
-                    if policy == .always { #expect(durable >= tally.durable) }
+                    let clean = volume.afterCrash(survival, VirtualScheduler())
+                    let expected = try RecoveryResult(clean).recordCount
+                    // Records that were written but not synced become durable only when recovery completes.
+                    let durable = try RecoveryResult(volume.afterCrash(.synced, VirtualScheduler())).recordCount
+                    if policy == .always { #expect(durable >= result.durable) }
                     for step in 0..<clean.log.count {
-                        let disk = volume.survivor(survival, VirtualScheduler())
+                        let disk = volume.afterCrash(survival, VirtualScheduler())
                         disk.faults[step] = step % 2 == 0 ? .crashBefore : .crashAfter
-                        #expect(throws: SystemError.self) { try Found(disk) }
-                        for rest in [MemoryVolume.Survival.everything, .synced, .some(seed: UInt64(step))] {
+                        #expect(throws: SystemError.self) { try RecoveryResult(disk) }
+                        for secondSurvival in [MemoryVolume.Survival.everything, .synced, .some(seed: UInt64(step))] {
                             await Task.yield()
-                            let context = "operation \(operation), step \(step), \(survival), \(rest), \(policy)"
+                            let context =
+                                "operation \(operation), step \(step), \(survival), \(secondSurvival), \(policy)"
                             do {
-                                let found = try Found(disk.survivor(rest, VirtualScheduler()))
-                                let least = survival == .everything && rest != .everything ? durable : expected
-                                if found.numbered < least || found.numbered > expected {
-                                    Issue.record("\(found.numbered) of \(least) to \(expected) are found: \(context)")
+                                let found = try RecoveryResult(disk.afterCrash(secondSurvival, VirtualScheduler()))
+                                let minimum =
+                                    survival == .everything && secondSurvival != .everything ? durable : expected
+                                if found.recordCount < minimum || found.recordCount > expected {
+                                    Issue.record(
+                                        "\(found.recordCount) of \(minimum) to \(expected) are found: \(context)")
                                 }
                             } catch {
                                 Issue.record("\(error): \(context)")
                             }
-                            stopped += 1
+                            crashCount += 1
                         }
                     }
                 }
             }
         }
-        #expect(stopped > (TestScale.isQuick ? 200 : 1000))
+        #expect(crashCount > (TestScale.isQuick ? 200 : 1000))
     }
 }

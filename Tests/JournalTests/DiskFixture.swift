@@ -7,15 +7,15 @@ import Testing
 
 @testable import ApusJournal
 
-/// A folder that is removed with everything in it.
-func withFolder<Value>(_ body: (String) async throws -> Value) async throws -> Value {
+/// Runs `body` with a temporary directory, and removes the directory and its contents afterwards.
+func withTemporaryDirectory<Value>(_ body: (String) async throws -> Value) async throws -> Value {
     let path = FileManager.default.temporaryDirectory.appendingPathComponent("apus-\(UUID().uuidString)").path
     try FileManager.default.createDirectory(atPath: path, withIntermediateDirectories: true)
-    defer { try? FileManager.default.removeItem(atPath: path) }  // It lies in the temporary directory.
+    defer { try? FileManager.default.removeItem(atPath: path) }  // Best-effort cleanup.
     return try await body(path)
 }
 
-/// Runs a test with a loop, which is shut down afterwards whatever the test does.
+/// Runs `body` with a started event loop, and shuts the loop down afterwards even if `body` throws.
 func withLoop<Value>(_ body: (EventLoop) async throws -> Value) async throws -> Value {
     let loop = try EventLoop(name: "test")
     loop.start()
@@ -26,7 +26,8 @@ func withLoop<Value>(_ body: (EventLoop) async throws -> Value) async throws -> 
 }
 
 extension EventLoop {
-    /// Runs `body` on the loop and waits for what it hands to its argument, once.
+    /// Runs `body` on the loop, and returns the value that `body` passes to its callback. The callback must be called
+    /// once.
     func wait<Value: Sendable>(_ body: @escaping @Sendable (@escaping @Sendable (Value) -> Void) -> Void) async -> Value
     {
         await withCheckedContinuation { continuation in
@@ -36,20 +37,20 @@ extension EventLoop {
 }
 
 extension Journal {
-    /// A journal on a real folder.
+    /// Recovers and opens a journal in a real directory.
     static func open(
-        _ folder: String, on loop: EventLoop, _ settings: JournalSettings = JournalSettings(segmentBytes: 1 << 20),
+        _ directory: String, on loop: EventLoop, _ settings: JournalSettings = JournalSettings(segmentBytes: 1 << 20),
         calls: SystemCalls = SystemCalls(), observe: @escaping @Sendable (JournalEvent) -> Void = { _ in }
     ) throws -> Journal {
-        let volume = DiskVolume(folder, on: loop, calls: calls)
+        let volume = DiskVolume(directory, on: loop, calls: calls)
         let recovered = try Journal.recover(volume, identity: owner, item: { _ in })
         return Journal(recovered, on: volume, scheduler: loop, settings: settings, observe: observe)
     }
 
-    /// The records in a folder.
-    static func records(_ folder: String) throws -> [[UInt8]] {
+    /// Recovers the journal in a directory and returns its records.
+    static func records(_ directory: String) throws -> [[UInt8]] {
         var records: [[UInt8]] = []
-        _ = try recover(DiskVolume(folder), identity: owner) { item in
+        _ = try recover(DiskVolume(directory), identity: owner) { item in
             if case .record(let bytes, _, _, _) = item { records.append(Array(bytes)) }
         }
         return records

@@ -8,9 +8,9 @@ import Testing
 @testable import ApusJournal
 
 struct DiskVolumeTests {
-    @Test func everyOperationDoesWhatItsNameSays() async throws {
-        try await withFolder { folder in
-            let volume = DiskVolume(folder)
+    @Test func fileOperationsHaveExpectedEffects() async throws {
+        try await withTemporaryDirectory { directory in
+            let volume = DiskVolume(directory)
             try volume.performBlocking([.create("a", reserving: 1 << 20), .append("a", [1, 2, 3]), .append("a", [4])])
             #expect(try volume.list() == ["a"])
             #expect(try volume.read("a", upTo: 4) == [1, 2, 3, 4])
@@ -22,16 +22,16 @@ struct DiskVolumeTests {
             try volume.performBlocking([.append("b", [6]), .remove("b")])
             #expect(try volume.list() == [])
             try volume.replaceBlocking("c", with: [9])
-            try FileManager.default.createDirectory(atPath: folder + "/d", withIntermediateDirectories: false)
+            try FileManager.default.createDirectory(atPath: directory + "/d", withIntermediateDirectories: false)
             #expect(try volume.list() == ["c"])
         }
     }
 
-    /// A part of a file, while others write.
-    @Test func partsAreRead() async throws {
-        try await withFolder { folder in
+    /// Covers ranges inside the file, across its end and past its end.
+    @Test func loadReturnsRequestedRange() async throws {
+        try await withTemporaryDirectory { directory in
             try await withLoop { loop in
-                let volume = DiskVolume(folder, on: loop)
+                let volume = DiskVolume(directory, on: loop)
                 let bytes = (0..<600_000).map { UInt8(truncatingIfNeeded: $0 &* 31) }
                 try volume.performBlocking([.create("a", reserving: 0), .append("a", bytes)])
                 func load(_ name: String, _ offset: Int, _ count: Int) async throws -> [UInt8]? {
@@ -48,10 +48,11 @@ struct DiskVolumeTests {
         }
     }
 
-    /// What is in the kernel's memory alone after a failed sync counts as clean there: only what is written again is synced.
-    @Test func rewritingChangesNothingThatIsRead() async throws {
-        try await withFolder { folder in
-            let volume = DiskVolume(folder)
+    /// After a failed sync, the kernel marks the unwritten pages as clean, so a later sync covers only bytes that are
+    /// rewritten.
+    @Test func rewritePreservesContent() async throws {
+        try await withTemporaryDirectory { directory in
+            let volume = DiskVolume(directory)
             let bytes = (0..<600_000).map { UInt8(truncatingIfNeeded: $0 &* 31) }
             try volume.performBlocking([.create("a", reserving: 1 << 20), .append("a", bytes)])
             for offset in [0, 1, 1 << 18, 599_999, 600_000] {
@@ -65,15 +66,15 @@ struct DiskVolumeTests {
         }
     }
 
-    /// A folder whose owner lost its disk's name before anything was written begins anew under another one.
-    @Test func aJournalThatHoldsNothingIsCleared() async throws {
-        try await withFolder { folder in
+    /// If a node loses its store ID before it has written any record, its directory can be reused under a new ID.
+    @Test func clearedEmptyJournalAcceptsNewIdentity() async throws {
+        try await withTemporaryDirectory { directory in
             try await withLoop { loop in
-                let journal = try Journal.open(folder, on: loop)
+                let journal = try Journal.open(directory, on: loop)
                 let isClosed = await loop.wait { done in journal.close { done($0) } }
                 #expect(isClosed)
             }
-            let volume = DiskVolume(folder)
+            let volume = DiskVolume(directory)
             let other = StoreHolder(name: owner.name, store: StoreID(owner.store.rawValue + 1))
             #expect(throws: JournalRejection.self) { try Journal.recover(volume, identity: other, item: { _ in }) }
             let recovered = try Journal.recover(volume, identity: owner, item: { _ in })
@@ -85,9 +86,9 @@ struct DiskVolumeTests {
         }
     }
 
-    @Test func whatCannotBeDoneIsAnErrorThatNamesTheFile() async throws {
-        try await withFolder { folder in
-            let volume = DiskVolume(folder)
+    @Test func failedOperationErrorIncludesPath() async throws {
+        try await withTemporaryDirectory { directory in
+            let volume = DiskVolume(directory)
             try volume.performBlocking([.create("a", reserving: 0), .append("a", [1, 2, 3])])
             let cases: [(FileOperation, Int32)] = [
                 (.create("a", reserving: 0), EEXIST), (.append("b", [1]), ENOENT), (.truncate("b", to: 0), ENOENT),
@@ -96,53 +97,53 @@ struct DiskVolumeTests {
             for (operation, code) in cases {
                 let error = #expect(throws: SystemError.self) { try volume.performBlocking([operation]) }
                 #expect(error?.code == code, "\(operation)")
-                #expect(error?.operation.contains(folder) == true)
+                #expect(error?.operation.contains(directory) == true)
             }
             let error = #expect(throws: SystemError.self) { try volume.read("a", upTo: 2) }
             #expect(error?.code == EFBIG)
-            let missing = #expect(throws: SystemError.self) { try DiskVolume(folder + "/none").list() }
+            let missing = #expect(throws: SystemError.self) { try DiskVolume(directory + "/none").list() }
             #expect(missing?.code == ENOENT)
         }
     }
 
-    /// The room is taken at once, and the length stays 0.
-    @Test func roomIsReserved() async throws {
-        try await withFolder { folder in
-            try DiskVolume(folder).performBlocking([.create("a", reserving: 1 << 20)])
+    /// The space is allocated immediately, while the file length stays 0.
+    @Test func createReservesSpace() async throws {
+        try await withTemporaryDirectory { directory in
+            try DiskVolume(directory).performBlocking([.create("a", reserving: 1 << 20)])
             var status = stat()
-            #expect(stat(folder + "/a", &status) == 0)
+            #expect(stat(directory + "/a", &status) == 0)
             #expect(status.st_size == 0)
             #expect(status.st_blocks * 512 >= 1 << 20, "this file system reserves nothing")
         }
     }
 
-    @Test func filesAreClosedWhenAProgramIsStartedAndFewStayOpen() async throws {
-        try await withFolder { folder in
-            let volume = DiskVolume(folder)
+    @Test func descriptorsAreCloseOnExecAndBounded() async throws {
+        try await withTemporaryDirectory { directory in
+            let volume = DiskVolume(directory)
             for number in 0..<10 {
                 try volume.performBlocking([.create("\(number)", reserving: 0), .append("\(number)", [1])])
             }
             var found = 0
             for entry in try FileManager.default.contentsOfDirectory(atPath: "/proc/self/fd") {
-                // Others close theirs meanwhile.
+                // Other tests may close their descriptors during the scan.
                 guard let target = try? FileManager.default.destinationOfSymbolicLink(atPath: "/proc/self/fd/" + entry),
-                    target.hasPrefix(folder), let descriptor = Int32(entry)
+                    target.hasPrefix(directory), let descriptor = Int32(entry)
                 else { continue }
                 found += 1
                 #expect(fcntl(descriptor, F_GETFD) & FD_CLOEXEC != 0)
             }
             #expect(found == Limits.volumeDescriptors)
-            // One that was closed in between goes on at its end.
+            // A file whose descriptor was closed in the meantime is reopened at its end.
             try volume.performBlocking([.append("0", [2])])
             #expect(try volume.read("0", upTo: 10) == [1, 2])
         }
     }
 
-    /// The Nth call of the system writes a part only, or is interrupted: the file is as it should be for every N.
-    @Test func shortAndInterruptedWritesAreGoneOnWith() async throws {
+    /// The Nth system call writes only part of its bytes or is interrupted. The file must be correct for every N.
+    @Test func shortAndInterruptedWritesAreResumed() async throws {
         let pieces = [[UInt8](1...100), [UInt8](101...103), [], [UInt8](repeating: 7, count: 1000)]
         let whole = pieces.flatMap { $0 }
-        try await withFolder { folder in
+        try await withTemporaryDirectory { directory in
             for number in 1...12 {
                 for part in [-1, 1, 2, 50] {
                     let count = Mutex(0)
@@ -152,7 +153,7 @@ struct DiskVolumeTests {
                             count += 1
                             return count
                         }
-                        // From the Nth call on: the next ones write a part as well.
+                        // The fault affects the Nth call and the two calls after it.
                         guard call >= number, call < number + 3 else { return Glibc.write(descriptor, bytes, length) }
                         guard part > 0 else {
                             errno = EINTR
@@ -170,7 +171,7 @@ struct DiskVolumeTests {
                         errno = EINTR
                         return -1
                     }
-                    let volume = DiskVolume(folder, on: nil, calls: calls)
+                    let volume = DiskVolume(directory, on: nil, calls: calls)
                     try volume.performBlocking([.create("f", reserving: 4096)])
                     for piece in pieces { try volume.performBlocking([.append("f", piece), .sync("f")]) }
                     let content = try volume.read("f", upTo: 4096)
@@ -181,8 +182,8 @@ struct DiskVolumeTests {
         }
     }
 
-    @Test(arguments: [EIO, ENOSPC, EDQUOT]) func anErrorLeavesWhatWasWritten(_ code: Int32) async throws {
-        try await withFolder { folder in
+    @Test(arguments: [EIO, ENOSPC, EDQUOT]) func writeErrorKeepsBytesAlreadyWritten(_ code: Int32) async throws {
+        try await withTemporaryDirectory { directory in
             let count = Mutex(0)
             var calls = SystemCalls()
             calls.write = { descriptor, bytes, length in
@@ -194,7 +195,7 @@ struct DiskVolumeTests {
                 errno = code
                 return -1
             }
-            let volume = DiskVolume(folder, on: nil, calls: calls)
+            let volume = DiskVolume(directory, on: nil, calls: calls)
             try volume.performBlocking([.create("f", reserving: 0)])
             let error = #expect(throws: SystemError.self) { try volume.performBlocking([.append("f", [1, 2, 3, 4])]) }
             #expect(error?.code == code)
@@ -202,14 +203,14 @@ struct DiskVolumeTests {
         }
     }
 
-    @Test func aFileWithoutItsRoomIsNotLeftBehind() async throws {
-        try await withFolder { folder in
+    @Test func failedReservationRemovesFile() async throws {
+        try await withTemporaryDirectory { directory in
             var calls = SystemCalls()
             calls.reserve = { _, _ in
                 errno = ENOSPC
                 return -1
             }
-            let volume = DiskVolume(folder, on: nil, calls: calls)
+            let volume = DiskVolume(directory, on: nil, calls: calls)
             let error = #expect(throws: SystemError.self) {
                 try volume.performBlocking([.create("f", reserving: 4096)])
             }
@@ -219,31 +220,31 @@ struct DiskVolumeTests {
                 errno = EOPNOTSUPP
                 return -1
             }
-            let other = DiskVolume(folder, on: nil, calls: calls)
+            let other = DiskVolume(directory, on: nil, calls: calls)
             try other.performBlocking([.create("f", reserving: 4096)])
             #expect(try other.list() == ["f"])
         }
     }
 
-    /// An attempt would take what is left from others for a moment.
-    @Test func withClearlyTooLittleRoomNothingIsTried() async throws {
-        try await withFolder { folder in
+    /// A failed attempt would briefly take the remaining disk space from other writers.
+    @Test func reservationIsSkippedWhenFreeSpaceIsInsufficient() async throws {
+        try await withTemporaryDirectory { directory in
             var calls = SystemCalls()
             calls.reserve = { _, _ in
                 Issue.record("an attempt at reserving")
                 return 0
             }
             calls.freeBytes = { _ in 16 + (256 << 10) }
-            let volume = DiskVolume(folder, on: nil, calls: calls)
+            let volume = DiskVolume(directory, on: nil, calls: calls)
             let error = #expect(throws: SystemError.self) {
                 try volume.performBlocking([.create("f", reserving: 256 << 10)])
             }
             #expect(error?.code == ENOSPC)
             #expect(try volume.list() == [])
             calls.reserve = { DurableFile.reserveSpace($0, for: $1) }
-            for room in [nil, (16 + 1) << 14] {
-                calls.freeBytes = { _ in room }
-                let other = DiskVolume(folder, on: nil, calls: calls)
+            for space in [nil, (16 + 1) << 14] {
+                calls.freeBytes = { _ in space }
+                let other = DiskVolume(directory, on: nil, calls: calls)
                 try other.performBlocking([.create("f", reserving: 256 << 10), .remove("f")])
             }
         }
@@ -251,22 +252,22 @@ struct DiskVolumeTests {
 
     // MARK: - On the loop
 
-    @Test func callsFollowEachOtherAndStopAtTheFirstError() async throws {
-        try await withFolder { folder in
+    @Test func callsRunInOrderAndStopAtFirstError() async throws {
+        try await withTemporaryDirectory { directory in
             try await withLoop { loop in
-                let volume = DiskVolume(folder, on: loop)
-                let told = Mutex<[Int]>([])
+                let volume = DiskVolume(directory, on: loop)
+                let completions = Mutex<[Int]>([])
                 let last: Result<Void, FileFailure> = await loop.wait { done in
-                    volume.perform([.create("f", reserving: 0)]) { _ in told.withLock { $0.append(0) } }
+                    volume.perform([.create("f", reserving: 0)]) { _ in completions.withLock { $0.append(0) } }
                     for number in 1...50 {
                         volume.perform([.append("f", [UInt8(number)])]) { result in
-                            if case .success = result, loop.isCurrent { told.withLock { $0.append(number) } }
+                            if case .success = result, loop.isCurrent { completions.withLock { $0.append(number) } }
                         }
                     }
                     volume.perform([.append("f", [51]), .append("none", [1]), .append("f", [52])], completion: done)
-                    #expect(told.withLock { $0 } == [])
+                    #expect(completions.withLock { $0 } == [])
                 }
-                #expect(told.withLock { $0 } == Array(0...50))
+                #expect(completions.withLock { $0 } == Array(0...50))
                 guard case .failure(let failure) = last else {
                     Issue.record("\(last)")
                     return
@@ -284,10 +285,10 @@ struct DiskVolumeTests {
         }
     }
 
-    @Test func waitingCallsAreBounded() async throws {
-        try await withFolder { folder in
+    @Test func pendingCallsAreBounded() async throws {
+        try await withTemporaryDirectory { directory in
             try await withLoop { loop in
-                let volume = DiskVolume(folder, on: loop)
+                let volume = DiskVolume(directory, on: loop)
                 let codes = Mutex<[Int32]>([])
                 let count: Int = await loop.wait { done in
                     for _ in 0..<Limits.volumeCalls + 2 {
@@ -310,44 +311,45 @@ struct DiskVolumeTests {
         }
     }
 
-    /// A second process, so to say: what 64 writers appended is there, in groups.
-    @Test(arguments: policies) func aJournalOnADisk(_ policy: SyncPolicy) async throws {
-        try await withFolder { folder in
+    /// Reopens the directory as a new process would, and finds all records across several segments.
+    @Test(arguments: syncPolicies) func recordsWrittenToRealDiskAreRecovered(_ policy: SyncPolicy) async throws {
+        try await withTemporaryDirectory { directory in
             try await withLoop { loop in
-                let journal = try Journal.open(folder, on: loop, JournalSettings(sync: policy, segmentBytes: 65_536))
+                let journal = try Journal.open(directory, on: loop, JournalSettings(sync: policy, segmentBytes: 65_536))
                 let isDurable: Bool = await loop.wait { done in
-                    for number in 0..<2000 { _ = journal.append(Entry.numbered(number).bytes) }
+                    for number in 0..<2000 { _ = journal.append(TestRecord.numbered(number).bytes) }
                     journal.whenDurable(done)
                 }
                 #expect(isDurable)
                 let isClosed: Bool = await loop.wait { journal.close($0) }
                 #expect(isClosed)
             }
-            let records = try Journal.records(folder)
-            #expect(records == (0..<2000).map { Entry.numbered($0).bytes })
-            #expect(try DiskVolume(folder).list().filter { $0.hasPrefix("journal-") }.count > 1)
+            let records = try Journal.records(directory)
+            #expect(records == (0..<2000).map { TestRecord.numbered($0).bytes })
+            #expect(try DiskVolume(directory).list().filter { $0.hasPrefix("journal-") }.count > 1)
         }
     }
 
-    /// The Nth call of the system fails, for every N: nothing that was durable is missing, and nothing is out of order.
-    @Test(arguments: [EIO, ENOSPC]) func anErrorAtEveryCallOfTheSystem(_ code: Int32) async throws {
+    /// Fails the Nth system call, for every N. Recovery must find all durable records, in order.
+    @Test(arguments: [EIO, ENOSPC]) func failureOfAnySystemCallLosesNoDurableRecord(_ code: Int32) async throws {
         for number in 1...24 {
-            try await withFolder { folder in
+            try await withTemporaryDirectory { directory in
                 let durable = Mutex(0)
                 try await withLoop { loop in
                     let journal = try Journal.open(
-                        folder, on: loop, JournalSettings(segmentBytes: 1024), calls: .failing(at: number, with: code))
+                        directory, on: loop, JournalSettings(segmentBytes: 1024),
+                        calls: .failing(at: number, with: code))
                     for turn in 0..<8 {
-                        // With ENOSPC the journal tries again after a second; this test does not wait for that.
+                        // After ENOSPC the journal retries in one second. This test does not wait for the retry.
                         await loop.run {
-                            _ = journal.append(Entry.numbered(turn).bytes)
+                            _ = journal.append(TestRecord.numbered(turn).bytes)
                             journal.whenDurable { isDurable in if isDurable { durable.withLock { $0 = turn + 1 } } }
                         }
                     }
                     let _: Bool = await loop.wait { journal.close($0) }
                 }
-                let records = try Journal.records(folder)
-                #expect(records == (0..<records.count).map { Entry.numbered($0).bytes }, "call \(number)")
+                let records = try Journal.records(directory)
+                #expect(records == (0..<records.count).map { TestRecord.numbered($0).bytes }, "call \(number)")
                 #expect(records.count >= durable.withLock { $0 }, "call \(number)")
             }
         }
@@ -355,7 +357,8 @@ struct DiskVolumeTests {
 }
 
 extension SystemCalls {
-    /// Of all calls the one of that number fails; a write keeps a part.
+    /// Returns system calls of which the one with the given number fails. A failing write still writes half of its
+    /// bytes.
     static func failing(at number: Int, with code: Int32) -> SystemCalls {
         let count = Counter()
         var calls = SystemCalls()
@@ -370,8 +373,8 @@ extension SystemCalls {
             errno = code
             return -1
         }
-        calls.reserve = { room, descriptor in
-            guard count.next() == number else { return DurableFile.reserveSpace(room, for: descriptor) }
+        calls.reserve = { space, descriptor in
+            guard count.next() == number else { return DurableFile.reserveSpace(space, for: descriptor) }
             errno = code
             return -1
         }

@@ -5,44 +5,44 @@ import Testing
 
 @testable import ApusJournal
 
-/// Each operation fails, in each way that disks know.
+/// Injects I/O errors and disk-full errors into every file operation.
 ///
-/// Each round lets other tests run: some of them measure time.
+/// Each round yields to other tests, some of which are timing-sensitive.
 @Suite(.serialized) struct FaultTortureTests {
-    private func operations(_ workload: Workload) throws -> [FileOperation] {
+    private func fileOperations(_ workload: Workload) throws -> [FileOperation] {
         let scheduler = VirtualScheduler()
         let volume = MemoryVolume(scheduler)
-        try workload.run(on: volume, scheduler, try Found(volume))
+        try workload.run(on: volume, scheduler, try RecoveryResult(volume))
         return volume.log
     }
 
     private func isSync(_ operation: FileOperation) -> Bool { if case .sync = operation { true } else { false } }
 
-    /// How much of what is appended may be there although the append failed.
-    private func parts(_ operation: FileOperation) -> [Int] {
+    /// Returns the numbers of bytes that a failed append may leave in the file.
+    private func partialWriteLengths(_ operation: FileOperation) -> [Int] {
         guard case .append(_, let bytes) = operation else { return [0] }
         return [0, 1, GroupCodec.headerBytes, bytes.count / 2, bytes.count - 1, bytes.count]
     }
 
-    @Test(arguments: policies)
-    func anErrorOfTheDiskStopsTheJournalForEver(_ policy: SyncPolicy) async throws {
+    @Test(arguments: syncPolicies)
+    func ioErrorStopsJournalPermanently(_ policy: SyncPolicy) async throws {
         let workload = Workload(policy: policy)
-        for (number, operation) in try operations(workload).enumerated() {
-            for kept in parts(operation) {
+        for (number, operation) in try fileOperations(workload).enumerated() {
+            for kept in partialWriteLengths(operation) {
                 await Task.yield()
                 let scheduler = VirtualScheduler()
                 let volume = MemoryVolume(scheduler)
                 volume.faults[number] = .error(EIO, keeping: kept)
                 let context = "operation \(number), \(kept) bytes kept, \(policy)"
                 do {
-                    let tally = try workload.run(on: volume, scheduler, try Found(volume))
-                    #expect(tally.failures.map(\.code) == [EIO], "\(context)")
-                    #expect(tally.closed == false, "\(context)")
+                    let result = try workload.run(on: volume, scheduler, try RecoveryResult(volume))
+                    #expect(result.failures.map(\.code) == [EIO], "\(context)")
+                    #expect(result.closed == false, "\(context)")
                     #expect(volume.log.count == number + 1, "something was done after the error: \(context)")
                     for survival in [MemoryVolume.Survival.everything, .synced, .some(seed: UInt64(number))] {
-                        let found = try Found(volume.survivor(survival, scheduler))
+                        let found = try RecoveryResult(volume.afterCrash(survival, scheduler))
                         guard policy == .always || survival == .everything else { continue }
-                        #expect(found.numbered >= tally.durable, "\(survival), \(context)")
+                        #expect(found.recordCount >= result.durable, "\(survival), \(context)")
                     }
                 } catch {
                     Issue.record("\(error): \(context)")
@@ -51,14 +51,14 @@ import Testing
         }
     }
 
-    /// A lack of room that ends: nothing is lost, and nobody has to do anything. Only a sync that fails with bytes that
-    /// are no longer in memory stops the journal.
-    @Test(arguments: policies, [1, 2, 3, 7])
-    func aLackOfRoomIsWaitedOut(_ policy: SyncPolicy, length: Int) async throws {
-        let workload = Workload(policy: policy, patience: .seconds(20))
+    /// The journal recovers from a temporarily full disk by itself and loses nothing. It stops only if a sync fails for
+    /// bytes that are no longer in memory.
+    @Test(arguments: syncPolicies, [1, 2, 3, 7])
+    func journalResumesAfterTemporaryDiskFull(_ policy: SyncPolicy, length: Int) async throws {
+        let workload = Workload(policy: policy, finalDelay: .seconds(20))
         var stopped = 0
-        for (number, operation) in try operations(workload).enumerated() {
-            for kept in length == 1 ? parts(operation) : [parts(operation).count / 2] {
+        for (number, operation) in try fileOperations(workload).enumerated() {
+            for kept in length == 1 ? partialWriteLengths(operation) : [partialWriteLengths(operation).count / 2] {
                 await Task.yield()
                 let scheduler = VirtualScheduler()
                 let volume = MemoryVolume(scheduler)
@@ -67,19 +67,21 @@ import Testing
                 }
                 let context = "operations \(number) and \(length - 1) more, \(kept) bytes kept, \(policy)"
                 do {
-                    let tally = try workload.run(on: volume, scheduler, try Found(volume))
-                    if tally.failures.isEmpty {
-                        #expect(tally.closed == true, "\(context)")
-                        #expect(tally.durable == tally.appended && tally.refused == 0, "\(context)")
+                    let result = try workload.run(on: volume, scheduler, try RecoveryResult(volume))
+                    if result.failures.isEmpty {
+                        #expect(result.closed == true, "\(context)")
+                        #expect(result.durable == result.appended && result.rejected == 0, "\(context)")
                     } else {
                         stopped += 1
                         #expect(policy != .always && isSync(volume.log[volume.log.count - 1]), "\(context)")
                     }
                     for survival in [MemoryVolume.Survival.everything, .synced] {
-                        let found = try Found(volume.survivor(survival, scheduler))
-                        if tally.closed == true { #expect(found.numbered == tally.appended, "\(survival), \(context)") }
+                        let found = try RecoveryResult(volume.afterCrash(survival, scheduler))
+                        if result.closed == true {
+                            #expect(found.recordCount == result.appended, "\(survival), \(context)")
+                        }
                         guard policy == .always || survival == .everything else { continue }
-                        #expect(found.numbered >= tally.durable, "\(survival), \(context)")
+                        #expect(found.recordCount >= result.durable, "\(survival), \(context)")
                     }
                 } catch {
                     Issue.record("\(error): \(context)")
@@ -89,24 +91,24 @@ import Testing
         #expect((stopped == 0) == (policy == .always))
     }
 
-    /// Between a lack of room and the machine's stop nothing is lost either.
-    @Test(arguments: policies)
-    func aCrashAfterALackOfRoomLosesNothing(_ policy: SyncPolicy) async throws {
-        let workload = Workload(policy: policy, patience: .seconds(20))
-        for (number, operation) in try operations(workload).enumerated() {
+    /// The machine crashes one to four operations after a disk-full error.
+    @Test(arguments: syncPolicies)
+    func crashAfterDiskFullLosesNoDurableRecord(_ policy: SyncPolicy) async throws {
+        let workload = Workload(policy: policy, finalDelay: .seconds(20))
+        for (number, operation) in try fileOperations(workload).enumerated() {
             for distance in 1...4 {
                 await Task.yield()
                 let scheduler = VirtualScheduler()
                 let volume = MemoryVolume(scheduler)
-                volume.faults[number] = .error(ENOSPC, keeping: parts(operation).count / 2)
+                volume.faults[number] = .error(ENOSPC, keeping: partialWriteLengths(operation).count / 2)
                 volume.faults[number + distance] = distance % 2 == 0 ? .crashBefore : .crashAfter
                 let context = "operation \(number), crash \(distance) later, \(policy)"
                 do {
-                    let tally = try workload.run(on: volume, scheduler, try Found(volume))
+                    let result = try workload.run(on: volume, scheduler, try RecoveryResult(volume))
                     for survival in [MemoryVolume.Survival.everything, .synced, .some(seed: UInt64(number))] {
-                        let found = try Found(volume.survivor(survival, scheduler))
+                        let found = try RecoveryResult(volume.afterCrash(survival, scheduler))
                         guard policy == .always || survival == .everything else { continue }
-                        #expect(found.numbered >= tally.durable, "\(survival), \(context)")
+                        #expect(found.recordCount >= result.durable, "\(survival), \(context)")
                     }
                 } catch {
                     Issue.record("\(error): \(context)")

@@ -3,22 +3,22 @@ import Testing
 
 @testable import ApusJournal
 
-/// The bytes on the disk. The expected ones were computed by another program, bit by bit.
+/// Checks the on-disk format. The expected bytes were computed by an independent program.
 struct FormatTests {
     private func hexadecimal(_ bytes: [UInt8]) -> String {
         bytes.map { ($0 < 16 ? "0" : "") + String($0, radix: 16) }.joined()
     }
 
-    private static let header =
+    private static let goldenHeader =
         "415055534a524e4c" + "0002" + "06" + "00" + "0123456789abcdef" + "0000000000000007" + "00060a24181e4000"
         + "6e6f64652d31" + String(repeating: "00", count: 82) + "0136a4b3"
 
-    private static let group =
+    private static let goldenGroup =
         "41505347" + "cea9bf25" + "7391cc27" + "00000013" + "00000000" + "00000002" + "0000000000000006"
         + "0000000000001267" + "00060a24181e4001" + "0000000000000000" + "00000003" + "8f337f99" + "616263" + "00000000"
         + "48674bc7"
 
-    private static let mark =
+    private static let goldenMarker =
         "41505347" + "58b74498" + "00000000" + "00000000" + "00000002" + "00000000" + "0000000000000007"
         + "00000000000000c8" + "00060a24181e4002" + "0000000000000003"
 
@@ -26,12 +26,12 @@ struct FormatTests {
         arguments: [
             ("", 0), ("123456789", 0xE306_9283), ("a", 0xC1D0_4330), ("abc", 0x364B_3FB7),
         ] as [(String, UInt32)])
-    func checksumsOfTexts(_ text: String, _ expected: UInt32) {
+    func checksumMatchesKnownValues(_ text: String, _ expected: UInt32) {
         #expect(Array(text.utf8).withUnsafeBytes { CRC32C.checksum(of: $0) } == expected)
     }
 
-    /// RFC 3720, appendix B.4.
-    @Test func checksumsOfTheRFC() {
+    /// Uses the test vectors of RFC 3720, appendix B.4.
+    @Test func checksumMatchesRFC3720Vectors() {
         let ascending = (0..<32).map { UInt8($0) }
         let cases: [([UInt8], UInt32)] = [
             ([UInt8](repeating: 0, count: 32), 0x8A91_36AA), ([UInt8](repeating: 0xFF, count: 32), 0x62A8_AB43),
@@ -40,8 +40,8 @@ struct FormatTests {
         for (bytes, expected) in cases { #expect(bytes.withUnsafeBytes { CRC32C.checksum(of: $0) } == expected) }
     }
 
-    /// However the bytes are cut into pieces, and wherever they begin in memory.
-    @Test func checksumsDoNotDependOnThePieces() {
+    /// The checksum depends neither on the chunk boundaries nor on the memory alignment of the chunks.
+    @Test func incrementalChecksumIsIndependentOfChunking() {
         let bytes = (0..<100).map { UInt8(truncatingIfNeeded: $0 &* 37) }
         let whole = bytes.withUnsafeBytes { CRC32C.checksum(of: $0) }
         for first in 0...50 {
@@ -57,62 +57,62 @@ struct FormatTests {
         }
     }
 
-    @Test func theHeaderOfASegment() throws {
+    @Test func segmentHeaderMatchesGoldenBytes() throws {
         let header = SegmentHeader(owner: owner, number: 7, createdAt: 1_700_000_000_000_000)
         let bytes = header.encoded()
-        #expect(hexadecimal(bytes) == Self.header)
+        #expect(hexadecimal(bytes) == Self.goldenHeader)
         let read = bytes.withUnsafeBytes { file in
             Result { () throws(SegmentHeader.Flaw) in try SegmentHeader(file, number: 7) }
         }
         #expect(try read.get() == header)
     }
 
-    /// No segment holds records of two versions: what is new goes into the next one.
-    @Test func aJournalOfAnEarlierVersionGoesOnInANewSegment() throws {
-        let before = try Bench()
+    /// A segment never mixes records of two format versions, so new records go into the next segment.
+    @Test func journalOfEarlierFormatContinuesInNewSegment() throws {
+        let before = try JournalFixture()
         for _ in 0..<3 { before.append() }
-        before.scheduler.settle()
+        before.scheduler.runUntilIdle()
         for (name, file) in before.volume.files {
             guard let number = SegmentName.segmentNumber(of: name) else { continue }
             var header = SegmentHeader(owner: owner, number: number, createdAt: 1)
             header.format = Format.first
             file.content.replaceSubrange(0..<SegmentHeader.bytes, with: header.encoded())
         }
-        let after = try Bench(on: before.volume)
+        let after = try JournalFixture(on: before.volume)
         after.append(bytes: 20)
-        after.scheduler.settle()
-        #expect(after.told == [true])
-        var told: [[Int]] = []
-        _ = try Journal.recover(after.volume.survivor(.synced, after.scheduler), identity: owner) { item in
-            if case .record(let bytes, let format, _, _) = item { told.append([Int(format), bytes.count]) }
+        after.scheduler.runUntilIdle()
+        #expect(after.completions == [true])
+        var recovered: [[Int]] = []
+        _ = try Journal.recover(after.volume.afterCrash(.synced, after.scheduler), identity: owner) { item in
+            if case .record(let bytes, let format, _, _) = item { recovered.append([Int(format), bytes.count]) }
         }
-        #expect(told == [[1, 10], [1, 10], [1, 10], [Int(Format.current), 20]])
+        #expect(recovered == [[1, 10], [1, 10], [1, 10], [Int(Format.current), 20]])
     }
 
-    /// Ages in a record count from when it was appended, however long it waits for the disk.
-    @Test func whatWaitsForTheDiskIsDatedByItsBegin() throws {
-        let bench = try Bench()
-        bench.append(bytes: 60_000)
-        bench.scheduler.settle()
-        // The next segment is there already, and takes the next record.
-        bench.volume.capacity = bench.volume.taken
-        bench.append(bytes: 60_000)
-        bench.scheduler.settle()
-        let (begin, date) = (bench.journal.epoch, bench.scheduler.microsecondsSince1970)
-        bench.append(bytes: 60_001)
-        bench.scheduler.advance(.seconds(5))
-        #expect(bench.told == [true, true] && bench.journal.epoch == begin)
-        bench.volume.capacity = .max
-        bench.scheduler.advance(.seconds(60))
-        #expect(bench.told == [true, true, true] && bench.journal.epoch == bench.scheduler.now)
+    /// Ages in a record are relative to the time of the append, however long the record waits for disk space.
+    @Test func delayedRecordIsTimestampedAtAppendTime() throws {
+        let fixture = try JournalFixture()
+        fixture.append(bytes: 60_000)
+        fixture.scheduler.runUntilIdle()
+        // The next segment is already allocated, and has space for the next record.
+        fixture.volume.capacity = fixture.volume.usedBytes
+        fixture.append(bytes: 60_000)
+        fixture.scheduler.runUntilIdle()
+        let (begin, date) = (fixture.journal.epoch, fixture.scheduler.microsecondsSince1970)
+        fixture.append(bytes: 60_001)
+        fixture.scheduler.advance(.seconds(5))
+        #expect(fixture.completions == [true, true] && fixture.journal.epoch == begin)
+        fixture.volume.capacity = .max
+        fixture.scheduler.advance(.seconds(60))
+        #expect(fixture.completions == [true, true, true] && fixture.journal.epoch == fixture.scheduler.now)
         var dates: [Int: UInt64] = [:]
-        _ = try Journal.recover(bench.volume.survivor(.synced, bench.scheduler), identity: owner) { item in
+        _ = try Journal.recover(fixture.volume.afterCrash(.synced, fixture.scheduler), identity: owner) { item in
             if case .record(let bytes, _, let writtenAt, _) = item { dates[bytes.count] = writtenAt }
         }
         #expect(dates[60_001] == date)
     }
 
-    @Test func theLongestNameFits() throws {
+    @Test func segmentHeaderFitsLongestNodeName() throws {
         let longest = StoreHolder(name: name(String(repeating: "n", count: Limits.nameBytes)), store: StoreID(.max))
         let header = SegmentHeader(owner: longest, number: .max, createdAt: .max)
         let bytes = header.encoded()
@@ -123,21 +123,21 @@ struct FormatTests {
         #expect(try read.get() == header)
     }
 
-    @Test func aGroupOfRecords() throws {
+    @Test func recordGroupMatchesGoldenBytes() throws {
         var group = PendingGroup(.records, begunAt: .zero)
         group.append(Array("abc".utf8))
         group.append([])
         group.finalize(
             durable: JournalPosition(segment: 6, offset: 4711), writtenAt: 1_700_000_000_000_001, store: owner.store,
             at: JournalPosition(segment: 7, offset: 128))
-        #expect(hexadecimal(group.bytes) == Self.group)
+        #expect(hexadecimal(group.bytes) == Self.goldenGroup)
 
-        // 128 bytes of anything before it: the place counts.
+        // Pad the file so that the group is at offset 128, because a group is valid only at its own offset.
         let file = [UInt8](repeating: 0, count: 128) + group.bytes
         file.withUnsafeBytes { file in
-            let place = GroupCodec.Location(store: owner.store, segment: 7)
+            let location = GroupCodec.Location(store: owner.store, segment: 7)
             do throws(GroupCodec.Flaw) {
-                let header = try GroupCodec.readHeader(file, at: 128, location: place)
+                let header = try GroupCodec.readHeader(file, at: 128, location: location)
                 #expect(header.kind == .records && header.count == 2 && header.bodyLength == 19)
                 #expect(header.durable == JournalPosition(segment: 6, offset: 4711))
                 #expect(header.writtenAt == 1_700_000_000_000_001)
@@ -152,28 +152,27 @@ struct FormatTests {
         }
     }
 
-    @Test func aMark() {
+    @Test func snapshotMarkerMatchesGoldenBytes() {
         var group = PendingGroup(.snapshotEnd, begunAt: .zero, snapshot: 3)
         group.finalize(
             durable: JournalPosition(segment: 7, offset: 200), writtenAt: 1_700_000_000_000_002, store: owner.store,
             at: JournalPosition(segment: 7, offset: 300))
-        #expect(hexadecimal(group.bytes) == Self.mark)
+        #expect(hexadecimal(group.bytes) == Self.goldenMarker)
     }
 
-    /// Checksums that are right over contents that are not can only come from a fault of the program: never a torn
-    /// tail.
-    @Test func contentsThatContradictTheirChecksumsAreNoTornWrite() {
-        let place = GroupCodec.Location(store: owner.store, segment: 1)
-        func flaw(count: Int, durable: JournalPosition, spoil: Bool = false) -> GroupCodec.Flaw? {
+    /// Invalid content with a valid checksum can only come from a bug, so it must never be treated as a torn tail.
+    @Test func invalidContentWithValidChecksumIsNotTornWrite() {
+        let location = GroupCodec.Location(store: owner.store, segment: 1)
+        func flaw(count: Int, durable: JournalPosition, corrupt: Bool = false) -> GroupCodec.Flaw? {
             var bytes = [UInt8](repeating: 0, count: GroupCodec.headerBytes)
             GroupCodec.appendRecord([1, 2, 3], to: &bytes)
-            if spoil { bytes[bytes.count - 1] ^= 1 }
+            if corrupt { bytes[bytes.count - 1] ^= 1 }
             GroupCodec.finalize(
-                &bytes, kind: .records, count: count, durable: durable, writtenAt: 0, snapshot: 0, location: place,
+                &bytes, kind: .records, count: count, durable: durable, writtenAt: 0, snapshot: 0, location: location,
                 offset: 0)
             return bytes.withUnsafeBytes { file in
                 do throws(GroupCodec.Flaw) {
-                    let header = try GroupCodec.readHeader(file, at: 0, location: place)
+                    let header = try GroupCodec.readHeader(file, at: 0, location: location)
                     var records = GroupCodec.RecordReader(of: header, at: 0)
                     while try records.next(in: file) != nil {}
                     return nil
@@ -186,14 +185,14 @@ struct FormatTests {
         #expect(flaw(count: 1, durable: begin) == nil)
         for flaw in [
             flaw(count: 0, durable: begin), flaw(count: 2, durable: begin),
-            flaw(count: 1, durable: begin, spoil: true),
+            flaw(count: 1, durable: begin, corrupt: true),
             flaw(count: 1, durable: JournalPosition(segment: 1, offset: 1)),
         ] {
             #expect(flaw?.mayBeTornWrite == false)
         }
     }
 
-    @Test func namesOfSegmentsSortAsTheirNumbers() {
+    @Test func segmentNamesSortInNumericOrder() {
         let numbers: [UInt64] = [1, 9, 10, 15, 16, 255, 4096, .max - 1]
         let names = numbers.map(SegmentName.fileName)
         #expect(names == names.sorted())

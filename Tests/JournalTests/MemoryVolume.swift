@@ -3,55 +3,55 @@ import ApusJournal
 import ApusPrimitives
 import Glibc
 
-/// A disk in memory that knows what is synced, and does as its script says.
+/// An in-memory disk that tracks which bytes are synced, and injects scripted faults.
 ///
 /// `@unchecked`: only used by one test, on one thread.
 final class MemoryVolume: Volume, @unchecked Sendable {
-    /// A file; its name is the folder's business.
+    /// A file's content and sync state. Its name is stored in the directory (`files`).
     final class File {
         var content: [UInt8] = []
         var synced: [UInt8] = []
-        /// Room that it takes even if its content is shorter.
+        /// Bytes allocated to the file, even if its content is shorter.
         var reserved = 0
-        /// What a failed sync was to write: the system takes it for written, and no later sync writes it.
-        var lost = 0..<0
-        var taken: Int { max(reserved, content.count) }
+        /// The bytes that a failed sync did not write. The kernel treats them as clean, so no later sync writes them.
+        var lostRange = 0..<0
+        var usedBytes: Int { max(reserved, content.count) }
     }
 
     enum Fault: Hashable {
-        /// The machine stops before the operation, or when it is done and not yet told.
+        /// The machine crashes before the operation, or after the operation but before its completion runs.
         case crashBefore, crashAfter
-        /// It fails. Of what is to be appended, the first bytes are there.
+        /// The operation fails with the error code. A failed append still writes the first `keeping` bytes.
         case error(Int32, keeping: Int)
     }
 
-    /// How operations end, by their number; consumed.
+    /// Faults to inject, by operation number. Each fault is removed when it fires.
     var faults: [Int: Fault] = [:]
-    /// Asked for each operation that no fault is for.
-    var policy: (Int, FileOperation) -> Int32? = { _, _ in nil }
-    /// Bytes that all files may take together.
+    /// Returns an error code to inject, or nil. Called for each operation that has no entry in `faults`.
+    var errorInjector: (Int, FileOperation) -> Int32? = { _, _ in nil }
+    /// The maximum total size of all files, in bytes.
     var capacity = Int.max
-    /// As some file systems.
-    var reservesNothing = false
+    /// Simulates a file system that cannot reserve space.
+    var ignoresReservations = false
 
     private(set) var files: [String: File] = [:]
-    /// What the folder held when it was last synced.
+    /// The directory's entries as of its last sync.
     private var syncedFiles: [String: File] = [:]
     private(set) var log: [FileOperation] = []
     private(set) var isCrashed = false
-    /// Operations whose end was told.
+    /// The number of operations whose completion has run.
     private(set) var completed = 0
     private let scheduler: VirtualScheduler
 
     init(_ scheduler: VirtualScheduler) { self.scheduler = scheduler }
 
-    var taken: Int { files.values.reduce(0) { $0 + $1.taken } }
+    var usedBytes: Int { files.values.reduce(0) { $0 + $1.usedBytes } }
 
     // MARK: - Volume
 
     func list() throws(SystemError) -> [String] { files.keys.sorted() }
 
-    func freeBytes(completion: @escaping @Sendable (Int?) -> Void) { completion(capacity - taken) }
+    func freeBytes(completion: @escaping @Sendable (Int?) -> Void) { completion(capacity - usedBytes) }
 
     func read(_ name: String, upTo limit: Int) throws(SystemError) -> [UInt8]? {
         guard let content = files[name]?.content else { return nil }
@@ -60,7 +60,7 @@ final class MemoryVolume: Volume, @unchecked Sendable {
     }
 
     func performBlocking(_ operations: [FileOperation]) throws(SystemError) {
-        for operation in operations { try step(operation) }
+        for operation in operations { try performWithFaults(operation) }
     }
 
     func perform(
@@ -68,16 +68,16 @@ final class MemoryVolume: Volume, @unchecked Sendable {
     ) {
         var result: Result<Void, FileFailure> = .success(())
         for (index, operation) in operations.enumerated() {
-            do throws(SystemError) { try step(operation) } catch {
+            do throws(SystemError) { try performWithFaults(operation) } catch {
                 result = .failure(FileFailure(index: index, error: error))
                 break
             }
         }
-        guard !isCrashed else { return }  // Nobody is left to hear of it.
-        let told = result
+        guard !isCrashed else { return }  // No completion runs after a crash.
+        let outcome = result
         scheduler.execute { [self] in
             completed += operations.count
-            completion(told)
+            completion(outcome)
         }
     }
 
@@ -105,7 +105,7 @@ final class MemoryVolume: Volume, @unchecked Sendable {
 
     // MARK: - Operations
 
-    private func step(_ operation: FileOperation) throws(SystemError) {
+    private func performWithFaults(_ operation: FileOperation) throws(SystemError) {
         guard !isCrashed else { throw SystemError(operation: "\(operation)", code: ECANCELED) }
         let number = log.count
         let fault = faults.removeValue(forKey: number)
@@ -116,62 +116,63 @@ final class MemoryVolume: Volume, @unchecked Sendable {
         log.append(operation)
         if case .error(let code, let kept) = fault {
             if case .append(let name, let bytes) = operation { files[name]?.content += bytes.prefix(kept) }
-            if case .sync(let name) = operation { loseUnsynced(name) }
+            if case .sync(let name) = operation { markUnsyncedBytesLost(name) }
             throw SystemError(operation: "\(operation)", code: code)
         }
-        if fault == nil, let code = policy(number, operation) {
-            if case .sync(let name) = operation { loseUnsynced(name) }
+        if fault == nil, let code = errorInjector(number, operation) {
+            if case .sync(let name) = operation { markUnsyncedBytesLost(name) }
             throw SystemError(operation: "\(operation)", code: code)
         }
-        try carryOut(operation)
+        try apply(operation)
         if fault == .crashAfter {
             isCrashed = true
             throw SystemError(operation: "\(operation)", code: ECANCELED)
         }
     }
 
-    private func loseUnsynced(_ name: String) {
+    private func markUnsyncedBytesLost(_ name: String) {
         guard let file = files[name], file.content.count > file.synced.count else { return }
-        file.lost = (file.lost.isEmpty ? file.synced.count : file.lost.lowerBound)..<file.content.count
+        file.lostRange = (file.lostRange.isEmpty ? file.synced.count : file.lostRange.lowerBound)..<file.content.count
     }
 
-    private func carryOut(_ operation: FileOperation) throws(SystemError) {
+    private func apply(_ operation: FileOperation) throws(SystemError) {
         func file(_ name: String) throws(SystemError) -> File {
             guard let file = files[name] else { throw SystemError(operation: "\(operation)", code: ENOENT) }
             return file
         }
         switch operation {
-        case .create(let name, let room):
+        case .create(let name, let space):
             guard files[name] == nil else { throw SystemError(operation: "\(operation)", code: EEXIST) }
-            let room = reservesNothing ? 0 : room
-            guard taken + room <= capacity else { throw SystemError(operation: "\(operation)", code: ENOSPC) }
+            let space = ignoresReservations ? 0 : space
+            guard usedBytes + space <= capacity else { throw SystemError(operation: "\(operation)", code: ENOSPC) }
             let created = File()
-            created.reserved = room
+            created.reserved = space
             files[name] = created
         case .append(let name, let bytes):
             let file = try file(name)
-            let growth = max(0, file.content.count + bytes.count - file.taken)
-            let room = max(0, capacity - taken)
-            guard growth <= room else {
-                file.content += bytes.prefix(bytes.count - (growth - room))
+            let growth = max(0, file.content.count + bytes.count - file.usedBytes)
+            let space = max(0, capacity - usedBytes)
+            guard growth <= space else {
+                file.content += bytes.prefix(bytes.count - (growth - space))
                 throw SystemError(operation: "append to \(name)", code: ENOSPC)
             }
             file.content += bytes
-        // As on a file system that gains nothing by it. `PaddingTests` has the real one, and the simulator draws its faults.
+        // Padding is ignored, as on a file system that does not benefit from it. `PaddingTests` covers real padding,
+        // and the simulator injects its faults.
         case .pad: break
         case .truncate(let name, let length):
             let file = try file(name)
             guard length <= file.content.count else { throw SystemError(operation: "\(operation)", code: EINVAL) }
             file.content.removeLast(file.content.count - length)
             file.reserved = 0
-            file.lost = min(file.lost.lowerBound, length)..<min(file.lost.upperBound, length)
+            file.lostRange = min(file.lostRange.lowerBound, length)..<min(file.lostRange.upperBound, length)
         case .rewrite(let name, let offset):
             let file = try file(name)
-            file.lost = min(file.lost.lowerBound, offset)..<min(file.lost.upperBound, offset)
+            file.lostRange = min(file.lostRange.lowerBound, offset)..<min(file.lostRange.upperBound, offset)
         case .sync(let name):
             let file = try file(name)
             file.synced = file.content
-            for index in file.lost { file.synced[index] = 0 }
+            for index in file.lostRange { file.synced[index] = 0 }
         case .rename(let name, let new):
             files[new] = try file(name)
             files[name] = nil
@@ -182,22 +183,23 @@ final class MemoryVolume: Volume, @unchecked Sendable {
         }
     }
 
-    // MARK: - What is left
+    // MARK: - Crash simulation
 
-    /// What the next process finds.
+    /// The data that survives a crash.
     enum Survival: Hashable {
-        /// All that was written, with what is synced and what is not: only the process ended.
+        /// All written data, still divided into synced and unsynced bytes: only the process crashed.
         case everything
-        /// What was synced.
+        /// Only synced data.
         case synced
-        /// What was synced, and any part of the rest, as drawn.
+        /// Synced data and a random part of the unsynced data.
         case some(seed: UInt64)
-        /// All, but of the file that was written last only the first bytes.
+        /// All data, except that the named file keeps only its first `bytes` bytes (or its synced bytes, if those are
+        /// more).
         case prefix(of: String, bytes: Int)
     }
 
-    /// A new disk that holds what is left of this one.
-    func survivor(_ survival: Survival, _ scheduler: VirtualScheduler) -> MemoryVolume {
+    /// Returns a new volume with the data of this one that survives a crash.
+    func afterCrash(_ survival: Survival, _ scheduler: VirtualScheduler) -> MemoryVolume {
         let disk = MemoryVolume(scheduler)
         disk.capacity = capacity
         func add(_ name: String, _ content: [UInt8], reserved: Int) {
@@ -216,7 +218,7 @@ final class MemoryVolume: Volume, @unchecked Sendable {
                 copy.content = file.content
                 copy.synced = file.synced
                 copy.reserved = file.reserved
-                copy.lost = file.lost
+                copy.lostRange = file.lostRange
                 copies[ObjectIdentifier(file)] = copy
                 return copy
             }
@@ -235,17 +237,17 @@ final class MemoryVolume: Volume, @unchecked Sendable {
             for name in Set(files.keys).union(syncedFiles.keys).sorted() {
                 let isUncertain = files[name] !== syncedFiles[name]
                 let file = isUncertain && Bool.random(using: &generator) ? syncedFiles[name] : files[name]
-                if let file { add(name, Self.mixed(file, &generator), reserved: file.reserved) }
+                if let file { add(name, Self.partiallyWrittenContent(file, &generator), reserved: file.reserved) }
             }
         }
         disk.syncedFiles = disk.files
         return disk
     }
 
-    /// The synced content, followed by a part of what is not: a prefix in which some blocks never came.
-    private static func mixed(_ file: File, _ generator: inout SeededGenerator) -> [UInt8] {
+    /// Returns the synced content, followed by a random prefix of the unsynced content in which some blocks are zeroed.
+    private static func partiallyWrittenContent(_ file: File, _ generator: inout SeededGenerator) -> [UInt8] {
         let common = zip(file.content, file.synced).prefix { $0 == $1 }.count
-        // A file that was cut without a sync may come back with either length.
+        // A file that was truncated without a sync may have either length after the crash.
         if common < file.synced.count { return Bool.random(using: &generator) ? file.synced : file.content }
         var content = Array(file.content.prefix(Int.random(in: common...file.content.count, using: &generator)))
         let block = [16, 64, 512].randomElement(using: &generator) ?? 16
@@ -256,10 +258,10 @@ final class MemoryVolume: Volume, @unchecked Sendable {
         return content
     }
 
-    // MARK: - For tests of what is written
+    // MARK: - Direct access for tests
 
-    /// Sets a file's content; durable.
-    func set(_ name: String, _ content: [UInt8]) {
+    /// Sets a file's content durably.
+    func setContent(_ name: String, _ content: [UInt8]) {
         let file = files[name] ?? File()
         file.content = content
         file.synced = content

@@ -6,10 +6,10 @@ import Testing
 
 @testable import ApusJournal
 
-/// Whether the file system of temporary files is one on which segments are padded.
-private func pads() async throws -> Bool {
-    try await withFolder { folder in
-        let volume = DiskVolume(folder)
+/// Returns whether segments are padded on the file system of the temporary directory.
+private func fileSystemSupportsPadding() async throws -> Bool {
+    try await withTemporaryDirectory { directory in
+        let volume = DiskVolume(directory)
         try volume.performBlocking([
             .create("a", reserving: 0), .append("a", [1]), .pad("a", upTo: 8192), .append("a", [2]),
         ])
@@ -17,26 +17,26 @@ private func pads() async throws -> Bool {
     }
 }
 
-/// Zeros behind the end of the present segment, on a real disk: with io_uring, and where that is refused.
-@Suite(.enabled { try await pads() }) struct PaddingTests {
-    private static func calls(hasRing: Bool) -> SystemCalls {
+/// Tests the zero padding after the end of the current segment on a real disk, with and without io_uring.
+@Suite(.enabled { try await fileSystemSupportsPadding() }) struct PaddingTests {
+    private static func systemCalls(hasRing: Bool) -> SystemCalls {
         var calls = SystemCalls()
         if !hasRing { calls.ring = { _ in nil } }
         return calls
     }
 
-    private static func write(_ record: [UInt8], to journal: Journal, on loop: EventLoop) async -> Bool {
+    private static func appendDurably(_ record: [UInt8], to journal: Journal, on loop: EventLoop) async -> Bool {
         await loop.wait { done in if journal.append(record) { journal.whenDurable(done) } else { done(false) } }
     }
 
-    private static func check(_ folder: String) throws -> JournalCheck {
-        try JournalCheck(DiskVolume(folder), expected: owner, checkingRecords: true)
+    private static func checkJournal(in directory: String) throws -> JournalCheck {
+        try JournalCheck(DiskVolume(directory), expected: owner, checkingRecords: true)
     }
 
-    @Test(arguments: [true, false]) func appendsOfEverySizeAreReadBack(hasRing: Bool) async throws {
-        try await withFolder { folder in
+    @Test(arguments: [true, false]) func appendsOfAnySizeAreReadBack(hasRing: Bool) async throws {
+        try await withTemporaryDirectory { directory in
             try await withLoop { loop in
-                let volume = DiskVolume(folder, on: loop, calls: Self.calls(hasRing: hasRing))
+                let volume = DiskVolume(directory, on: loop, calls: Self.systemCalls(hasRing: hasRing))
                 var all: [UInt8] = [1]
                 try volume.performBlocking([.create("a", reserving: 0), .append("a", all), .pad("a", upTo: 1 << 20)])
                 let padding = Limits.paddingBytes
@@ -49,77 +49,81 @@ private func pads() async throws -> Bool {
                     try result.get()
                     all += bytes
                     let file = try #require(try volume.read("a", upTo: 1 << 22))
-                    let isRight = file == all + [UInt8](repeating: 0, count: max(0, file.count - all.count))
-                    #expect(isRight, "after \(size) bytes")
+                    let isCorrect = file == all + [UInt8](repeating: 0, count: max(0, file.count - all.count))
+                    #expect(isCorrect, "after \(size) bytes")
                     #expect(file.count <= max(1 << 20, all.count + 4095))
                 }
             }
         }
     }
 
-    @Test func reservedRoomStaysWhenZerosAreCut() async throws {
-        try await withFolder { folder in
-            try DiskVolume(folder).performBlocking([
+    @Test func truncatingPaddingKeepsReservedSpace() async throws {
+        try await withTemporaryDirectory { directory in
+            try DiskVolume(directory).performBlocking([
                 .create("a", reserving: 1 << 20), .append("a", [1]), .pad("a", upTo: 1 << 20), .append("a", [2]),
                 .truncate("a", to: 2),
             ])
             var status = stat()
-            stat(folder + "/a", &status)
+            stat(directory + "/a", &status)
             #expect(status.st_size == 2 && status.st_blocks >= 2048)
         }
     }
 
-    /// Only the last segment may have zeros: released versions take them for a torn tail there, and for damage elsewhere.
-    @Test(arguments: [true, false]) func aJournalThatWasNotClosedOpensWhole(hasRing: Bool) async throws {
-        try await withFolder { folder in
+    /// Only the last segment may be padded: earlier releases treat zeros there as a torn tail, and as corruption
+    /// elsewhere.
+    @Test(arguments: [true, false]) func unclosedPaddedJournalRecoversAllRecords(hasRing: Bool) async throws {
+        try await withTemporaryDirectory { directory in
             var random = SeededGenerator(seed: 7)
             var records: [[UInt8]] = []
             for isClosed in [false, false, false, true] {
                 try await withLoop { loop in
                     let journal = try Journal.open(
-                        folder, on: loop, JournalSettings(segmentBytes: 64 << 10), calls: Self.calls(hasRing: hasRing))
+                        directory, on: loop, JournalSettings(segmentBytes: 64 << 10),
+                        calls: Self.systemCalls(hasRing: hasRing))
                     for size in (0..<40).map({ _ in Int.random(in: 1...5000, using: &random) }) + [1, 1] {
-                        // Some are zeros themselves.
+                        // Some records consist of zeros, like the padding.
                         let record = [UInt8](repeating: UInt8(size % 3), count: size)
-                        #expect(await Self.write(record, to: journal, on: loop))
+                        #expect(await Self.appendDurably(record, to: journal, on: loop))
                         records.append(record)
                     }
                     if isClosed { #expect(await loop.wait { journal.close($0) }) }
                 }
-                let check = try Self.check(folder)
+                let check = try Self.checkJournal(in: directory)
                 #expect(check.rejection == nil && check.tornTail == nil)
                 #expect(check.segments.filter(\.isPadded).map(\.number) == (isClosed ? [] : [check.last?.number]))
-                #expect(try Journal.records(folder) == records)
+                #expect(try Journal.records(directory) == records)
             }
         }
     }
 
-    @Test(arguments: [ENOSPC, EIO]) func aWriteThatFailsIsRepeatedOrNeverAcknowledged(code: Int32) async throws {
-        try await withFolder { folder in
+    @Test(arguments: [ENOSPC, EIO]) func failedWriteIsRetriedOrNeverAcknowledged(code: Int32) async throws {
+        try await withTemporaryDirectory { directory in
             var calls = SystemCalls()
             calls.writeAt = { _, _, _, _ in
                 errno = code
                 return -1
             }
             try await withLoop { loop in
-                let journal = try Journal.open(folder, on: loop, calls: calls)
-                #expect(await Self.write([1], to: journal, on: loop))
-                #expect(await Self.write([2], to: journal, on: loop) == (code == ENOSPC))
+                let journal = try Journal.open(directory, on: loop, calls: calls)
+                #expect(await Self.appendDurably([1], to: journal, on: loop))
+                #expect(await Self.appendDurably([2], to: journal, on: loop) == (code == ENOSPC))
             }
-            #expect(try Journal.records(folder) == (code == ENOSPC ? [[1], [2]] : [[1]]))
+            #expect(try Journal.records(directory) == (code == ENOSPC ? [[1], [2]] : [[1]]))
         }
     }
 
-    @Test(arguments: [SyncPolicy.never, .interval(.seconds(100))]) func otherPoliciesWaitForNoDisk(sync: SyncPolicy)
+    @Test(arguments: [SyncPolicy.never, .interval(.seconds(100))]) func relaxedSyncPoliciesNeitherPadNorSync(
+        sync: SyncPolicy
+    )
         async throws
     {
-        try await withFolder { folder in
+        try await withTemporaryDirectory { directory in
             try await withLoop { loop in
-                let journal = try Journal.open(folder, on: loop, JournalSettings(sync: sync, segmentBytes: 1 << 20))
-                for _ in 0..<3 { #expect(await Self.write([1], to: journal, on: loop)) }
+                let journal = try Journal.open(directory, on: loop, JournalSettings(sync: sync, segmentBytes: 1 << 20))
+                for _ in 0..<3 { #expect(await Self.appendDurably([1], to: journal, on: loop)) }
                 #expect(await loop.wait { $0(journal.status.syncs) } == 0)
             }
-            #expect(try Self.check(folder).last?.isPadded == false)
+            #expect(try Self.checkJournal(in: directory).last?.isPadded == false)
         }
     }
 }

@@ -6,132 +6,134 @@ import Testing
 @testable import ApusJournal
 
 struct SnapshotTests {
-    private func fill(_ bench: Bench, segments: Int) {
-        while bench.journal.status.segments < segments {
-            bench.append(bytes: 300)
-            bench.scheduler.settle()
+    private func fill(_ fixture: JournalFixture, segments: Int) {
+        while fixture.journal.status.segments < segments {
+            fixture.append(bytes: 300)
+            fixture.scheduler.runUntilIdle()
         }
     }
 
-    @Test(arguments: policies) func segmentsBeforeTheSnapshotGo(_ policy: SyncPolicy) throws {
-        let bench = try Bench(sync: policy, segmentBytes: 2048)
-        fill(bench, segments: 4)
-        let began = bench.journal.beginSnapshot()
-        #expect(began && bench.journal.isSnapshotOpen)
-        #expect(!bench.journal.beginSnapshot())
-        for _ in 0..<3 { bench.append(bytes: 50) }
-        bench.scheduler.settle()
-        #expect(bench.journal.status.segments >= 4)
-        let start = bench.volume.log.count
-        bench.journal.endSnapshot()
-        #expect(!bench.journal.isSnapshotOpen && !bench.journal.beginSnapshot())
-        bench.scheduler.settle()
-        // The end mark is synced whatever the policy, before anything is removed; the oldest goes first.
-        #expect(bench.operations(from: start).hasPrefix("ASR"))
-        let removed = bench.volume.log.compactMap { if case .remove(let name) = $0 { name } else { nil } }
+    @Test(arguments: syncPolicies) func segmentsBeforeSnapshotAreRemoved(_ policy: SyncPolicy) throws {
+        let fixture = try JournalFixture(sync: policy, segmentBytes: 2048)
+        fill(fixture, segments: 4)
+        let began = fixture.journal.beginSnapshot()
+        #expect(began && fixture.journal.isSnapshotOpen)
+        #expect(!fixture.journal.beginSnapshot())
+        for _ in 0..<3 { fixture.append(bytes: 50) }
+        fixture.scheduler.runUntilIdle()
+        #expect(fixture.journal.status.segments >= 4)
+        let start = fixture.volume.log.count
+        fixture.journal.endSnapshot()
+        #expect(!fixture.journal.isSnapshotOpen && !fixture.journal.beginSnapshot())
+        fixture.scheduler.runUntilIdle()
+        // Under every sync policy, the end marker is synced before any segment is removed. The oldest segment is
+        // removed first.
+        #expect(fixture.operationCodes(from: start).hasPrefix("ASR"))
+        let removed = fixture.volume.log.compactMap { if case .remove(let name) = $0 { name } else { nil } }
         #expect(removed == removed.sorted() && removed.count >= 3)
-        #expect(bench.operations(from: start).hasSuffix("RF"))
-        #expect(bench.journal.status.segments == 1 && bench.journal.status.snapshots == 1)
-        guard case .snapshotEnded(superseded: removed.count)? = bench.events.last else {
-            Issue.record("\(bench.events)")
+        #expect(fixture.operationCodes(from: start).hasSuffix("RF"))
+        #expect(fixture.journal.status.segments == 1 && fixture.journal.status.snapshots == 1)
+        guard case .snapshotEnded(superseded: removed.count)? = fixture.events.last else {
+            Issue.record("\(fixture.events)")
             return
         }
-        let again = bench.journal.beginSnapshot()
+        let again = fixture.journal.beginSnapshot()
         #expect(again)
     }
 
-    /// Between two removals a group is written: records do not wait for all of them.
-    @Test func recordsDoNotWaitForAllRemovals() throws {
-        let bench = try Bench(segmentBytes: 2048)
-        fill(bench, segments: 5)
-        _ = bench.journal.beginSnapshot()
-        bench.journal.endSnapshot()
-        bench.journal.whenDurable { _ in
-            bench.append()
-            bench.journal.whenDurable { _ in bench.append() }
+    /// A group is written between two removals, so that records do not wait for all of them.
+    @Test func appendsAreInterleavedWithSegmentRemovals() throws {
+        let fixture = try JournalFixture(segmentBytes: 2048)
+        fill(fixture, segments: 5)
+        _ = fixture.journal.beginSnapshot()
+        fixture.journal.endSnapshot()
+        fixture.journal.whenDurable { _ in
+            fixture.append()
+            fixture.journal.whenDurable { _ in fixture.append() }
         }
-        let start = bench.volume.log.count
-        bench.scheduler.settle()
-        #expect(bench.operations(from: start).contains("RASRAS"))
+        let start = fixture.volume.log.count
+        fixture.scheduler.runUntilIdle()
+        #expect(fixture.operationCodes(from: start).contains("RASRAS"))
     }
 
-    @Test func anAbandonedSnapshotIsToldAsIncomplete() throws {
-        let bench = try Bench(segmentBytes: 2048)
-        fill(bench, segments: 3)
-        _ = bench.journal.beginSnapshot()
-        bench.append(bytes: 33)
-        bench.scheduler.settle()
-        bench.journal.abandonSnapshot()
-        bench.journal.abandonSnapshot()
-        #expect(!bench.journal.isSnapshotOpen)
-        let began = bench.journal.beginSnapshot()
+    @Test func abandonedSnapshotIsRecoveredAsIncomplete() throws {
+        let fixture = try JournalFixture(segmentBytes: 2048)
+        fill(fixture, segments: 3)
+        _ = fixture.journal.beginSnapshot()
+        fixture.append(bytes: 33)
+        fixture.scheduler.runUntilIdle()
+        fixture.journal.abandonSnapshot()
+        fixture.journal.abandonSnapshot()
+        #expect(!fixture.journal.isSnapshotOpen)
+        let began = fixture.journal.beginSnapshot()
         #expect(began)
-        bench.append(bytes: 44)
-        bench.journal.endSnapshot()
-        bench.append(bytes: 55)
-        bench.scheduler.settle()
-        _ = bench.journal.beginSnapshot()
-        bench.append(bytes: 66)
-        bench.scheduler.settle()
-        var told: [String] = []
-        let recovered = try Journal.recover(bench.volume, identity: owner) { item in
+        fixture.append(bytes: 44)
+        fixture.journal.endSnapshot()
+        fixture.append(bytes: 55)
+        fixture.scheduler.runUntilIdle()
+        _ = fixture.journal.beginSnapshot()
+        fixture.append(bytes: 66)
+        fixture.scheduler.runUntilIdle()
+        var items: [String] = []
+        let recovered = try Journal.recover(fixture.volume, identity: owner) { item in
             switch item {
-            case .record(let bytes, _, _, _): told.append("\(bytes.count)")
-            case .snapshotBegan(let number, let isComplete): told.append("begin \(number) \(isComplete)")
-            case .snapshotEnded(let number): told.append("end \(number)")
+            case .record(let bytes, _, _, _): items.append("\(bytes.count)")
+            case .snapshotBegan(let number, let isComplete): items.append("begin \(number) \(isComplete)")
+            case .snapshotEnded(let number): items.append("end \(number)")
             }
         }
-        #expect(told == ["begin 2 true", "44", "end 2", "55", "begin 3 false", "66"])
+        #expect(items == ["begin 2 true", "44", "end 2", "55", "begin 3 false", "66"])
         #expect(recovered.snapshot == 3)
     }
 
-    @Test func aSnapshotIsWantedWhenHistoryOutweighsWhatLives() throws {
-        let bench = try Bench(segmentBytes: 2048)
-        #expect(!bench.journal.needsSnapshot(liveBytes: 0))
-        while bench.journal.status.bytesOnDisk <= 4096 {
-            #expect(!bench.journal.needsSnapshot(liveBytes: 0))
-            bench.append(bytes: 100)
-            bench.scheduler.settle()
+    @Test func snapshotIsWantedWhenJournalOutgrowsLiveData() throws {
+        let fixture = try JournalFixture(segmentBytes: 2048)
+        #expect(!fixture.journal.needsSnapshot(liveBytes: 0))
+        while fixture.journal.status.bytesOnDisk <= 4096 {
+            #expect(!fixture.journal.needsSnapshot(liveBytes: 0))
+            fixture.append(bytes: 100)
+            fixture.scheduler.runUntilIdle()
         }
-        #expect(bench.journal.needsSnapshot(liveBytes: 0))
-        #expect(bench.journal.needsSnapshot(liveBytes: bench.journal.status.bytesOnDisk / 2 - 1))
-        #expect(!bench.journal.needsSnapshot(liveBytes: bench.journal.status.bytesOnDisk / 2 + 1))
-        #expect(!bench.journal.needsSnapshot(liveBytes: .max))
-        _ = bench.journal.beginSnapshot()
-        #expect(!bench.journal.needsSnapshot(liveBytes: 0))
-        bench.append(bytes: 6000)
-        bench.journal.endSnapshot()
-        bench.scheduler.settle()
-        // The snapshot alone exceeds two segments: it takes half as much again before the next one is worth it.
-        #expect(bench.journal.status.bytesOnDisk > 4096)
-        #expect(!bench.journal.needsSnapshot(liveBytes: 0))
-        var since = 0
-        while !bench.journal.needsSnapshot(liveBytes: 0) {
-            bench.append(bytes: 100)
-            bench.scheduler.settle()
-            since += 164
+        #expect(fixture.journal.needsSnapshot(liveBytes: 0))
+        #expect(fixture.journal.needsSnapshot(liveBytes: fixture.journal.status.bytesOnDisk / 2 - 1))
+        #expect(!fixture.journal.needsSnapshot(liveBytes: fixture.journal.status.bytesOnDisk / 2 + 1))
+        #expect(!fixture.journal.needsSnapshot(liveBytes: .max))
+        _ = fixture.journal.beginSnapshot()
+        #expect(!fixture.journal.needsSnapshot(liveBytes: 0))
+        fixture.append(bytes: 6000)
+        fixture.journal.endSnapshot()
+        fixture.scheduler.runUntilIdle()
+        // The snapshot alone exceeds two segments, so the journal must grow by half before the next snapshot is
+        // worthwhile.
+        #expect(fixture.journal.status.bytesOnDisk > 4096)
+        #expect(!fixture.journal.needsSnapshot(liveBytes: 0))
+        var bytesSinceSnapshot = 0
+        while !fixture.journal.needsSnapshot(liveBytes: 0) {
+            fixture.append(bytes: 100)
+            fixture.scheduler.runUntilIdle()
+            bytesSinceSnapshot += 164
         }
-        #expect((3000...3400).contains(since))
+        #expect((3000...3400).contains(bytesSinceSnapshot))
 
-        // The next process knows as much.
-        let second = try Bench(segmentBytes: 2048, on: bench.volume)
+        // A new process reaches the same decision.
+        let second = try JournalFixture(segmentBytes: 2048, on: fixture.volume)
         #expect(second.journal.needsSnapshot(liveBytes: 0))
     }
 
-    /// The disk follows what lives: 2,000 records with at most 20 alive never take more than a few segments.
-    @Test func theDiskFollowsWhatLives() throws {
-        let bench = try Bench(segmentBytes: 4096)
-        var most = 0
+    /// Writing 2,000 records, of which at most 20 are live, never takes more than a few segments.
+    @Test func diskUsageIsProportionalToLiveData() throws {
+        let fixture = try JournalFixture(segmentBytes: 4096)
+        var peakBytes = 0
         for _ in 0..<2000 {
-            bench.append(bytes: 100)
-            if bench.journal.needsSnapshot(liveBytes: 20 * 120), bench.journal.beginSnapshot() {
-                for _ in 0..<20 { bench.append(bytes: 100) }
-                bench.journal.endSnapshot()
+            fixture.append(bytes: 100)
+            if fixture.journal.needsSnapshot(liveBytes: 20 * 120), fixture.journal.beginSnapshot() {
+                for _ in 0..<20 { fixture.append(bytes: 100) }
+                fixture.journal.endSnapshot()
             }
-            bench.scheduler.settle()
-            most = max(most, bench.volume.contents.values.reduce(0) { $0 + $1.count })
+            fixture.scheduler.runUntilIdle()
+            peakBytes = max(peakBytes, fixture.volume.contents.values.reduce(0) { $0 + $1.count })
         }
-        #expect(most < 5 * 4096)
-        #expect(bench.journal.status.snapshots > 20)
+        #expect(peakBytes < 5 * 4096)
+        #expect(fixture.journal.status.snapshots > 20)
     }
 }

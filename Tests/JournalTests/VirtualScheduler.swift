@@ -1,7 +1,7 @@
 import ApusEventLoop
 import ApusPrimitives
 
-/// Runs what is handed over on the test's thread, when told to, on a clock of its own.
+/// A scheduler with a virtual clock, which runs jobs on the test's thread when the test requests it.
 ///
 /// `@unchecked`: only used by one test, on one thread.
 final class VirtualScheduler: Scheduler, @unchecked Sendable {
@@ -11,21 +11,21 @@ final class VirtualScheduler: Scheduler, @unchecked Sendable {
         func cancel() { run = nil }
     }
 
-    /// Not used by what is tested.
-    private final class NoExecutor: SerialExecutor, TaskExecutor {
+    /// Satisfies `Scheduler`. The code under test never enqueues a job on this executor.
+    private final class UnusedExecutor: SerialExecutor, TaskExecutor {
         func enqueue(_ job: consuming ExecutorJob) { preconditionFailure("Nothing here is asynchronous.") }
     }
 
-    private let executor = NoExecutor()
+    private let executor = UnusedExecutor()
     private var jobs: [@Sendable () -> Void] = []
     private var timers: [(due: Instant, action: Action)] = []
     private(set) var now = Instant(nanoseconds: 1_000_000_000)
 
     var serialExecutor: UnownedSerialExecutor { executor.asUnownedSerialExecutor() }
     var taskExecutor: any TaskExecutor { executor }
-    /// By how much the wall clock is ahead.
-    var shift: Int64 = 0
-    var microsecondsSince1970: UInt64 { UInt64(1_700_000_000_000_000 + shift + now.nanoseconds / 1000) }
+    /// The offset of the wall clock, in microseconds.
+    var wallClockOffset: Int64 = 0
+    var microsecondsSince1970: UInt64 { UInt64(1_700_000_000_000_000 + wallClockOffset + now.nanoseconds / 1000) }
 
     func execute(_ job: @escaping @Sendable () -> Void) { jobs.append(job) }
     func execute(in _: TurnPhase, _ job: @escaping @Sendable () -> Void) { execute(job) }
@@ -36,8 +36,8 @@ final class VirtualScheduler: Scheduler, @unchecked Sendable {
         return action
     }
 
-    /// Runs jobs until none is left.
-    func settle() {
+    /// Runs jobs until the queue is empty.
+    func runUntilIdle() {
         while !jobs.isEmpty {
             let batch = jobs
             jobs = []
@@ -45,15 +45,15 @@ final class VirtualScheduler: Scheduler, @unchecked Sendable {
         }
     }
 
-    /// Lets time pass, with all that falls due in it.
+    /// Advances the clock, and runs all jobs and timers that become due.
     func advance(_ duration: Duration) {
         let end = now + duration
-        settle()
+        runUntilIdle()
         while let index = timers.indices.min(by: { timers[$0].due < timers[$1].due }), timers[index].due <= end {
             let timer = timers.remove(at: index)
             now = max(now, timer.due)
             timer.action.run?()
-            settle()
+            runUntilIdle()
         }
         now = end
     }

@@ -11,18 +11,18 @@ func name(_ text: String) -> NodeName {
     return name
 }
 
-/// What a test found that must not be.
-struct Violation: Error, CustomStringConvertible {
+/// An error that describes an invariant that the journal has violated.
+struct InvariantViolation: Error, CustomStringConvertible {
     let description: String
 }
 
-/// The records of tests: numbered ones, which are the history, and the parts of a snapshot's state, which is how many
-/// of the numbered ones it stands for.
-enum Entry: Equatable {
+/// A record that tests write: either a numbered record, or one part of a snapshot's state. The state is the count of
+/// numbered records that the snapshot replaces.
+enum TestRecord: Equatable {
     case numbered(Int)
     case state(through: Int, part: Int, of: Int)
 
-    /// Of 11 to 160 bytes, each kept, since they are compared some million times.
+    /// The numbered records, of 11 to 160 bytes each. Precomputed, because the tests compare them millions of times.
     private static let table: [[UInt8]] = (0..<2048).map { number in
         let head: [UInt8] = [0, UInt8(number >> 8), UInt8(number & 0xFF)]
         let length = 8 + (number &* 7919) % 150
@@ -39,22 +39,25 @@ enum Entry: Equatable {
     }
 
     init(_ bytes: [UInt8]) throws {
-        guard bytes.count >= 5 else { throw Violation(description: "a record of \(bytes.count) bytes") }
+        guard bytes.count >= 5 else { throw InvariantViolation(description: "a record of \(bytes.count) bytes") }
         let number = Int(bytes[1]) << 8 | Int(bytes[2])
-        guard number < Self.table.count else { throw Violation(description: "record \(number)") }
+        guard number < Self.table.count else { throw InvariantViolation(description: "record \(number)") }
         self = bytes[0] == 0 ? .numbered(number) : .state(through: number, part: Int(bytes[3]), of: Int(bytes[4]))
-        guard self.bytes == bytes else { throw Violation(description: "a record that was never written: \(bytes)") }
+        guard self.bytes == bytes else {
+            throw InvariantViolation(description: "a record that was never written: \(bytes)")
+        }
     }
 }
 
-/// What a start finds.
-struct Found {
+/// The validated result of recovering a journal.
+struct RecoveryResult {
     let journal: RecoveredJournal
-    /// So many numbered records are known, from the first on, without a gap.
-    let numbered: Int
+    /// The number of numbered records that were recovered or covered by a snapshot, from the first one and without
+    /// gaps.
+    let recordCount: Int
     let snapshots: Int
 
-    /// Recovers `volume` as its caller would, and checks what it is told.
+    /// Recovers `volume` as a node would, and validates the sequence of recovered items.
     init(_ volume: any Volume, owner: StoreHolder = owner) throws {
         var next = 0
         var parts = 0
@@ -66,48 +69,57 @@ struct Found {
             switch item {
             case .snapshotBegan(let number, let isComplete):
                 guard isComplete else { return }
-                guard isFirst else { throw Violation(description: "history is told before a complete snapshot") }
+                guard isFirst else {
+                    throw InvariantViolation(description: "history is told before a complete snapshot")
+                }
                 openComplete = number
             case .snapshotEnded(let number):
-                guard openComplete == number else { throw Violation(description: "an end without a begin") }
-                guard parts > 0 else { throw Violation(description: "a complete snapshot without its state") }
+                guard openComplete == number else { throw InvariantViolation(description: "an end without a begin") }
+                guard parts > 0 else { throw InvariantViolation(description: "a complete snapshot without its state") }
                 openComplete = nil
                 complete += 1
             case .record(let bytes, _, let writtenAt, _):
-                guard writtenAt >= 1_700_000_000_000_000 else { throw Violation(description: "written \(writtenAt)") }
-                switch try Entry(Array(bytes)) {
+                guard writtenAt >= 1_700_000_000_000_000 else {
+                    throw InvariantViolation(description: "written \(writtenAt)")
+                }
+                switch try TestRecord(Array(bytes)) {
                 case .numbered(let number):
                     if openComplete != nil, parts == 0, next == 0 { next = number }
-                    guard number == next else { throw Violation(description: "\(number) follows \(next - 1)") }
+                    guard number == next else { throw InvariantViolation(description: "\(number) follows \(next - 1)") }
                     next = number + 1
                 case .state(let through, let part, let count):
                     guard openComplete != nil else { return }
-                    guard part == parts, part < count else { throw Violation(description: "part \(part) of a state") }
+                    guard part == parts, part < count else {
+                        throw InvariantViolation(description: "part \(part) of a state")
+                    }
                     parts = part + 1
-                    // Numbered records that were appended after the begin mark may come before the state.
+                    // Numbered records that were appended after the begin marker may precede the state.
                     guard next == 0 || part > 0 || next >= through else {
-                        throw Violation(description: "\(next) numbered records, but the state stands for \(through)")
+                        throw InvariantViolation(
+                            description: "\(next) numbered records, but the state stands for \(through)")
                     }
                     next = max(next, through)
                 }
             }
         }
-        guard openComplete == nil else { throw Violation(description: "a snapshot is complete, and does not end") }
-        numbered = next
+        guard openComplete == nil else {
+            throw InvariantViolation(description: "a snapshot is complete, and does not end")
+        }
+        recordCount = next
         snapshots = complete
     }
 }
 
-/// What a process was told by its journal.
+/// The completions and events that a workload received from its journal.
 ///
 /// `@unchecked`: only used by one test, on one thread.
-final class Tally: @unchecked Sendable {
+final class WorkloadResult: @unchecked Sendable {
     var appended: Int
-    /// So many numbered records are known to be durable.
+    /// The number of numbered records that were acknowledged as durable.
     var durable: Int
-    var refused = 0
-    var polled = 0
-    var told = 0
+    var rejected = 0
+    var expectedCompletions = 0
+    var completions = 0
     var failures: [SystemError] = []
     var events: [JournalEvent] = []
     var closed: Bool?
@@ -118,7 +130,7 @@ final class Tally: @unchecked Sendable {
     }
 }
 
-/// One process that uses a journal: the same seed does the same.
+/// A simulated process that appends records and takes snapshots. The same seed produces the same operations.
 struct Workload {
     var policy = SyncPolicy.always
     var segmentBytes = 1024
@@ -126,69 +138,72 @@ struct Workload {
     var seed: UInt64 = 1
     var closes = true
     var snapshotPeriod = 7
-    /// Time that passes before the end.
-    var patience = Duration.zero
+    /// Virtual time that passes after the last turn, before the journal is closed.
+    var finalDelay = Duration.zero
 
-    /// Goes on with what `found` says, until all is done or the disk has crashed.
+    /// Continues the recovered journal until all turns are done or the volume has crashed.
     @discardableResult
-    func run(on volume: MemoryVolume, _ scheduler: VirtualScheduler, _ found: Found) throws -> Tally {
-        let tally = Tally(appended: found.numbered)
+    func run(on volume: MemoryVolume, _ scheduler: VirtualScheduler, _ found: RecoveryResult) throws -> WorkloadResult {
+        let result = WorkloadResult(appended: found.recordCount)
         var generator = SeededGenerator(seed: seed)
         let journal = Journal(
             found.journal, on: volume, scheduler: scheduler,
             settings: JournalSettings(sync: policy, segmentBytes: segmentBytes)
         ) { event in
-            tally.events.append(event)
-            if case .failed(let error) = event { tally.failures.append(error) }
+            result.events.append(event)
+            if case .failed(let error) = event { result.failures.append(error) }
         }
-        var stateLeft: (through: Int, part: Int)?
+        var pendingSnapshotState: (through: Int, part: Int)?
         for turn in 0..<turns where !volume.isCrashed {
-            for _ in 0..<Int.random(in: 1...3, using: &generator) { append(journal, tally) }
-            if let (through, part) = stateLeft {
-                _ = journal.append(Entry.state(through: through, part: part, of: 3).bytes)
-                stateLeft = part == 2 ? nil : (through, part + 1)
+            for _ in 0..<Int.random(in: 1...3, using: &generator) { append(journal, result) }
+            if let (through, part) = pendingSnapshotState {
+                _ = journal.append(TestRecord.state(through: through, part: part, of: 3).bytes)
+                pendingSnapshotState = part == 2 ? nil : (through, part + 1)
                 if part == 2 { journal.endSnapshot() }
             } else if turn % snapshotPeriod == 3, journal.beginSnapshot() {
-                stateLeft = (tally.appended, 0)
+                pendingSnapshotState = (result.appended, 0)
             }
             switch UInt8.random(in: 0..<4, using: &generator) {
             case 0: break
             case 1: scheduler.advance(.milliseconds(1500))
-            default: scheduler.settle()
+            default: scheduler.runUntilIdle()
             }
         }
-        scheduler.settle()
-        if patience > .zero { scheduler.advance(patience) }
+        scheduler.runUntilIdle()
+        if finalDelay > .zero { scheduler.advance(finalDelay) }
         if closes {
-            journal.close { tally.closed = $0 }
-            scheduler.settle()
+            journal.close { result.closed = $0 }
+            scheduler.runUntilIdle()
         }
-        try check(volume, tally)
-        return tally
+        try checkInvariants(volume, result)
+        return result
     }
 
-    private func append(_ journal: Journal, _ tally: Tally) {
-        guard journal.append(Entry.numbered(tally.appended).bytes) else {
-            tally.refused += 1
+    private func append(_ journal: Journal, _ result: WorkloadResult) {
+        guard journal.append(TestRecord.numbered(result.appended).bytes) else {
+            result.rejected += 1
             return
         }
-        tally.appended += 1
-        tally.polled += 1
-        let (number, count) = (tally.polled, tally.appended)
+        result.appended += 1
+        result.expectedCompletions += 1
+        let (number, count) = (result.expectedCompletions, result.appended)
         journal.whenDurable { isDurable in
-            tally.told += 1
-            if tally.told != number { tally.events.append(.failed(SystemError(operation: "out of order", code: 0))) }
-            if isDurable { tally.durable = count }
+            result.completions += 1
+            if result.completions != number {
+                result.events.append(.failed(SystemError(operation: "out of order", code: 0)))
+            }
+            if isDurable { result.durable = count }
         }
     }
 
-    private func check(_ volume: MemoryVolume, _ tally: Tally) throws {
-        guard !tally.failures.contains(where: { $0.operation == "out of order" }) else {
-            throw Violation(description: "completions were called in another order")
+    private func checkInvariants(_ volume: MemoryVolume, _ result: WorkloadResult) throws {
+        guard !result.failures.contains(where: { $0.operation == "out of order" }) else {
+            throw InvariantViolation(description: "completions were called in another order")
         }
-        guard tally.failures.count <= 1 else { throw Violation(description: "a failure was told twice") }
-        guard volume.isCrashed || !closes || tally.told == tally.polled else {
-            throw Violation(description: "\(tally.polled - tally.told) completions were never called")
+        guard result.failures.count <= 1 else { throw InvariantViolation(description: "a failure was told twice") }
+        guard volume.isCrashed || !closes || result.completions == result.expectedCompletions else {
+            throw InvariantViolation(
+                description: "\(result.expectedCompletions - result.completions) completions were never called")
         }
     }
 }

@@ -4,7 +4,7 @@ import Testing
 @testable import ApusMembership
 
 @Suite struct LocalHealthTests {
-    @Test func scoreStaysInItsBounds() {
+    @Test func scoreStaysWithinBounds() {
         var health = LocalHealth(levels: 8)
         health.improve()
         #expect(health.score == 0)
@@ -16,7 +16,7 @@ import Testing
         #expect(health.score == 7)
     }
 
-    @Test func stretchesByItsScorePlusOne() {
+    @Test func durationsScaleByScorePlusOne() {
         var health = LocalHealth(levels: 8)
         #expect(health.scaled(.milliseconds(200)) == .milliseconds(200))
         health.worsen(by: 7)

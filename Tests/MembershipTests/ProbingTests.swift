@@ -4,8 +4,8 @@ import Testing
 @testable import ApusMembership
 
 @Suite struct ProbingTests {
-    /// Runs to the next ping of `peer`; the others answer theirs.
-    func ping(_ peer: String, _ rig: inout Rig) -> UInt32? {
+    /// Runs until `peer` is pinged, and returns the ping's sequence number. The other peers ack their pings.
+    func runUntilPing(of peer: String, _ rig: inout GossipRig) -> UInt32? {
         for _ in 0..<20 {
             rig.now = rig.machine.nextDeadline
             let effects = rig.handle(.tick)
@@ -18,9 +18,9 @@ import Testing
         return nil
     }
 
-    @Test func everyPeriodOneMemberIsPinged() {
-        var rig = Rig(peers: ["b", "c", "d"])
-        let effects = rig.run(for: .milliseconds(6000), answering: ["b", "c", "d"])
+    @Test func oneMemberIsPingedEachPeriod() {
+        var rig = GossipRig(peers: ["b", "c", "d"])
+        let effects = rig.run(for: .milliseconds(6000), acking: ["b", "c", "d"])
         let counts = ["b", "c", "d"].map { effects.pings(to: $0).count }
         #expect(counts == [10, 10, 10])
         #expect(effects.pingRequests.isEmpty)
@@ -28,27 +28,27 @@ import Testing
         #expect(effects.changes.isEmpty)
     }
 
-    @Test func aPingIsAckedWithItsSequence() {
-        var rig = Rig(peers: ["b"])
+    @Test func pingIsAckedWithSameSequence() {
+        var rig = GossipRig(peers: ["b"])
         let effects = rig.receive(.ping(sequence: 77, target: id("a")), from: "b")
         #expect(effects.bodies(to: "b") == [.ack(sequence: 77, of: id("a"))])
     }
 
-    @Test func aPingForAnotherGenerationIsAnsweredByAnIntroductionOnly() {
-        var rig = Rig(peers: ["b"])
+    @Test func pingForAnotherGenerationGetsAliveRumorInsteadOfAck() {
+        var rig = GossipRig(peers: ["b"])
         let effects = rig.receive(.ping(sequence: 77, target: id("a", 9)), from: "b")
         #expect(effects.bodies(to: "b") == [.gossip])
         #expect(effects.rumors(to: "b").first == alive("a"))
     }
 
-    @Test func aPingForAnotherNameIsIgnored() {
-        var rig = Rig(peers: ["b"])
+    @Test func pingForAnotherNameIsIgnored() {
+        var rig = GossipRig(peers: ["b"])
         #expect(rig.receive(.ping(sequence: 77, target: id("x")), from: "b") == [])
     }
 
-    @Test func withoutAckThreeOthersAreAskedAfterTheTimeout() throws {
-        var rig = Rig(peers: ["b", "c", "d", "e", "f"])
-        let sequence = try #require(ping("b", &rig))
+    @Test func ackTimeoutTriggersThreeIndirectProbes() throws {
+        var rig = GossipRig(peers: ["b", "c", "d", "e", "f"])
+        let sequence = try #require(runUntilPing(of: "b", &rig))
         let early = rig.run(for: .milliseconds(79))
         #expect(early.pingRequests.isEmpty)
         let late = rig.run(for: .milliseconds(1))
@@ -57,14 +57,17 @@ import Testing
         #expect(!late.pingRequests.contains { $0.host == "b" })
     }
 
-    /// Peers beside `b`, and when `b` is pinged in a probe that it does not answer.
+    /// The arguments are the peers other than `b`, and the times in milliseconds at which one probe pings the
+    /// unresponsive `b`.
     @Test(
         arguments: [([], [0, 80, 160]), (["c"], [0, 80]), (["c", "d"], [0, 80]), (["c", "d", "e"], [0])]
-            as [([String], [Int64])]) func pingsAreRepeatedWhereHelpersAreMissing(_ others: [String], _ times: [Int64])
+            as [([String], [Int64])]) func directPingIsRepeatedWhenHelpersAreMissing(
+            _ others: [String], _ times: [Int64]
+        )
     {
-        var rig = Rig(peers: ["b"] + others)
-        _ = rig.run(for: .milliseconds(1), answering: Set(others + ["b"]))
-        // Before the next period.
+        var rig = GossipRig(peers: ["b"] + others)
+        _ = rig.run(for: .milliseconds(1), acking: Set(others + ["b"]))
+        // Start a probe before the next period begins.
         var pings = rig.handle(.connectionLost(id("b"))).pings(to: "b").map { (Int64(0), $0) }
         let start = rig.now
         while rig.machine.nextDeadline < start + .milliseconds(200) {
@@ -77,40 +80,40 @@ import Testing
         #expect(pings.filter { $0.1 == probe }.map(\.0) == times)
     }
 
-    @Test func withThreeNodesTheOnlyOtherHelps() throws {
-        var rig = Rig(peers: ["b", "c"])
-        _ = try #require(ping("b", &rig))
+    @Test func threeNodeClusterUsesRemainingNodeAsHelper() throws {
+        var rig = GossipRig(peers: ["b", "c"])
+        _ = try #require(runUntilPing(of: "b", &rig))
         #expect(rig.run(for: .milliseconds(80)).pingRequests.map(\.host) == ["c"])
     }
 
-    @Test func suspectsAreNotAskedToHelp() throws {
-        var rig = Rig(peers: ["b", "c", "d"])
-        _ = rig.hear([suspect("c", by: "d")], from: "d")
-        _ = try #require(ping("b", &rig))
+    @Test func suspectsAreNotUsedAsHelpers() throws {
+        var rig = GossipRig(peers: ["b", "c", "d"])
+        _ = rig.receiveRumors([suspect("c", by: "d")], from: "d")
+        _ = try #require(runUntilPing(of: "b", &rig))
         #expect(rig.run(for: .milliseconds(80)).pingRequests(about: "b").map(\.host) == ["d"])
     }
 
-    @Test func aLateAckStillCounts() throws {
-        var rig = Rig(peers: ["b", "c"])
-        let sequence = try #require(ping("b", &rig))
+    @Test func lateAckStillCounts() throws {
+        var rig = GossipRig(peers: ["b", "c"])
+        let sequence = try #require(runUntilPing(of: "b", &rig))
         _ = rig.run(for: .milliseconds(150))
         _ = rig.receive(.ack(sequence: sequence, of: id("b")), from: "b")
         _ = rig.run(for: .milliseconds(50))
         #expect(rig.state("b") == .alive)
     }
 
-    @Test func anAckThroughAHelperCounts() throws {
-        var rig = Rig(peers: ["b", "c"])
-        let sequence = try #require(ping("b", &rig))
+    @Test func ackRelayedByHelperCounts() throws {
+        var rig = GossipRig(peers: ["b", "c"])
+        let sequence = try #require(runUntilPing(of: "b", &rig))
         _ = rig.run(for: .milliseconds(100))
         _ = rig.receive(.ack(sequence: sequence, of: id("b")), from: "c")
         _ = rig.run(for: .milliseconds(100))
         #expect(rig.state("b") == .alive)
     }
 
-    @Test func acksOfOthersSequencesAndSendersDoNotCount() throws {
-        var rig = Rig(peers: ["b", "c", "d"])
-        let sequence = try #require(ping("b", &rig))
+    @Test func ackWithWrongSequenceOrSenderIsIgnored() throws {
+        var rig = GossipRig(peers: ["b", "c", "d"])
+        let sequence = try #require(runUntilPing(of: "b", &rig))
         _ = rig.receive(.ack(sequence: sequence &+ 1, of: id("b")), from: "b")
         _ = rig.receive(.ack(sequence: sequence, of: id("c")), from: "c")
         _ = rig.receive(.ack(sequence: sequence, of: id("b")), from: "d")
@@ -119,20 +122,20 @@ import Testing
         #expect(rig.state("b") == .suspect)
     }
 
-    @Test func withoutAnyAckTheMemberIsSuspectAtTheEndOfThePeriodAndIsToldSo() throws {
-        var rig = Rig(peers: ["b", "c", "d"])
-        _ = try #require(ping("b", &rig))
+    @Test func unresponsiveMemberIsSuspectedAndNotifiedAtEndOfPeriod() throws {
+        var rig = GossipRig(peers: ["b", "c", "d"])
+        _ = try #require(runUntilPing(of: "b", &rig))
         _ = rig.run(for: .milliseconds(199))
         #expect(rig.state("b") == .alive)
         let effects = rig.run(for: .milliseconds(1))
-        #expect(effects.changes == [Change(id: id("b"), was: .alive, state: .suspect)])
+        #expect(effects.changes == [MemberChange(id: id("b"), previousState: .alive, state: .suspect)])
         #expect(effects.rumors(to: "b").contains(suspect("b", by: "a")))
     }
 
-    @Test func aSuspectIsToldSoWithEveryPing() throws {
-        var rig = Rig(peers: ["b", "c", "d"])
-        _ = rig.hear([suspect("b", by: "c")], from: "c")
-        let effects = rig.run(for: .milliseconds(1500), answering: ["b", "c", "d"])
+    @Test func everyPingToSuspectCarriesSuspicion() throws {
+        var rig = GossipRig(peers: ["b", "c", "d"])
+        _ = rig.receiveRumors([suspect("b", by: "c")], from: "c")
+        let effects = rig.run(for: .milliseconds(1500), acking: ["b", "c", "d"])
         let messages = effects.sent.filter { $0.host == "b" }.map(\.message).filter {
             if case .ping = $0.body { true } else { false }
         }
@@ -140,63 +143,64 @@ import Testing
         for message in messages { #expect(message.rumors.first == suspect("b", by: "c")) }
     }
 
-    @Test func answeringPingsAloneDoesNotRefuteASuspicion() {
-        var rig = Rig(peers: ["b", "c", "d"])
-        _ = rig.hear([suspect("b", by: "c")], from: "c")
-        _ = rig.run(for: .milliseconds(1000), answering: ["b", "c", "d"])
+    @Test func acksAloneDoNotRefuteSuspicion() {
+        var rig = GossipRig(peers: ["b", "c", "d"])
+        _ = rig.receiveRumors([suspect("b", by: "c")], from: "c")
+        _ = rig.run(for: .milliseconds(1000), acking: ["b", "c", "d"])
         #expect(rig.state("b") == .suspect)
     }
 
-    @Test func aSuspectThatDoesNotRefuteIsDeadWhenItsTimeIsUp() {
-        var rig = Rig(peers: ["b", "c", "d", "e"])
-        _ = rig.hear([suspect("b", by: "c")], from: "c")
-        _ = rig.run(for: .milliseconds(4799), answering: ["b", "c", "d", "e"])
+    @Test func unrefutedSuspectIsDeclaredDeadAtDeadline() {
+        var rig = GossipRig(peers: ["b", "c", "d", "e"])
+        _ = rig.receiveRumors([suspect("b", by: "c")], from: "c")
+        _ = rig.run(for: .milliseconds(4799), acking: ["b", "c", "d", "e"])
         #expect(rig.state("b") == .suspect)
-        let effects = rig.run(for: .milliseconds(1), answering: ["b", "c", "d", "e"])
-        #expect(effects.changes == [Change(id: id("b"), was: .suspect, state: .dead)])
-        // At once, to three others and to the accused.
+        let effects = rig.run(for: .milliseconds(1), acking: ["b", "c", "d", "e"])
+        #expect(effects.changes == [MemberChange(id: id("b"), previousState: .suspect, state: .dead)])
+        // The death is sent immediately to three other members and to the dead member itself.
         for host in ["b", "c", "d", "e"] { #expect(effects.rumors(to: host).contains(dead("b", by: "a"))) }
     }
 
-    @Test func confirmationsShortenTheSuspicion() {
-        var rig = Rig(peers: ["b", "c", "d", "e"])
-        _ = rig.hear([suspect("b", by: "c")], from: "c")
-        _ = rig.hear([suspect("b", by: "d")], from: "d")
-        _ = rig.hear([suspect("b", by: "d")], from: "e")
-        // 4.8 - 4 x log 2 / log 3 = 2.276 s.
+    @Test func confirmationsShortenSuspicion() {
+        var rig = GossipRig(peers: ["b", "c", "d", "e"])
+        _ = rig.receiveRumors([suspect("b", by: "c")], from: "c")
+        _ = rig.receiveRumors([suspect("b", by: "d")], from: "d")
+        _ = rig.receiveRumors([suspect("b", by: "d")], from: "e")
+        // After one confirmation, the timeout is 4.8 - 4 x log 2 / log 3 = 2.276 s.
         var other = rig
-        _ = other.run(for: .milliseconds(2275), answering: ["b", "c", "d", "e"])
+        _ = other.run(for: .milliseconds(2275), acking: ["b", "c", "d", "e"])
         #expect(other.state("b") == .suspect)
-        _ = other.run(for: .milliseconds(2), answering: ["b", "c", "d", "e"])
+        _ = other.run(for: .milliseconds(2), acking: ["b", "c", "d", "e"])
         #expect(other.state("b") == .dead)
-        // 0.8 s, and after a late confirmation the time of a probe.
-        _ = rig.run(for: .milliseconds(1500), answering: ["b", "c", "d", "e"])
-        _ = rig.hear([suspect("b", by: "e")], from: "e")
-        _ = rig.run(for: .milliseconds(199), answering: ["b", "c", "d", "e"])
+        // After two confirmations, the timeout is 0.8 s, but a late confirmation still leaves the suspect one probe
+        // duration.
+        _ = rig.run(for: .milliseconds(1500), acking: ["b", "c", "d", "e"])
+        _ = rig.receiveRumors([suspect("b", by: "e")], from: "e")
+        _ = rig.run(for: .milliseconds(199), acking: ["b", "c", "d", "e"])
         #expect(rig.state("b") == .suspect)
-        _ = rig.run(for: .milliseconds(1), answering: ["b", "c", "d", "e"])
+        _ = rig.run(for: .milliseconds(1), acking: ["b", "c", "d", "e"])
         #expect(rig.state("b") == .dead)
     }
 
-    @Test func confirmationsAreSpreadWhileTheyAreNeeded() {
-        var rig = Rig(peers: ["b", "c", "d", "e", "f"])
-        for accuser in ["c", "d", "e", "f"] { _ = rig.hear([suspect("b", by: accuser)], from: accuser) }
+    @Test func confirmationsAreGossipedOnlyWhileNeeded() {
+        var rig = GossipRig(peers: ["b", "c", "d", "e", "f"])
+        for accuser in ["c", "d", "e", "f"] { _ = rig.receiveRumors([suspect("b", by: accuser)], from: accuser) }
         let spread = ["c", "d", "e", "f"].map { rig.machine.queue.contains(suspect("b", by: $0)) }
         #expect(spread == [true, true, true, false])
     }
 
-    @Test func theOwnFailedProbeConfirmsASuspicionOfOthers() throws {
-        var rig = Rig(peers: ["b", "c", "d", "e"])
-        _ = rig.hear([suspect("b", by: "c")], from: "c")
-        _ = try #require(ping("b", &rig))
-        let effects = rig.run(for: .milliseconds(200), answering: ["c", "d", "e"])
+    @Test func ownFailedProbeConfirmsExistingSuspicion() throws {
+        var rig = GossipRig(peers: ["b", "c", "d", "e"])
+        _ = rig.receiveRumors([suspect("b", by: "c")], from: "c")
+        _ = try #require(runUntilPing(of: "b", &rig))
+        let effects = rig.run(for: .milliseconds(200), acking: ["c", "d", "e"])
         #expect(rig.machine.suspicions.first?.accusers == [name("c"), name("a")])
         #expect(effects.allRumors.contains(suspect("b", by: "a")))
     }
 
-    @Test func inAClusterOfTwoASuspicionIsShortest() {
-        var rig = Rig(peers: ["b"])
-        _ = rig.hear([suspect("b", by: "x")], from: "b")
+    @Test func twoNodeClusterUsesMinimumSuspicionTimeout() {
+        var rig = GossipRig(peers: ["b"])
+        _ = rig.receiveRumors([suspect("b", by: "x")], from: "b")
         _ = rig.run(for: .milliseconds(799))
         #expect(rig.state("b") == .suspect)
         _ = rig.run(for: .milliseconds(1))
@@ -205,32 +209,32 @@ import Testing
 
     // MARK: Local health
 
-    @Test func aFailedProbeWithoutHelpersHintsAtOneself() throws {
-        var rig = Rig(peers: ["b"])
-        _ = try #require(ping("b", &rig))
+    @Test func failedProbeWithoutHelpersWorsensLocalHealth() throws {
+        var rig = GossipRig(peers: ["b"])
+        _ = try #require(runUntilPing(of: "b", &rig))
         _ = rig.run(for: .milliseconds(200))
         #expect(rig.machine.localHealthScore == 1)
     }
 
     @Test(arguments: [(["c", "d", "e"], 0), (["c", "d"], 1), (["c"], 2), ([], 3)])
-    func everyMissingNackHintsAtOneself(_ nacking: [String], _ score: Int) throws {
-        var rig = Rig(peers: ["b", "c", "d", "e"])
-        _ = try #require(ping("b", &rig))
+    func eachMissingNackWorsensLocalHealth(_ nacking: [String], _ score: Int) throws {
+        var rig = GossipRig(peers: ["b", "c", "d", "e"])
+        _ = try #require(runUntilPing(of: "b", &rig))
         _ = rig.run(for: .milliseconds(200), nacking: Set(nacking))
         #expect(rig.machine.localHealthScore == score)
     }
 
     @Test func nacksCountOncePerHelperAndFromHelpersOnly() throws {
-        var rig = Rig(peers: ["b", "c", "d"])
-        let sequence = try #require(ping("b", &rig))
+        var rig = GossipRig(peers: ["b", "c", "d"])
+        let sequence = try #require(runUntilPing(of: "b", &rig))
         _ = rig.run(for: .milliseconds(100))
         for sender in ["c", "c", "b", "x"] { _ = rig.receive(.nack(sequence: sequence), from: sender) }
         _ = rig.run(for: .milliseconds(100))
         #expect(rig.machine.localHealthScore == 1)
     }
 
-    @Test func anAnsweredProbeImprovesAndPoorHealthStretchesPeriodAndTimeout() throws {
-        var rig = Rig(peers: ["b", "c"])
+    @Test func ackImprovesHealthAndPoorHealthExtendsTimeouts() throws {
+        var rig = GossipRig(peers: ["b", "c"])
         rig.machine.health.worsen(by: 3)
         let sequence = try #require(rig.handle(.connectionLost(id("b"))).pings(to: "b").first)
         let early = rig.run(for: .milliseconds(319))
@@ -238,7 +242,7 @@ import Testing
         #expect(rig.run(for: .milliseconds(1)).pingRequests.map(\.sequence) == [sequence])
         _ = rig.receive(.ack(sequence: sequence, of: id("b")), from: "b")
         #expect(rig.machine.localHealthScore == 2)
-        // The period that began in the first 200 ms lasts 800.
+        // The period that started in the first 200 ms lasts 800 ms.
         let late = rig.run(for: .milliseconds(479))
         let sequences = (early + late).sent.compactMap { sent in
             if case .ping(let sequence, _) = sent.message.body { sequence } else { nil }
@@ -246,24 +250,24 @@ import Testing
         #expect(Set(sequences).subtracting([sequence]).count == 1)
     }
 
-    @Test func timeInWhichTheProcessDidNotRunIsNotHeldAgainstOthers() throws {
-        var rig = Rig(peers: ["b", "c", "d"])
-        _ = rig.hear([suspect("c", by: "d")], from: "d")
-        let sequence = try #require(ping("b", &rig))
+    @Test func localPauseDoesNotCountAgainstPeers() throws {
+        var rig = GossipRig(peers: ["b", "c", "d"])
+        _ = rig.receiveRumors([suspect("c", by: "d")], from: "d")
+        let sequence = try #require(runUntilPing(of: "b", &rig))
         rig.now += .seconds(60)
         let effects = rig.handle(.tick)
         #expect(effects.changes.isEmpty)
         #expect(rig.machine.localHealthScore == 1)
         _ = rig.receive(.ack(sequence: sequence, of: id("b")), from: "b")
-        _ = rig.hear([alive("c", 1)], from: "c")
-        _ = rig.run(for: .milliseconds(100), answering: ["b", "c", "d"])
+        _ = rig.receiveRumors([alive("c", 1)], from: "c")
+        _ = rig.run(for: .milliseconds(100), acking: ["b", "c", "d"])
         #expect(["b", "c", "d"].map { rig.state($0) } == [.alive, .alive, .alive])
     }
 
-    // MARK: Helping
+    // MARK: Indirect probes
 
-    @Test func aHelperPingsAndPassesTheAckOn() throws {
-        var rig = Rig(peers: ["b", "c"])
+    @Test func helperPingsTargetAndRelaysAck() throws {
+        var rig = GossipRig(peers: ["b", "c"])
         let request = GossipMessage.Body.pingRequest(sequence: 5, target: id("c"), address: address("elsewhere"))
         let sequence = try #require(rig.receive(request, from: "b").pings(to: "c").first)
         #expect(sequence != 5)
@@ -273,8 +277,8 @@ import Testing
         #expect(rig.run(for: .milliseconds(100)).bodies(to: "b").allSatisfy { $0 != .nack(sequence: 5) })
     }
 
-    @Test func aHelperWithoutAnswerSendsOneNackInTimeAndPassesALateAckOn() throws {
-        var rig = Rig(peers: ["b", "c"])
+    @Test func helperSendsOneNackAndStillRelaysLateAck() throws {
+        var rig = GossipRig(peers: ["b", "c"])
         let request = GossipMessage.Body.pingRequest(sequence: 5, target: id("c"), address: address("c"))
         let sequence = try #require(rig.receive(request, from: "b").pings(to: "c").first)
         #expect(!rig.run(for: .milliseconds(63)).bodies(to: "b").contains(.nack(sequence: 5)))
@@ -284,9 +288,9 @@ import Testing
         #expect(effects.bodies(to: "b") == [.ack(sequence: 5, of: id("c"))])
     }
 
-    @Test func aHelperThatKnowsBetterSaysSoAtOnce() {
-        var rig = Rig(peers: ["b", "c"])
-        _ = rig.hear([dead("c", by: "b")], from: "b")
+    @Test func helperNacksImmediatelyForDeadTarget() {
+        var rig = GossipRig(peers: ["b", "c"])
+        _ = rig.receiveRumors([dead("c", by: "b")], from: "b")
         let request = GossipMessage.Body.pingRequest(sequence: 5, target: id("c"), address: address("c"))
         let effects = rig.receive(request, from: "b")
         #expect(effects.bodies(to: "b") == [.nack(sequence: 5)])
@@ -294,7 +298,7 @@ import Testing
     }
 
     @Test func relaysAreBounded() {
-        var rig = Rig(peers: ["b", "x"])
+        var rig = GossipRig(peers: ["b", "x"])
         for number in 0..<UInt32(GossipLimits.relays + 50) {
             _ = rig.receive(
                 .pingRequest(sequence: number, target: id("x"), address: address("x")), from: "b")
@@ -302,14 +306,14 @@ import Testing
         #expect(rig.machine.relays.count == GossipLimits.relays)
         let effects = rig.receive(.pingRequest(sequence: 9999, target: id("x"), address: address("x")), from: "b")
         #expect(effects.bodies(to: "b") == [.nack(sequence: 9999)])
-        _ = rig.run(for: .seconds(3), answering: ["b"])
+        _ = rig.run(for: .seconds(3), acking: ["b"])
         #expect(rig.machine.relays.isEmpty)
     }
 
     // MARK: Hints
 
-    @Test func aLostConnectionStartsAProbeAtOnceUnlessOneIsUnderWay() {
-        var rig = Rig(peers: ["b", "c"])
+    @Test func lostConnectionStartsProbeUnlessOneIsInFlight() {
+        var rig = GossipRig(peers: ["b", "c"])
         #expect(rig.handle(.connectionLost(id("b"))).pings(to: "b").count == 1)
         #expect(rig.handle(.connectionLost(id("b"))) == [])
         #expect(rig.handle(.connectionLost(id("c", 9))) == [])
@@ -317,31 +321,31 @@ import Testing
         #expect(rig.state("b") == .alive)
     }
 
-    @Test func anUnreachablePortStartsAProbeThenGoesToHelpersAtOnce() {
-        var rig = Rig(peers: ["b", "c"])
+    @Test func unreachablePortStartsDirectAndThenIndirectProbe() {
+        var rig = GossipRig(peers: ["b", "c"])
         #expect(rig.handle(.portUnreachable(address("b"))).pings(to: "b").count == 1)
         #expect(rig.handle(.portUnreachable(address("b"))).pingRequests.map(\.host) == ["c"])
         #expect(rig.handle(.portUnreachable(address("b"))) == [])
         #expect(rig.handle(.portUnreachable(address("nobody"))) == [])
-        _ = rig.run(for: .milliseconds(200), answering: ["c"])
+        _ = rig.run(for: .milliseconds(200), acking: ["c"])
         #expect(rig.state("b") == .suspect)
     }
 
-    @Test func anUnreachablePortIsNotPingedAgainAndAgain() {
-        var rig = Rig(peers: ["b"])
+    @Test func repeatedUnreachablePortTriggersOnePing() {
+        var rig = GossipRig(peers: ["b"])
         var pings = 0
         for _ in 0..<20 { pings += rig.handle(.portUnreachable(address("b"))).pings(to: "b").count }
         #expect(pings == 1)
     }
 
-    @Test func probesUnderWayAreBounded() {
-        var rig = Rig(peers: (0..<100).map { "n\($0)" })
+    @Test func probesInFlightAreBounded() {
+        var rig = GossipRig(peers: (0..<100).map { "n\($0)" })
         for number in 0..<100 { _ = rig.handle(.connectionLost(id("n\(number)"))) }
         #expect(rig.machine.probes.count == GossipLimits.probes)
     }
 
-    @Test func loadAndViewRideOnEveryMessageAndAreReported() {
-        var rig = Rig(peers: ["b"])
+    @Test func loadAndViewNumberArePiggybackedAndReported() {
+        var rig = GossipRig(peers: ["b"])
         let load = LoadDigest(ready: 7, unfinished: 9, headPriority: 10, freeSlots: 3)
         #expect(
             rig.receive(.gossip, from: "b", load: load, view: 4) == [.loadChanged(id("b"), load, viewNumber: 4)])
@@ -350,7 +354,7 @@ import Testing
         #expect(rig.machine.member(name("b"))?.reportedAt == rig.now)
         _ = rig.handle(.loadChanged(load))
         _ = rig.handle(.viewChanged(number: 8))
-        let sent = rig.run(for: .milliseconds(400), answering: ["b"]).sent
+        let sent = rig.run(for: .milliseconds(400), acking: ["b"]).sent
         #expect(!sent.isEmpty)
         for (message, _) in sent { #expect(message.load == load && message.viewNumber == 8) }
     }

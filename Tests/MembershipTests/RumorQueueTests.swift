@@ -4,7 +4,7 @@ import Testing
 @testable import ApusMembership
 
 @Suite struct RumorQueueTests {
-    @Test func aRumorReplacesOlderOnesOfTheName() {
+    @Test func rumorReplacesOlderRumorsAboutSameMember() {
         var queue = RumorQueue()
         queue.enqueue(alive("b"))
         queue.enqueue(alive("c"))
@@ -13,7 +13,7 @@ import Testing
         #expect(queue.rumors == [dead("b"), alive("c")])
     }
 
-    @Test func suspicionsByDifferentAccusersStandSideBySide() {
+    @Test func suspicionsFromDifferentAccusersCoexist() {
         var queue = RumorQueue()
         queue.enqueue(suspect("b", by: "x"))
         queue.enqueue(suspect("b", by: "y"))
@@ -25,7 +25,7 @@ import Testing
         #expect(queue.rumors == [alive("b", 2)])
     }
 
-    @Test func whatWasSentLeastComesFirstThenTheNewest() {
+    @Test func rumorsAreOrderedByLeastSentThenNewest() {
         var queue = RumorQueue()
         for member in ["b", "c", "d"] { queue.enqueue(left(member)) }
         let size = left("b").encodedBytes
@@ -35,14 +35,14 @@ import Testing
         #expect(queue.selectRumors(fitting: 1000, retransmitLimit: 9) == [left("e"), left("c"), left("b"), left("d")])
     }
 
-    @Test func aRumorIsDroppedAfterItsLimitOfSendings() {
+    @Test func rumorIsDroppedAtRetransmitLimit() {
         var queue = RumorQueue()
         queue.enqueue(left("b"))
         for _ in 0..<3 { #expect(queue.selectRumors(fitting: 1000, retransmitLimit: 3) == [left("b")]) }
         #expect(queue.isEmpty)
     }
 
-    @Test func onlyWhatFitsIsTakenSmallerOnesFillTheRest() {
+    @Test func smallerRumorsFillRemainingSpace() {
         var queue = RumorQueue()
         queue.enqueue(left("b"))
         queue.enqueue(alive("c"))
@@ -51,14 +51,14 @@ import Testing
         #expect(queue.selectRumors(fitting: -5, retransmitLimit: 9) == [])
     }
 
-    @Test func whatTheMessageTellsAlreadyIsNotTakenAgain() {
+    @Test func excludedRumorsAreSkipped() {
         var queue = RumorQueue()
         queue.enqueue(left("b"))
         queue.enqueue(left("c"))
         #expect(queue.selectRumors(fitting: 1000, retransmitLimit: 9, excluding: [left("c")]) == [left("b")])
     }
 
-    @Test func aFullQueueDropsWhatWasSentMost() {
+    @Test func fullQueueDropsMostSentRumor() {
         var queue = RumorQueue(capacity: 2)
         queue.enqueue(left("b"))
         queue.enqueue(left("c"))

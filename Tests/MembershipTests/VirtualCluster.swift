@@ -2,13 +2,13 @@ import ApusPrimitives
 
 @testable import ApusMembership
 
-/// Machines on a virtual network: a clock that jumps from event to event, datagrams with delay and loss, links that can
-/// be cut in either direction. The same seed gives the same run.
+/// Gossip state machines on a simulated network. The clock jumps from event to event, datagrams are delayed or lost,
+/// and links can be blocked in either direction. The same seed produces the same run.
 struct VirtualCluster {
     struct Node {
         var machine: GossipProtocol
         var isRunning = false
-        /// Stopped, not dead: what arrives waits.
+        /// Whether the process is suspended. Events wait in `backlog` until it resumes.
         var isPaused = false
         var backlog: [GossipProtocol.Event] = []
         var effects: [(at: Instant, effect: GossipProtocol.Effect)] = []
@@ -23,24 +23,24 @@ struct VirtualCluster {
     var nodes: [Node]
     var now = Instant.zero
     var random: SeededGenerator
-    var loss = 0.0
+    var lossRate = 0.0
     var delay: ClosedRange<Int64> = 50_000...500_000
-    /// Whether a datagram to a dead process comes back as an unreachable port.
+    /// Whether a datagram to a dead process causes a port-unreachable error at the sender.
     var reportsUnreachable = false
-    private var cut: [[Bool]]
+    private var blockedLinks: [[Bool]]
     private var arrivals: [(at: Instant, order: Int, to: Int, what: Arrival)] = []
     private var nextOrder = 0
-    /// A fingerprint of everything that happened.
+    /// A hash of all datagrams and member changes so far.
     private(set) var trace: UInt64 = 0xCBF2_9CE4_8422_2325
     private(set) var datagrams = 0
-    /// Changes of what anybody believes; conditions are asked again only after one.
-    private var beliefs = 0
-    private(set) var greatestDatagram = 0
+    /// The number of membership changes on all nodes. `run` re-evaluates its condition only when this number changes.
+    private var memberChangeCount = 0
+    private(set) var largestDatagramBytes = 0
 
-    private static let texts = (0..<100).map { "n\($0 < 10 ? "0" : "")\($0)" }
-    static func text(_ index: Int) -> String { texts[index] }
-    private static let indices = Dictionary(uniqueKeysWithValues: texts.enumerated().map { ($1, $0) })
-    static func node(_ index: Int, _ generation: UInt64 = 1) -> NodeID { id(text(index), generation) }
+    private static let nodeNames = (0..<100).map { "n\($0 < 10 ? "0" : "")\($0)" }
+    static func nodeName(_ index: Int) -> String { nodeNames[index] }
+    private static let indices = Dictionary(uniqueKeysWithValues: nodeNames.enumerated().map { ($1, $0) })
+    static func node(_ index: Int, _ generation: UInt64 = 1) -> NodeID { id(nodeName(index), generation) }
 
     init(_ count: Int, seed: UInt64) {
         random = SeededGenerator(seed: seed)
@@ -49,25 +49,25 @@ struct VirtualCluster {
             nodes.append(
                 Node(
                     machine: GossipProtocol(
-                        myself: Self.node(index), profile: profile(Self.text(index)), seed: random.next())))
+                        myself: Self.node(index), profile: profile(Self.nodeName(index)), seed: random.next())))
         }
-        cut = Array(repeating: Array(repeating: false, count: count), count: count)
+        blockedLinks = Array(repeating: Array(repeating: false, count: count), count: count)
     }
 
-    // MARK: What a test does to it
+    // MARK: Actions
 
     mutating func start(_ index: Int, seeds: [Int]) {
         nodes[index].isRunning = true
-        tell(.join(seeds: seeds.map { address(Self.text($0)) }), to: index)
+        deliver(.join(seeds: seeds.map { address(Self.nodeName($0)) }), to: index)
     }
 
-    /// All, with node 0 for a seed, and runs until they know each other.
+    /// Starts all nodes with node 0 as the seed, and runs until they have converged.
     mutating func startAll() {
         for index in nodes.indices { start(index, seeds: index == 0 ? [] : [0]) }
         _ = run(for: .seconds(5)) { $0.isConverged(on: Array($0.nodes.indices)) }
     }
 
-    /// `kill -9`. Each witness sees its connection reset and a new one refused within 1 to 3 ms.
+    /// Simulates `kill -9`. Each witness sees its connection reset and a new one refused within 1 to 3 ms.
     mutating func kill(_ index: Int, witnesses: [Int] = []) {
         nodes[index].isRunning = false
         let id = nodes[index].machine.myself
@@ -77,11 +77,11 @@ struct VirtualCluster {
         }
     }
 
-    /// A new process of the same name.
-    mutating func revive(_ index: Int, seeds: [Int]) {
+    /// Starts a new process with the same name and the next generation.
+    mutating func restart(_ index: Int, seeds: [Int]) {
         nodes[index].generation += 1
         nodes[index].machine = GossipProtocol(
-            myself: Self.node(index, nodes[index].generation), profile: profile(Self.text(index)),
+            myself: Self.node(index, nodes[index].generation), profile: profile(Self.nodeName(index)),
             seed: random.next())
         start(index, seeds: seeds)
     }
@@ -92,7 +92,7 @@ struct VirtualCluster {
         nodes[index].isPaused = false
         let backlog = nodes[index].backlog
         nodes[index].backlog = []
-        for event in backlog { tell(event, to: index) }
+        for event in backlog { deliver(event, to: index) }
     }
 
     mutating func cutLinks(from senders: [Int], to receivers: [Int]) { setLinks(senders, receivers, isCut: true) }
@@ -105,23 +105,23 @@ struct VirtualCluster {
     mutating func heal() { setLinks(Array(nodes.indices), Array(nodes.indices), isCut: false) }
 
     private mutating func setLinks(_ senders: [Int], _ receivers: [Int], isCut: Bool) {
-        for sender in senders { for receiver in receivers { cut[sender][receiver] = isCut } }
+        for sender in senders { for receiver in receivers { blockedLinks[sender][receiver] = isCut } }
     }
 
-    // MARK: What a test asks
+    // MARK: Queries
 
     func state(of index: Int, at observer: Int) -> MemberState? {
-        guard let record = nodes[observer].machine.member(name(Self.text(index))),
+        guard let record = nodes[observer].machine.member(name(Self.nodeName(index))),
             record.id.generation.rawValue == nodes[index].generation
         else { return nil }
         return record.state
     }
 
     func isExitProven(of index: Int, at observer: Int) -> Bool {
-        nodes[observer].machine.member(name(Self.text(index)))?.isExitProven == true
+        nodes[observer].machine.member(name(Self.nodeName(index)))?.isExitProven == true
     }
 
-    /// Whether each of `group` knows exactly the group to live, all of it alive.
+    /// Returns whether every node in `group` sees exactly the nodes of the group as members, all of them alive.
     func isConverged(on group: [Int]) -> Bool {
         group.allSatisfy { observer in
             nodes[observer].machine.livingOthers.count == group.count - 1
@@ -129,25 +129,25 @@ struct VirtualCluster {
         }
     }
 
-    func changes(at observer: Int) -> [Change] { nodes[observer].effects.map(\.effect).changes }
+    func changes(at observer: Int) -> [MemberChange] { nodes[observer].effects.map(\.effect).changes }
 
-    // MARK: The run
+    // MARK: Simulation loop
 
-    /// Whether `condition` came true within `duration`; the clock stops when it does.
+    /// Runs until `condition` holds or `duration` has passed, and returns whether the condition was met.
     mutating func run(for duration: Duration, until condition: (VirtualCluster) -> Bool = { _ in false }) -> Bool {
         let end = now + duration
         if condition(self) { return true }
-        var polled = beliefs
-        while step(notAfter: end) {
-            if beliefs == polled { continue }
-            polled = beliefs
+        var checkedChangeCount = memberChangeCount
+        while runNextEvent(notAfter: end) {
+            if memberChangeCount == checkedChangeCount { continue }
+            checkedChangeCount = memberChangeCount
             if condition(self) { return true }
         }
         now = end
         return false
     }
 
-    private mutating func step(notAfter end: Instant) -> Bool {
+    private mutating func runNextEvent(notAfter end: Instant) -> Bool {
         var next = Instant.distantFuture
         var ticking: Int?
         for index in nodes.indices where nodes[index].isRunning && !nodes[index].isPaused {
@@ -158,16 +158,16 @@ struct VirtualCluster {
         guard next <= end else { return false }
         now = next
         if let ticking {
-            tell(.tick, to: ticking)
+            deliver(.tick, to: ticking)
         } else if let arrival = arrivals.popLast() {
             switch arrival.what {
-            case .event(let event): tell(event, to: arrival.to)
+            case .event(let event): deliver(event, to: arrival.to)
             case .datagram(let message, let sender):
                 if nodes[arrival.to].isRunning {
-                    tell(.received(message, from: address(Self.text(sender))), to: arrival.to)
+                    deliver(.received(message, from: address(Self.nodeName(sender))), to: arrival.to)
                 } else if reportsUnreachable {
                     schedule(
-                        .event(.portUnreachable(address(Self.text(arrival.to)))), to: sender,
+                        .event(.portUnreachable(address(Self.nodeName(arrival.to)))), to: sender,
                         after: .microseconds(100))
                 }
             }
@@ -178,7 +178,8 @@ struct VirtualCluster {
     private mutating func schedule(_ what: Arrival, to index: Int, after delay: Duration) {
         let at = now + delay
         nextOrder += 1
-        // Latest first; of the same instant the one scheduled first is last.
+        // Arrivals are sorted latest first and popped from the end, so those of the same instant run in scheduling
+        // order.
         var low = 0
         var high = arrivals.count
         while low < high {
@@ -188,7 +189,7 @@ struct VirtualCluster {
         arrivals.insert((at, nextOrder, index, what), at: low)
     }
 
-    mutating func tell(_ event: GossipProtocol.Event, to index: Int) {
+    mutating func deliver(_ event: GossipProtocol.Event, to index: Int) {
         guard nodes[index].isRunning else { return }
         guard !nodes[index].isPaused else {
             nodes[index].backlog.append(event)
@@ -197,48 +198,50 @@ struct VirtualCluster {
         var effects: [GossipProtocol.Effect] = []
         nodes[index].machine.handle(event, at: now, into: &effects)
         for effect in effects {
-            carryOut(effect, of: index)
+            apply(effect, of: index)
             nodes[index].effects.append((now, effect))
         }
     }
 
-    private mutating func carryOut(_ effect: GossipProtocol.Effect, of index: Int) {
+    private mutating func apply(_ effect: GossipProtocol.Effect, of index: Int) {
         switch effect {
         case .send(let message, let target):
             guard let receiver = Self.indices[target.host], receiver < nodes.count else { return }
             datagrams += 1
-            greatestDatagram = max(greatestDatagram, message.encodedBytes)
-            note([
+            largestDatagramBytes = max(largestDatagramBytes, message.encodedBytes)
+            addToTrace([
                 now.nanoseconds, Int64(index), Int64(receiver), Int64(message.encodedBytes),
                 Int64(message.rumors.count),
             ])
-            let isLost = Double.random(in: 0..<1, using: &random) < loss
+            let isLost = Double.random(in: 0..<1, using: &random) < lossRate
             let delay = Int64.random(in: delay, using: &random)
-            guard !isLost, !cut[index][receiver] else { return }
+            guard !isLost, !blockedLinks[index][receiver] else { return }
             schedule(.datagram(message, from: index), to: receiver, after: .nanoseconds(delay))
         case .pushPull(let peer):
             guard let other = nodes.indices.first(where: { nodes[$0].machine.myself == peer }),
-                nodes[other].isRunning, !cut[index][other], !cut[other][index]
+                nodes[other].isRunning, !blockedLinks[index][other], !blockedLinks[other][index]
             else { return }
             let mine = nodes[index].machine
             let theirs = nodes[other].machine
             schedule(.event(.merge(mine.fullState(), from: mine.myself)), to: other, after: .milliseconds(1))
             schedule(.event(.merge(theirs.fullState(), from: theirs.myself)), to: index, after: .milliseconds(2))
         case .declaredDead:
-            beliefs += 1
+            memberChangeCount += 1
             nodes[index].generation += 1
             schedule(
                 .event(.restart(Self.node(index, nodes[index].generation))), to: index, after: .milliseconds(5))
         case .laterGenerationEnded: preconditionFailure("generations only rise here")
         case .left: nodes[index].isRunning = false
         case .memberChanged(let record, _):
-            beliefs += 1
-            note([now.nanoseconds, Int64(index), Int64(record.state.rawValue), Int64(record.id.generation.rawValue)])
+            memberChangeCount += 1
+            addToTrace([
+                now.nanoseconds, Int64(index), Int64(record.state.rawValue), Int64(record.id.generation.rawValue),
+            ])
         case .loadChanged, .probeAcknowledged, .nameTaken: break
         }
     }
 
-    private mutating func note(_ facts: [Int64]) {
-        for fact in facts { trace = (trace ^ UInt64(bitPattern: fact)) &* 0x100_0000_01B3 }
+    private mutating func addToTrace(_ values: [Int64]) {
+        for value in values { trace = (trace ^ UInt64(bitPattern: value)) &* 0x100_0000_01B3 }
     }
 }

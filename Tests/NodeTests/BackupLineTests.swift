@@ -21,8 +21,8 @@ import Testing
         BackupWriter(cluster: cluster, newest: id, epoch: .zero, at: Timestamp(milliseconds: 0))
     }
 
-    /// Two pages.
-    private func file() throws -> [UInt8] {
+    /// Returns a backup file that consists of two pages.
+    private func backupFile() throws -> [UInt8] {
         var first = writer()
         first.add(try #require(BackupSetting(.queue("mail", [.weight(2)]))))
         let page = first.finish(isLast: false)
@@ -31,8 +31,8 @@ import Testing
         return page.lines + second.finish(isLast: true).lines
     }
 
-    @Test func timesAreThoseOfTheWallClockAtAnyNode() throws {
-        let lines = try BackupLines(try file(), epoch: Instant(nanoseconds: -200))
+    @Test func timesAreConvertedThroughTheWallClock() throws {
+        let lines = try BackupLines(try backupFile(), epoch: Instant(nanoseconds: -200))
         #expect(lines.items.map(\.entry) == [.task(record(due: Instant(nanoseconds: 300)))])
         #expect(lines.items.map(\.ledger) == [LedgerID(3)] && lines.settings.map(\.name) == ["mail"])
     }
@@ -55,11 +55,11 @@ import Testing
         #expect(lines.items.isEmpty && lines.skippedTasks == 1)
     }
 
-    @Test func noLineChangesWhoIsLetIn() {
+    @Test func backupCannotChangeAuthenticationSettings() {
         #expect(BackupSetting(.requireTokens(false)) == nil && BackupSetting(.requireClusterKey(false)) == nil)
     }
 
-    @Test(arguments: [0, 1]) func aResultIsLeftOutIfItsLineWouldNotFitARequest(above: Int) {
+    @Test(arguments: [0, 1]) func resultIsOmittedIfItsLineExceedsTheBodyLimit(above: Int) {
         var task = record(due: .zero)
         (task.due, task.result) = (nil, .detached(DetachedResult(byteCount: 1, checksum: 0, holders: [])))
         func page(_ count: Int) -> (bytes: Int, missing: UInt64) {
@@ -71,8 +71,8 @@ import Testing
         #expect(bytes <= Limits.bodyBytes && missing == UInt64(above))
     }
 
-    @Test func fuzzedLinesAreRefusedOrAsTheyWere() async throws {
-        let whole = try file()
+    @Test func fuzzedLinesAreRejectedOrUnchanged() async throws {
+        let whole = try backupFile()
         let entries = try BackupLines(whole, epoch: .zero).items.map(\.entry)
         var mutator = Mutator([whole] + whole.split(separator: 0x0A).map { Array($0) })
         _ = await mutator.run(500) { bytes in
@@ -82,7 +82,7 @@ import Testing
         }
     }
 
-    @Test func aFuzzedCursorIsRefusedOrAsItWas() async throws {
+    @Test func fuzzedCursorIsRejectedOrUnchanged() async throws {
         var cursor = ExportPageCursor(cluster: cluster, newest: id)
         let longest = String(repeating: "k", count: Limits.keyBytes)
         cursor.position = .key(KeyShard(rawValue: 9), KeyName(key: longest, orderingKey: longest))
@@ -95,7 +95,7 @@ import Testing
         }
     }
 
-    @Test func theOpeningOfAWorkflowGoesBetweenNodes() throws {
+    @Test func restoredWorkflowRootEventRoundTrips() throws {
         var root = record(due: .zero)
         root.isBeingRestored = true
         var writer = ByteWriter()

@@ -6,10 +6,11 @@ import Testing
 
 @testable import ApusNodeCore
 
-/// Each message between nodes by its tag, and its reply: what is accepted is written and read again.
+/// Fuzzes the request and reply codec of every inter-node message. Any input that decodes must round-trip.
 @Suite struct CallFuzzTests {
-    /// Finds valid bodies without knowing their layout: a byte stays if the codec then only asks for more.
-    private func samples<Value>(of codec: Codec<Value>) -> [[UInt8]] {
+    /// Finds valid message bodies without knowing their layout: a random byte is kept if the codec then reports only
+    /// truncation.
+    private func validBodies<Value>(of codec: Codec<Value>) -> [[UInt8]] {
         var random = Mutator([[]])
         let likely: [UInt8] = [0, 0, 0, 0, 1, 1, 1, 1, 2, 3, 4, 5, 0x61]
         var found: [[UInt8]] = []
@@ -20,29 +21,31 @@ import Testing
                 found.append(bytes)
                 bytes = []
             } catch {
-                if error != .truncated { bytes.removeLast(min(bytes.count, max(1, random.number(below: 4)))) }
-                bytes.append(likely[random.number(below: likely.count)])
+                if error != .truncated { bytes.removeLast(min(bytes.count, max(1, random.randomInt(below: 4)))) }
+                bytes.append(likely[random.randomInt(below: likely.count)])
             }
         }
         return found
     }
 
-    private func accepted<Value>(by codec: Codec<Value>, _ tag: MessageTag) async -> Int {
-        func rewritten(_ bytes: [UInt8]) -> [UInt8]? {
+    private func countAcceptedInputs<Value>(by codec: Codec<Value>, _ tag: MessageTag) async -> Int {
+        func reencoded(_ bytes: [UInt8]) -> [UInt8]? {
             (try? codec.decode(Frame(tag.rawValue, bytes), at: .zero)).map { codec.encode(tag, $0, at: .zero).body }
         }
-        var mutator = Mutator(samples(of: codec) + [[]])
+        var mutator = Mutator(validBodies(of: codec) + [[]])
         return await mutator.run(100) { bytes in
-            guard let again = rewritten(bytes) else { return false }
-            #expect(rewritten(again) == again, "\(tag), \(Value.self): \(bytes)")
+            guard let again = reencoded(bytes) else { return false }
+            #expect(reencoded(again) == again, "\(tag), \(Value.self): \(bytes)")
             return true
         }
     }
 
-    @Test func whatIsAcceptedIsWrittenAndReadAgain() async {
+    @Test func acceptedMessagesRoundTrip() async {
         var counts: [Int] = []
         func fuzz<Request, Reply>(_ call: Call<Request, Reply>) async -> MessageTag {
-            counts += await [accepted(by: call.request, call.tag), accepted(by: call.reply, call.tag)]
+            counts += await [
+                countAcceptedInputs(by: call.request, call.tag), countAcceptedInputs(by: call.reply, call.tag),
+            ]
             return call.tag
         }
         let tags: [MessageTag] = await [

@@ -7,26 +7,26 @@ import Testing
 
 @testable import ApusNodeCore
 
-/// The table of messages between nodes, and the bytes of those that are laid out beside it.
+/// Tests the table of inter-node messages and the encodings that are defined with it.
 @Suite struct CallTests {
-    @Test func everyTagStandsInTheTableOnce() {
+    @Test func everyTagAppearsInTheTableOnce() {
         #expect(CallTable.rows.map(\.tag.rawValue).sorted() == MessageTag.allCases.map(\.rawValue).sorted())
     }
 
-    /// All else is for members.
-    @Test func whoJoinsMaySayLittle() {
-        func tags(_ speaker: SenderPolicy) -> Set<MessageTag> {
-            Set(CallTable.rows.filter { $0.senderPolicy == speaker }.map(\.tag))
+    /// All other messages are restricted to members.
+    @Test func nonMembersMaySendOnlyAFewMessageTypes() {
+        func tags(_ policy: SenderPolicy) -> Set<MessageTag> {
+            Set(CallTable.rows.filter { $0.senderPolicy == policy }.map(\.tag))
         }
         #expect(tags(.anyNode) == [.pushPull, .view, .permit, .serves])
         #expect(tags(.knownPeers) == [.status, .types])
     }
 
-    @Test func aFrameOfAnUnknownTagIsRefused() {
+    @Test func frameWithUnknownTagIsRejected() {
         #expect(throws: WireError.invalid("message tag")) { try CallTable.row(of: Frame(0, [])) }
     }
 
-    // MARK: Bytes
+    // MARK: Encodings
 
     private let task = TaskID(high: 1, low: 2)
     private let taskBytes: [UInt8] = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2]
@@ -34,8 +34,9 @@ import Testing
         ledger: LedgerID(3), id: TaskID(high: 1, low: 2), token: FencingToken(run: 4, term: Term(5), attempt: 6))
     private var attemptBytes: [UInt8] { [3] + taskBytes + [4, 5, 6] }
 
-    /// Written as these bytes, and read from them; refused when they are cut or go on.
-    private func expect<Value: Equatable>(_ codec: Codec<Value>, _ value: Value, _ bytes: [UInt8]) throws {
+    /// Checks that `value` encodes to `bytes` and decodes from them, and that truncated input and trailing bytes are
+    /// rejected.
+    private func expectEncoding<Value: Equatable>(_ codec: Codec<Value>, _ value: Value, _ bytes: [UInt8]) throws {
         let frame = codec.encode(.append, value, at: .zero)
         #expect(frame.body == bytes)
         #expect(try codec.decode(frame, at: .zero) == value)
@@ -45,44 +46,45 @@ import Testing
         #expect(throws: WireError.trailingBytes(1)) { try codec.decode(Frame(1, bytes + [0]), at: .zero) }
     }
 
-    @Test func requestsAboutTasksHaveTheirGoldenBytes() throws {
-        try expect(
+    @Test func taskMessagesMatchGoldenBytes() throws {
+        try expectEncoding(
             .lookupRequest, LookupRequest(id: task, wait: .nanoseconds(258)), taskBytes + [0, 0, 0, 0, 0, 0, 1, 2])
-        try expect(.forwardRequest, ForwardRequest(ids: [], specs: []), [0, 0])
-        try expect(.keyedRequest, KeyedRequest(home: LedgerID(3), ids: [], isResend: [], specs: []), [3, 0, 0, 0])
-        try expect(.extensionDecision, .done, [1])
-        try expect(.workflow, nil, [0])
-        try expect(.listReply, ListReply(tasks: []), [0])
-        try expect(.parents, [task], [1] + taskBytes)
-        try expect(.parentReplies, [.unfinished, .unknown], [2, 2, 3])
-        try expect(.scheduleName, "a", [1, 1, 0x61])
+        try expectEncoding(.forwardRequest, ForwardRequest(ids: [], specs: []), [0, 0])
+        try expectEncoding(
+            .keyedRequest, KeyedRequest(home: LedgerID(3), ids: [], isResend: [], specs: []), [3, 0, 0, 0])
+        try expectEncoding(.extensionDecision, .done, [1])
+        try expectEncoding(.workflow, nil, [0])
+        try expectEncoding(.listReply, ListReply(tasks: []), [0])
+        try expectEncoding(.parents, [task], [1] + taskBytes)
+        try expectEncoding(.parentReplies, [.unfinished, .unknown], [2, 2, 3])
+        try expectEncoding(.scheduleName, "a", [1, 1, 0x61])
     }
 
-    @Test func whatIsSaidAboutAttemptsHasItsGoldenBytes() throws {
-        try expect(.attempts, [attempt], [1] + attemptBytes)
-        try expect(.heldAttempts, HeldAttempts(held: [], missing: [attempt]), [0, 1] + attemptBytes)
+    @Test func attemptMessagesMatchGoldenBytes() throws {
+        try expectEncoding(.attempts, [attempt], [1] + attemptBytes)
+        try expectEncoding(.heldAttempts, HeldAttempts(held: [], missing: [attempt]), [0, 1] + attemptBytes)
         let load = LoadDigest(ready: 1, unfinished: 2, headPriority: 3, isDraining: true, freeSlots: 4, oldestAge: 5)
-        try expect(
+        try expectEncoding(
             .grant, Grant(load: load, view: 300, assignments: []),
             [0, 0, 0, 1, 0, 0, 0, 2, 3, 1, 0, 4, 0, 0, 0, 5, 0xAC, 2, 0])
     }
 
-    @Test func whatIsSaidAboutCopiesHasItsGoldenBytes() throws {
+    @Test func replicationMessagesMatchGoldenBytes() throws {
         let name = try #require(NodeName("b"))
         let holder = StoreHolder(name: name, store: StoreID(7))
         let holderBytes: [UInt8] = [1, 0x62, 0, 0, 0, 0, 0, 0, 0, 7]
-        try expect(
+        try expectEncoding(
             .replicaPosition, ReplicaPosition(ledger: LedgerID(3), replica: holder, term: Term(5), sequence: 6),
             [3] + holderBytes + [0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 6])
-        try expect(
+        try expectEncoding(
             .resultNeedsRequest, ResultNeedsRequest(holder: holder, ids: [ResultID(task: task, token: attempt.token)]),
             holderBytes + [1] + taskBytes + [4, 5, 6])
-        try expect(.resultID, ResultID(task: task, token: attempt.token), taskBytes + [4, 5, 6])
-        try expect(.resultPart, [8, 9], [1, 2, 8, 9])
-        try expect(.resultPart, nil, [0])
+        try expectEncoding(.resultID, ResultID(task: task, token: attempt.token), taskBytes + [4, 5, 6])
+        try expectEncoding(.resultPart, [8, 9], [1, 2, 8, 9])
+        try expectEncoding(.resultPart, nil, [0])
     }
 
-    @Test func forwardedTasksNeedAnIDEach() {
+    @Test func eachForwardedTaskNeedsAnID() {
         #expect(throws: WireError.invalid("forwarded tasks")) {
             try Codec<ForwardRequest>.forwardRequest.decode(Frame(1, [1] + taskBytes + [0]), at: .zero)
         }

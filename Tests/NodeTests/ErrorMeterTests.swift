@@ -6,7 +6,7 @@ import Testing
 
 @testable import ApusNodeCore
 
-/// What is kept of errors and retries, at its bounds.
+/// Tests the limits on recorded errors and tracked retries.
 @Suite struct ErrorMeterTests {
     private static func record(_ number: Int, type: String = "t", queue: String = "default") -> TaskRecord {
         TaskRecord(
@@ -15,7 +15,7 @@ import Testing
                 due: nil, expires: nil))
     }
 
-    private static func fail(_ record: TaskRecord, minute: Int, in meter: inout ErrorMeter) {
+    private static func recordFailure(_ record: TaskRecord, minute: Int, in meter: inout ErrorMeter) {
         let failure = TaskFailure(type: "E", message: "no account \(minute)", isRetryable: true)
         let token = FencingToken(run: 1, term: .first, attempt: 1)
         let event = LedgerEvent.rescheduled(
@@ -24,10 +24,10 @@ import Testing
         meter.recordFailures(in: [.entries(LedgerID(1), .held, [entry], committed: 0)]) { _ in record }
     }
 
-    @Test func anHourOfMinutesIsKeptAndTheFirstTime() throws {
+    @Test func keepsOneHourOfCountsAndTheFirstOccurrence() throws {
         var meter = ErrorMeter()
-        for minute in 1...61 { Self.fail(Self.record(minute), minute: minute, in: &meter) }
-        Self.fail(Self.record(0, queue: "other"), minute: 61, in: &meter)
+        for minute in 1...61 { Self.recordFailure(Self.record(minute), minute: minute, in: &meter) }
+        Self.recordFailure(Self.record(0, queue: "other"), minute: 61, in: &meter)
         let groups = meter.recentGroups(at: Timestamp(milliseconds: 61 * 60_000), queue: "default", taskType: nil)
         let group = try #require(groups.first)
         #expect(groups.count == 1 && group.attempts == 61 && group.first.milliseconds == 60_000)
@@ -35,12 +35,14 @@ import Testing
         #expect(meter.recentGroups(at: Timestamp(milliseconds: 121 * 60_000), queue: nil, taskType: nil).isEmpty)
     }
 
-    @Test(arguments: [Limits.errorGroups, Limits.errorGroups + 1]) func whatIsKeptCanBeRead(count: Int) throws {
+    @Test(arguments: [Limits.errorGroups, Limits.errorGroups + 1]) func errorGroupsAreBoundedAndRoundTrip(count: Int)
+        throws
+    {
         var meter = ErrorMeter()
         var groups = ErrorGroups()
         for number in 1...count {
             let record = Self.record(number, type: "t\(number)")
-            Self.fail(record, minute: number == count ? 2 : 1, in: &meter)
+            Self.recordFailure(record, minute: number == count ? 2 : 1, in: &meter)
             let long = String(repeating: "ü", count: 500)
             let failure = TaskFailure(
                 type: "E", message: "\(long)\n  at \(long):1 in \(long), \(long)", isRetryable: true)
@@ -56,16 +58,18 @@ import Testing
         #expect(try codec.decode(codec.encode(.errors, reply, at: .zero), at: .zero) == reply)
     }
 
-    @Test func theLastRetriesAreWatched() {
-        var watch = RetryTracker()
-        for number in 0...Limits.trackedRetries { watch.trackTasks([Self.record(number).id], inRetry: UInt64(number)) }
-        #expect(watch.counts(of: 0) { _ in true }.total == 0)
-        #expect(watch.counts(of: 1) { _ in true }.total == 1)
-        #expect(watch.counts(of: 1) { _ in false }.total == 0)
+    @Test func onlyRecentRetriesAreTracked() {
+        var tracker = RetryTracker()
+        for number in 0...Limits.trackedRetries {
+            tracker.trackTasks([Self.record(number).id], inRetry: UInt64(number))
+        }
+        #expect(tracker.counts(of: 0) { _ in true }.total == 0)
+        #expect(tracker.counts(of: 1) { _ in true }.total == 1)
+        #expect(tracker.counts(of: 1) { _ in false }.total == 0)
     }
 
     @Test(arguments: ["", "-", "1", "1-", "01-2", "A-2", "a-+2", "a--2", "a-4294967296"])
-    func otherTextsNameNoRetry(text: String) {
+    func malformedRetryIDsAreRejected(text: String) {
         #expect(RetryID(text) == nil)
         #expect(RetryID(RetryID(number: .max, count: .max).description) == RetryID(number: .max, count: .max))
     }

@@ -6,28 +6,28 @@ import Testing
 @testable import ApusNodeCore
 
 @Suite struct IgnoredErrorsTests {
-    @Test func eachIsCountedAndTheLogHasTheFirstOneAndThenALineAMinute() {
-        let log = Log()
+    @Test func everyErrorIsCountedButLoggedAtMostOncePerMinute() {
+        let log = RecordingLogHandler()
         let errors = IgnoredErrors(logger: Logger(label: "test") { _ in log })
-        func note(_ reason: String, _ seconds: Int64, _ place: IgnoredErrors.Source = .resultFile) {
+        func recordError(_ reason: String, _ seconds: Int64, _ source: IgnoredErrors.Source = .resultFile) {
             errors.record(
-                reason, at: place, "it stays", raisesWarning: place == .resultFile, now: .zero + .seconds(seconds))
+                reason, at: source, "it stays", raisesWarning: source == .resultFile, now: .zero + .seconds(seconds))
         }
-        note("error 0", 0)
+        recordError("error 0", 0)
         #expect(errors.warnings(at: .zero + .seconds(1)) == [], "it may be over")
-        for second in 1..<60 { note("error \(second)", Int64(second)) }
-        note("another place", 1, .registry)
+        for second in 1..<60 { recordError("error \(second)", Int64(second)) }
+        recordError("another place", 1, .registry)
         #expect(log.lines.withLock { $0 } == ["error 0, 0 unlogged", "another place, 0 unlogged"])
         #expect(errors.counts.filter { $0.1 > 0 }.map(\.0) == ["registry", "result_file"])
         #expect(errors.counts.first { $0.0 == "result_file" }?.1 == 60)
         #expect(errors.warnings(at: .zero + .seconds(60)) == ["error 59; it stays"])
-        note("error 60", 60)
+        recordError("error 60", 60)
         #expect(log.lines.withLock { $0.last } == "error 60, 59 unlogged")
         #expect(errors.warnings(at: .zero + .seconds(120)) == [])
     }
 }
 
-private final class Log: LogHandler {
+private final class RecordingLogHandler: LogHandler {
     let lines = Mutex<[String]>([])
 
     var logLevel: Logger.Level {
@@ -46,7 +46,7 @@ private final class Log: LogHandler {
 
     func log(event: LogEvent) {
         #expect(event.level == .warning)
-        let told = event.metadata ?? [:]
-        lines.withLock { $0.append("\(told["reason"] ?? ""), \(told["unlogged"] ?? "") unlogged") }
+        let fields = event.metadata ?? [:]
+        lines.withLock { $0.append("\(fields["reason"] ?? ""), \(fields["unlogged"] ?? "") unlogged") }
     }
 }

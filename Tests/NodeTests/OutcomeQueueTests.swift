@@ -6,16 +6,17 @@ import Testing
 @Suite struct OutcomeQueueTests {
     private static func task(_ number: UInt64) -> TaskID { TaskID(high: number, low: 1 << 63) }
 
-    /// As of a registry that is away while the ledgers keep the last hundred.
-    @Test func whatLedgersHaveGivenUpTakesNoRoom() {
+    /// Simulates a registry outage during which the ledgers retain only the last 100 outcomes.
+    @Test func outcomesEvictedFromLedgersDoNotAccumulate() {
         var queue = OutcomeQueue(limit: 50)
         for number in 0..<10_000 as Range<UInt64> {
             queue.append(Self.task(number)) { $0 > Self.task(max(number, 100) - 100) }
         }
         #expect(queue.count <= 200)
-        var left: Set<TaskID> = []
-        while let id = queue.popFirst() { left.insert(id) }
+        var remaining: Set<TaskID> = []
+        while let id = queue.popFirst() { remaining.insert(id) }
         #expect(
-            (9_900..<10_000 as Range<UInt64>).allSatisfy { left.contains(Self.task($0)) }, "what they have is written")
+            (9_900..<10_000 as Range<UInt64>).allSatisfy { remaining.contains(Self.task($0)) },
+            "what they have is written")
     }
 }

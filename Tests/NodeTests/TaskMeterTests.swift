@@ -21,8 +21,8 @@ import Testing
         return [.entries(LedgerID(1), .held, entries, committed: 0)]
     }
 
-    /// What is counted of these events, if the task is `record` after them.
-    private func counted(_ events: [LedgerEvent], _ record: TaskRecord) throws -> TaskMeter.Queue {
+    /// Returns the queue's metrics after `events`, where `record` is the resulting state of the task.
+    private func queueMetrics(_ events: [LedgerEvent], _ record: TaskRecord) throws -> TaskMeter.Queue {
         var meter = TaskMeter(limit: 50)
         meter.countEntries(Self.records(events), at: Self.now) { $0 == record.id ? record : nil }
         return try #require(meter.queues.first { $0.name == record.spec.queue })
@@ -30,7 +30,7 @@ import Testing
 
     private func time(_ milliseconds: Int64) -> Timestamp { Timestamp(milliseconds: milliseconds) }
 
-    @Test func aThousandQueuesHaveFiftySeriesAndTheRest() {
+    @Test func queuesOverTheLimitShareTheOtherSeries() {
         var meter = TaskMeter(limit: 50)
         for round in 0..<2 {
             let events = (0..<1000).map { number in
@@ -44,7 +44,7 @@ import Testing
         #expect(meter.queues.dropFirst(2).allSatisfy { $0.accepted == 2 })
     }
 
-    @Test func aQueueWithoutTasksForADayMakesRoomForAnother() {
+    @Test func queueIdleForADayYieldsItsSeries() {
         var meter = TaskMeter(limit: 3)
         func accept(_ queue: String, _ hours: Int64) {
             meter.countEntries(Self.records([.accepted(Self.acceptance(queue))]), at: Self.now + .seconds(3600 * hours))
@@ -60,20 +60,20 @@ import Testing
         accept("later", 25)
         #expect(meter.queues.map(\.name) == ["other", "late", "a", "later"])
         #expect(meter.queues.map(\.accepted) == [1, 1, 2, 1])
-        // Settings alone take nothing from a queue that had tasks once.
+        // A queue that only has settings does not displace a queue that has had tasks.
         meter.advance(to: Self.now + .seconds(3600 * 100))
         #expect(meter.queueIndex(of: "b", isUsed: false) == 0)
         #expect(meter.queueIndex(of: "b") == 2)
     }
 
-    @Test func aQueueThatIsCalledOtherIsAmongTheOthers() {
+    @Test func queueNamedOtherUsesTheOverflowSeries() {
         var meter = TaskMeter(limit: 0)
         meter.countEntries(Self.records([.accepted(Self.acceptance("other"))]), at: Self.now) { _ in nil }
         #expect(meter.queues.map(\.name) == ["other"])
         #expect(meter.queues[0].accepted == 1)
     }
 
-    @Test func anAttemptThatCompletesIsMeasured() throws {
+    @Test func completedAttemptIsMeasured() throws {
         var record = TaskRecord(Self.acceptance("mail"))
         record.attempts = 1
         record.startedAt = time(1000)
@@ -82,15 +82,15 @@ import Testing
             at: time(1000), isStarted: true)
         let end = LedgerEvent.completed(
             record.id, Self.token, result: .inline([]), by: lease.holder.name, at: time(1700))
-        let queue = try counted([.accepted(Self.acceptance("mail")), .leased(record.id, lease), end], record)
+        let queue = try queueMetrics([.accepted(Self.acceptance("mail")), .leased(record.id, lease), end], record)
         #expect(queue.accepted == 1 && queue.started == 1 && queue.ended[Int(TaskStatus.completed.rawValue)] == 1)
         #expect(queue.attempts == [1, 0, 0, 0])
         #expect(queue.waits.sum == 2 && queue.runs.sum == 0.7)
         #expect(queue.waits.counts[5] == 1 && queue.runs.counts[4] == 1)
     }
 
-    /// The same turn has given the task to somebody else.
-    @Test func anInterruptionCountsIfTheAttemptHadBegun() throws {
+    /// The record already shows the next attempt, because the task was leased again in the same turn.
+    @Test func interruptionCountsOnlyIfTheAttemptHadStarted() throws {
         var record = TaskRecord(Self.acceptance("mail"))
         record.attempts = 2
         record.startedAt = time(2000)
@@ -101,19 +101,19 @@ import Testing
                     kind: .interrupted(isBlamed: true), at: time(1900), run: 1, token: Self.token, startedAt: begin)
             ])
             #expect(
-                try counted([.accepted(Self.acceptance("mail")), event], record).attempts
+                try queueMetrics([.accepted(Self.acceptance("mail")), event], record).attempts
                     == [0, 0, 0, begin == nil ? 0 : 1])
         }
     }
 
-    @Test func failuresAreToldFromTimeoutsAndLostNodes() throws {
+    @Test func failuresTimeoutsAndInterruptionsAreCountedSeparately() throws {
         var record = TaskRecord(Self.acceptance("mail"))
         record.attempts = 1
         record.startedAt = time(1000)
         let name = try #require(NodeName("n"))
         func attempts(_ type: String, by executor: NodeName?) throws -> [UInt64] {
             let failure = TaskFailure(type: type, message: "", isRetryable: true)
-            let queue = try counted(
+            let queue = try queueMetrics(
                 [.failed(record.id, Self.token, failure, by: executor, at: time(1001))], record)
             #expect(queue.ended[Int(TaskStatus.failed.rawValue)] == 1)
             return queue.attempts
@@ -123,7 +123,7 @@ import Testing
         #expect(try attempts("interrupted", by: nil) == [0, 0, 0, 1])
     }
 
-    @Test func aTaskThatItsParentsEndHasEndedOnce() throws {
+    @Test func taskCancelledByItsParentsIsCountedOnce() throws {
         var record = TaskRecord(
             id: Self.id, spec: Self.acceptance("mail").spec, status: .cancelled, enqueuedAt: Self.now)
         record.failure = TaskFailure(type: "dependency_failed", message: "", isRetryable: false)
@@ -131,6 +131,6 @@ import Testing
             LedgerEvent.dependencyEnded(
                 record.id, TaskID(high: 0, low: UInt64(number)), ParentOutcome(end: .failed), at: time(1))
         }
-        #expect(try counted(events, record).ended[Int(TaskStatus.cancelled.rawValue)] == 1)
+        #expect(try queueMetrics(events, record).ended[Int(TaskStatus.cancelled.rawValue)] == 1)
     }
 }

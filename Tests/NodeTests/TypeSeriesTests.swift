@@ -5,7 +5,7 @@ import Testing
 @testable import ApusNodeCore
 
 @Suite struct TypeSeriesTests {
-    @Test(arguments: [0, 1]) func typesBeyondTheFirstAreTogether(excess: Int) {
+    @Test(arguments: [0, 1]) func typesOverTheLimitShareTheOtherSeries(excess: Int) {
         var types = TypeSeries()
         for number in 0..<Limits.typesWithMetrics + excess { types.add(.failed, run: .seconds(1), of: "t\(number)") }
         let (attempts, runs) = (types.metrics[0].series, types.metrics[1].series)

@@ -10,24 +10,24 @@ import Testing
 
     private static func time(_ seconds: Int64) -> Timestamp { Timestamp(milliseconds: seconds * 1000) }
 
-    @Test func whatIsServedIsKnownUntilItIsForgotten() {
+    @Test func servedTypeIsKnownUntilDeleted() {
         var types = WorkerTypes()
         func serve(_ names: [String], at seconds: Int64) -> [String] {
-            types.markServed(names, at: Self.time(seconds), renewingAfter: Self.age).news.map(\.name)
+            types.markServed(names, at: Self.time(seconds), renewingAfter: Self.age).added.map(\.name)
         }
         #expect(serve(["b", "a", "a"], at: 1) == ["a", "b"])
         #expect(serve(["a"], at: 2).isEmpty)
         #expect(types.delete("a", at: Self.time(0)) != nil && types.delete("a", at: Self.time(3)) == nil)
         #expect(types.served == ["b"])
-        // Whatever the clock of the node says at which a worker serves it again.
+        // Serving a deleted type restores it even if this node's clock is behind.
         #expect(serve(["a"], at: 0) == ["a"])
         #expect(types.served == ["a", "b"])
-        // That it is still served is told now and then.
+        // A type that is still served is announced again periodically.
         #expect(serve(["a"], at: 4000) == ["a"])
     }
 
-    /// Two nodes that tell each other all they know agree, in whatever order they hear it.
-    @Test func theLaterWordCounts() {
+    /// Two nodes that exchange all their entries must converge regardless of the order.
+    @Test func mergeKeepsTheLatestEntry() {
         var (one, other) = (WorkerTypes(), WorkerTypes())
         _ = one.markServed(["a", "b"], at: Self.time(1), renewingAfter: Self.age)
         _ = other.merge(one.all)
@@ -39,23 +39,23 @@ import Testing
         #expect(one.merge(other.all).isEmpty)
     }
 
-    @Test func whatIsDeclaredIsTakenUntilAWorkerServesIt() throws {
+    @Test func declaredTypeIsAcceptedBeforeAWorkerServesIt() throws {
         var types = WorkerTypes()
         _ = types.markServed(["a"], at: Self.time(1), renewingAfter: Self.age)
-        #expect(types.declare(["a", "b"], at: Self.time(2)).news.map(\.name) == ["b"])
+        #expect(types.declare(["a", "b"], at: Self.time(2)).added.map(\.name) == ["b"])
         #expect(types.served == ["a", "b"] && types.declaredAt("b") == Self.time(2) && types.declaredAt("a") == nil)
-        #expect(types.declare(["b"], at: Self.time(9)).news.isEmpty, "it was declared at first")
+        #expect(types.declare(["b"], at: Self.time(9)).added.isEmpty, "it was declared at first")
         #expect(WorkerTypes(types.fileBytes) == types)
-        // Nodes tell each other.
+        // The entries also round-trip through the inter-node codec.
         let codec = Codec<[WorkerTypes.Entry]>.servedTypes
         let frame = codec.encode(.types, types.all, at: .zero)
         #expect(try codec.decode(frame, at: .zero) == types.all)
-        #expect(types.markServed(["b"], at: Self.time(2), renewingAfter: Self.age).news.map(\.name) == ["b"])
+        #expect(types.markServed(["b"], at: Self.time(2), renewingAfter: Self.age).added.map(\.name) == ["b"])
         #expect(types.declaredAt("b") == nil && types.served == ["a", "b"])
     }
 
-    /// A worker with a new function goes on with its old ones.
-    @Test func thereAreNoMoreThanMayBeAndThoseAreServed() {
+    /// A worker whose new type is rejected must keep serving its existing types.
+    @Test func typesOverTheLimitAreRejectedAndKnownOnesStillServed() {
         var types = WorkerTypes()
         func serve(_ names: [String], at seconds: Int64) -> [String] {
             types.markServed(names, at: Self.time(seconds), renewingAfter: Self.age).refused
@@ -67,13 +67,13 @@ import Testing
         #expect(serve(["y"], at: 4).isEmpty)
     }
 
-    @Test func whoDoesNotRenewStillMakesATypeKnown() {
+    @Test func newTypesAreAddedEvenWithoutRenewal() {
         var types = WorkerTypes(Array("served 1000 a\ndeclared 1000 b\n".utf8))
-        let news = types.markServed(["a", "b", "c"], at: Self.time(9000), renewingAfter: nil).news
-        #expect(news.map(\.name).sorted() == ["b", "c"] && types.entries["a"]?.at == Self.time(1))
+        let updates = types.markServed(["a", "b", "c"], at: Self.time(9000), renewingAfter: nil).added
+        #expect(updates.map(\.name).sorted() == ["b", "c"] && types.entries["a"]?.at == Self.time(1))
     }
 
-    @Test func whatNobodyServesIsIdle() {
+    @Test func unservedTypeBecomesIdle() {
         var types = WorkerTypes()
         _ = types.markServed(["a", "b", "c"], at: Self.time(0), renewingAfter: Self.age)
         _ = types.markServed(["a"], at: Self.time(5000), renewingAfter: Self.age)
@@ -82,7 +82,7 @@ import Testing
         #expect(types.idleTypes(for: .seconds(6000), at: Self.time(6001)) == ["b"])
     }
 
-    @Test func aFileIsReadAsItWasWrittenAndDamageCostsOnlyWhatItHits() {
+    @Test func fileRoundTripsAndCorruptLinesAreSkipped() {
         var types = WorkerTypes()
         _ = types.markServed(["a b", "é", "x"], at: Self.time(1), renewingAfter: Self.age)
         _ = types.delete("x", at: Self.time(2))
@@ -91,12 +91,14 @@ import Testing
         #expect(WorkerTypes(damaged).served == ["ok"])
     }
 
-    /// As a file or a neighbour may tell them.
-    @Test(arguments: [Int64.min, -1, 253_402_300_800_000, .max]) func timesThatNoClockShowsAreNone(time: Int64) throws {
+    /// Such timestamps could come from a corrupt file or from a peer.
+    @Test(arguments: [Int64.min, -1, 253_402_300_800_000, .max]) func outOfRangeTimestampsAreRejected(time: Int64)
+        throws
+    {
         var types = WorkerTypes(Array("served \(time) t\nserved 5 u\n".utf8))
         #expect(types.served == ["u"])
         #expect(
-            types.markServed(["t"], at: Self.time(1), renewingAfter: Self.age).news.count == 1
+            types.markServed(["t"], at: Self.time(1), renewingAfter: Self.age).added.count == 1
                 && types.delete("t", at: Self.time(1)) != nil)
         var writer = ByteWriter()
         let entry = WorkerTypes.Entry(name: "t", at: Timestamp(milliseconds: time), isDeleted: false)

@@ -4,18 +4,18 @@ import Testing
 @testable import ApusPeers
 
 @Suite struct BackpressureTests {
-    @Test func whatAPeerDoesNotTakeIsBounded() async throws {
+    @Test func sendQueueToStalledPeerIsBounded() async throws {
         let a = try await TestNode.start("a") { $0.tuning.queueBytes = 40 << 20 }
-        let (listener, link, peer) = try await PeerLossTests.linked(a)
+        let (listener, link, peer) = try await PeerLossTests.linkToRawPeer(a)
         let body = [UInt8](repeating: 0, count: 1 << 20)
-        // The kernel takes a few, the queue 39, the others are refused.
-        @Sendable func fill() -> Int { (0..<100).count { _ in a.transport.send(Frame(1, body), to: peer.id) } }
-        var queued = await a.loop.run { fill() }
+        // The queue holds 39 frames and rejects the others.
+        @Sendable func fillSendQueue() -> Int { (0..<100).count { _ in a.transport.send(Frame(1, body), to: peer.id) } }
+        var queued = await a.loop.run { fillSendQueue() }
         #expect(queued == 39)
-        // The kernel takes some of it, until its buffers are full as well.
+        // The kernel drains part of the queue, until its own buffers are full too.
         #expect(
             await eventually {
-                queued += await a.loop.run { fill() }
+                queued += await a.loop.run { fillSendQueue() }
                 return await a.request(Frame(1, body), to: peer.id, within: .milliseconds(1)) == .failure(.overloaded)
             })
         let counted = await a.loop.run { a.transport.queuedBytes(to: peer.id) }
@@ -23,12 +23,12 @@ import Testing
         for _ in 0..<queued { _ = try await link.readEnvelope() }
         #expect(await eventually { await a.loop.run { a.transport.queuedBytes(to: peer.id) } == 0 })
         listener.close()
-        await a.end()
+        await a.shutdown()
     }
 
-    @Test func whatIsQueuedIsReleasedWithTheLink() async throws {
+    @Test func queuedBytesAreReleasedWhenLinkCloses() async throws {
         let a = try await TestNode.start("a")
-        let (listener, link, peer) = try await PeerLossTests.linked(a)
+        let (listener, link, peer) = try await PeerLossTests.linkToRawPeer(a)
         let body = [UInt8](repeating: 0, count: 1 << 20)
         await a.loop.run {
             for _ in 0..<30 { a.transport.send(Frame(1, body), to: peer.id) }
@@ -43,43 +43,44 @@ import Testing
         }
         second.reset()
         listener.close()
-        #expect(await a.recorder.sees(.event(.dialFailed(peer, .connectionRefused))))
+        #expect(await a.recorder.waitFor(.event(.dialFailed(peer, .connectionRefused))))
         #expect(await eventually { await a.loop.run { a.transport.queuedBytes(to: peer.id) } == 0 })
-        await a.end()
+        await a.shutdown()
     }
 
-    /// Else the asker would close the link, and with it end all other requests.
-    @Test func anAnswerThatIsTooLongIsRefusedByName() async throws {
+    /// An oversized frame would make the caller close the link, which would fail all its other requests.
+    @Test func oversizedResponseBecomesRemoteError() async throws {
         let recorder = Recorder { frame, _, reply in
             reply(Frame(frame.tag, [UInt8](repeating: 0, count: frame.tag == 1 ? Limits.frameBytes : 1)))
         }
         let target = try await TestNode.start("target", recorder: recorder)
         let a = try await TestNode.start("a")
         await a.link(to: target)
-        guard case .failure(.refused(let objection)) = await a.request(Frame(1, []), to: target.id, within: .seconds(5))
+        guard
+            case .failure(.refused(let remoteError)) = await a.request(Frame(1, []), to: target.id, within: .seconds(5))
         else { return #expect(Bool(false)) }
-        #expect(objection.wasExecuted && objection.reason.contains("8388608 bytes"))
+        #expect(remoteError.wasExecuted && remoteError.reason.contains("8388608 bytes"))
         #expect(try await a.request(Frame(2, []), to: target.id, within: .seconds(5)).get().body == [0])
-        await a.end()
-        await target.end()
+        await a.shutdown()
+        await target.shutdown()
     }
 
-    @Test func aPeerThatDoesNotTakeItsAnswersIsClosed() async throws {
+    @Test func peerThatDoesNotReadResponsesIsDisconnected() async throws {
         let big = [UInt8](repeating: 0, count: 1 << 20)
         let recorder = Recorder { frame, _, reply in reply(Frame(frame.tag, big)) }
         let target = try await TestNode.start("target", recorder: recorder) { $0.tuning.queueBytes = 4 << 20 }
         let peer = try nodeID("raw")
         let socket = try RawSocket.connect(to: target.address)
-        try await socket.introduce(as: peer)
+        try await socket.initiateHello(as: peer)
         do {
             for number in 1...60 as ClosedRange<UInt32> {
                 try await socket.write(.request, number: number, Frame(1, []))
             }
         } catch is SocketFailure {
-            // Closed before the last one was asked.
+            // The target may close the link before the last request is written.
         }
-        #expect(await recorder.sees(.event(.acceptedEnded(peer, .violation(.responsesNotRead)))))
+        #expect(await recorder.waitFor(.event(.acceptedEnded(peer, .violation(.responsesNotRead)))))
         socket.close()
-        await target.end()
+        await target.shutdown()
     }
 }

@@ -4,12 +4,12 @@ import Testing
 @testable import ApusPeers
 
 @Suite struct FrameFuzzTests {
-    private static func read(_ pieces: [[UInt8]]) -> (frames: [Envelope], violation: Violation?) {
-        var parser = FrameParserTests.open()
+    private static func parse(_ chunks: [[UInt8]]) -> (frames: [Envelope], violation: Violation?) {
+        var parser = FrameParserTests.makeEstablishedParser()
         var frames: [Envelope] = []
         do throws(Violation) {
-            for piece in pieces {
-                parser.append(piece)
+            for chunk in chunks {
+                parser.append(chunk)
                 while let frame = try parser.next() { frames.append(frame) }
             }
             return (frames, nil)
@@ -18,17 +18,17 @@ import Testing
         }
     }
 
-    /// The frames are also written back as the bytes that they came from.
-    @Test func theResultIsTheSameHoweverTheStreamIsCut() async {
+    /// Also checks that re-encoding the parsed frames reproduces the input bytes.
+    @Test func parsingIsIndependentOfChunking() async {
         let stream = FrameKind.allCases.flatMap { kind in
-            FrameParserTests.bytes(kind, number: 7, Frame(3, Array(0..<kind.rawValue * 3)))
+            FrameParserTests.encodeFrame(kind, number: 7, Frame(3, Array(0..<kind.rawValue * 3)))
         }
         var mutator = Mutator([stream])
-        var cutter = mutator
+        var chunker = mutator
         let accepted = await mutator.run(3000) { bytes in
-            let (whole, cut) = (Self.read([bytes]), Self.read(cutter.pieces(of: bytes)))
-            #expect(whole.frames == cut.frames && whole.violation == cut.violation, "\(bytes)")
-            let written = whole.frames.flatMap { FrameParserTests.bytes($0.kind, number: $0.number, $0.frame) }
+            let (whole, chunked) = (Self.parse([bytes]), Self.parse(chunker.randomChunks(of: bytes)))
+            #expect(whole.frames == chunked.frames && whole.violation == chunked.violation, "\(bytes)")
+            let written = whole.frames.flatMap { FrameParserTests.encodeFrame($0.kind, number: $0.number, $0.frame) }
             #expect(bytes.starts(with: written), "\(bytes)")
             return written == bytes
         }

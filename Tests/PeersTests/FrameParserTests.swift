@@ -4,7 +4,7 @@ import Testing
 @testable import ApusPeers
 
 @Suite struct FrameParserTests {
-    static func bytes(_ kind: FrameKind, number: UInt32, _ frame: Frame) -> [UInt8] {
+    static func encodeFrame(_ kind: FrameKind, number: UInt32, _ frame: Frame) -> [UInt8] {
         var bytes: [UInt8] = []
         bytes.write(kind, number: number, frame)
         return bytes
@@ -12,39 +12,39 @@ import Testing
 
     static func bigEndian(_ value: UInt32) -> [UInt8] { withUnsafeBytes(of: value.bigEndian) { Array($0) } }
 
-    static func open() -> FrameParser {
+    static func makeEstablishedParser() -> FrameParser {
         var parser = FrameParser()
         parser.limit = Limits.frameBytes
         return parser
     }
 
-    @Test func goldenBytes() throws {
+    @Test func frameMatchesGoldenBytes() throws {
         let bytes: [UInt8] = [0, 0, 0, 10, 3, 0x12, 0x34, 0xA1, 0xB2, 0xC3, 0xD4, 7, 8, 9]
-        #expect(Self.bytes(.request, number: 0xA1B2_C3D4, Frame(0x1234, [7, 8, 9])) == bytes)
+        #expect(Self.encodeFrame(.request, number: 0xA1B2_C3D4, Frame(0x1234, [7, 8, 9])) == bytes)
         #expect(FrameKind.allCases.map(\.rawValue) == [1, 2, 3, 4, 5])
-        var parser = Self.open()
+        var parser = Self.makeEstablishedParser()
         parser.append(bytes)
         #expect(
             try parser.next() == Envelope(kind: .request, number: 0xA1B2_C3D4, frame: Frame(0x1234, [7, 8, 9])))
         #expect(try parser.next() == nil)
     }
 
-    @Test func framesAreFoundHoweverTheStreamIsCut() throws {
+    @Test func framesAreParsedRegardlessOfChunking() throws {
         let frames = (0..<40).map { index in
             Envelope(
                 kind: FrameKind.allCases[index % 5], number: UInt32(index),
                 frame: Frame(UInt16(index), [UInt8](repeating: UInt8(index), count: index * index)))
         }
-        let stream = frames.flatMap { Self.bytes($0.kind, number: $0.number, $0.frame) }
+        let stream = frames.flatMap { Self.encodeFrame($0.kind, number: $0.number, $0.frame) }
         for seed in 0..<50 as Range<UInt64> {
             var random = SeededGenerator(seed: seed)
-            var parser = Self.open()
-            var rest = stream[...]
+            var parser = Self.makeEstablishedParser()
+            var remaining = stream[...]
             var found: [Envelope] = []
-            while !rest.isEmpty {
-                let count = min(rest.count, Int.random(in: 1...(seed < 10 ? 3 : 3000), using: &random))
-                parser.append(rest.prefix(count))
-                rest = rest.dropFirst(count)
+            while !remaining.isEmpty {
+                let count = min(remaining.count, Int.random(in: 1...(seed < 10 ? 3 : 3000), using: &random))
+                parser.append(remaining.prefix(count))
+                remaining = remaining.dropFirst(count)
                 while let envelope = try parser.next() { found.append(envelope) }
             }
             #expect(found == frames)
@@ -53,35 +53,35 @@ import Testing
     }
 
     @Test(arguments: [0, 6, UInt32(Limits.frameBytes + 1), .max] as [UInt32])
-    func lengthsOutsideTheLimitsAreRefused(length: UInt32) {
-        var parser = Self.open()
+    func lengthsOutsideLimitsAreRejected(length: UInt32) {
+        var parser = Self.makeEstablishedParser()
         parser.append(Self.bigEndian(length))
         #expect(throws: Violation.frameLength(length)) { try parser.next() }
     }
 
-    @Test func framesAreShortUntilTheHello() throws {
+    @Test func frameSizeIsRestrictedBeforeHello() throws {
         var parser = FrameParser()
         parser.append(Self.bigEndian(UInt32(Limits.helloBytes + 1)))
         #expect(throws: Violation.frameLength(UInt32(Limits.helloBytes + 1))) { try parser.next() }
     }
 
-    @Test func theLongestFramePasses() throws {
+    @Test func maximumSizeFrameIsAccepted() throws {
         let frame = Frame(1, [UInt8](repeating: 1, count: Envelope.maxBodyBytes))
-        var parser = Self.open()
-        parser.append(Self.bytes(.message, number: 0, frame))
+        var parser = Self.makeEstablishedParser()
+        parser.append(Self.encodeFrame(.message, number: 0, frame))
         #expect(try parser.next()?.frame.body.count == Envelope.maxBodyBytes)
     }
 
-    @Test(arguments: [0, 6, 255] as [UInt8]) func unknownKindsAreRefusedBeforeTheirBody(kind: UInt8) {
-        var parser = Self.open()
+    @Test(arguments: [0, 6, 255] as [UInt8]) func unknownKindIsRejectedBeforeBodyArrives(kind: UInt8) {
+        var parser = Self.makeEstablishedParser()
         parser.append([0, 0, 1, 0, kind])
         #expect(throws: Violation.unknownKind(kind)) { try parser.next() }
     }
 
-    /// Neither traps nor keeps more than one frame may take.
-    @Test(arguments: 0..<100 as Range<UInt64>) func garbage(seed: UInt64) {
+    /// The parser must neither trap nor buffer more than one maximum-size frame.
+    @Test(arguments: 0..<100 as Range<UInt64>) func randomInputKeepsBufferBounded(seed: UInt64) {
         var random = SeededGenerator(seed: seed)
-        var parser = Self.open()
+        var parser = Self.makeEstablishedParser()
         parser.limit = 4096
         do {
             for _ in 0..<200 {

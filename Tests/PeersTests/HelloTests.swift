@@ -4,7 +4,7 @@ import Testing
 @testable import ApusPeers
 
 @Suite struct HelloTests {
-    static func hello(
+    static func makeHello(
         _ name: String = "a", generation: UInt64 = 1, versions: (UInt16, UInt16) = (1, 1), clusterName: String = "apus",
         cluster: ClusterID? = nil, expected: NodeID? = nil
     ) throws -> Hello {
@@ -13,8 +13,8 @@ import Testing
             node: try nodeID(name, generation), expected: expected)
     }
 
-    @Test func goldenBytes() throws {
-        let full = try Self.hello(
+    @Test func helloMatchesGoldenBytes() throws {
+        let full = try Self.makeHello(
             "n1", generation: 0x0102_0304, versions: (1, 3),
             cluster: ClusterID(high: 0x1122_3344_5566_7788, low: 0x99AA_BBCC_DDEE_FF00), expected: nodeID("n2", 7))
         let bytes: [UInt8] =
@@ -27,24 +27,24 @@ import Testing
         #expect(try Hello(decoding: bytes + [1, 2, 3]) == full, "later versions may append")
     }
 
-    @Test func theLongestHelloIsWithinItsLimit() throws {
+    @Test func longestHelloIsWithinLimit() throws {
         let name = String(repeating: "n", count: Limits.nameBytes)
-        let longest = try Self.hello(
+        let longest = try Self.makeHello(
             name, generation: .max, clusterName: name, cluster: ClusterID(high: .max, low: .max),
             expected: nodeID(name, .max))
         #expect(longest.encoded().count < Limits.helloBytes / 2, "leaves room for what later versions append")
     }
 
-    @Test func everyTruncationIsRefused() throws {
-        let bytes = try Self.hello(cluster: ClusterID(high: 1, low: 2), expected: nodeID("b")).encoded()
+    @Test func truncatedHelloIsRejected() throws {
+        let bytes = try Self.makeHello(cluster: ClusterID(high: 1, low: 2), expected: nodeID("b")).encoded()
         for count in 0..<bytes.count {
             #expect(throws: (any Error).self) { try Hello(decoding: Array(bytes.prefix(count))) }
         }
     }
 
-    @Test(arguments: 0..<200) func garbageIsRefusedOrDecodes(seed: UInt64) throws {
+    @Test(arguments: 0..<200) func mutatedHelloIsRejectedOrRoundTrips(seed: UInt64) throws {
         var random = SeededGenerator(seed: seed)
-        var bytes = try Self.hello(expected: nodeID("b")).encoded()
+        var bytes = try Self.makeHello(expected: nodeID("b")).encoded()
         for _ in 0...Int.random(in: 0..<4, using: &random) {
             bytes[Int.random(in: 0..<bytes.count, using: &random)] = UInt8.random(in: 0...255, using: &random)
         }
@@ -57,52 +57,52 @@ import Testing
     }
 
     @Test(arguments: [(1, 1), (1, 2), (1, 4), (2, 2), (2, 4), (3, 4)] as [(UInt16, UInt16)])
-    func theHighestCommonVersionIsChosen(range: (UInt16, UInt16)) throws {
+    func highestCommonVersionIsChosen(range: (UInt16, UInt16)) throws {
         for other in [(1, 1), (1, 2), (1, 4), (2, 2), (2, 4), (3, 4)] as [(UInt16, UInt16)] {
             let common = Set(range.0...range.1).intersection(other.0...other.1).max()
-            let mine = try Self.hello("a", versions: range)
-            let theirs = try Self.hello("b", versions: other)
+            let mine = try Self.makeHello("a", versions: range)
+            let theirs = try Self.makeHello("b", versions: other)
             switch mine.negotiate(with: theirs) {
             case .success(let version): #expect(version == common)
-            case .failure(let refusal):
-                #expect(common == nil && refusal == .versions(theirs: theirs.versions), "\(range) \(other)")
+            case .failure(let rejection):
+                #expect(common == nil && rejection == .versions(theirs: theirs.versions), "\(range) \(other)")
             }
             let isSymmetric = mine.negotiate(with: theirs).version == theirs.negotiate(with: mine).version
             #expect(isSymmetric)
         }
     }
 
-    @Test func refusals() throws {
+    @Test func incompatibleHelloIsRejectedWithReason() throws {
         let one = ClusterID(high: 0, low: 1)
         let two = ClusterID(high: 0, low: 2)
-        let a = try Self.hello("a")
-        let judged: [(Hello, Hello, HandshakeRejection?)] = [
-            (a, try Self.hello("b"), nil),
-            (a, try Self.hello("b", clusterName: "other"), .clusterName("other")),
-            (a, try Self.hello("b", cluster: two), nil),
-            (try Self.hello("a", cluster: one), try Self.hello("b"), nil),
-            (try Self.hello("a", cluster: one), try Self.hello("b", cluster: one), nil),
-            (try Self.hello("a", cluster: one), try Self.hello("b", cluster: two), .cluster(two)),
+        let a = try Self.makeHello("a")
+        let cases: [(Hello, Hello, HandshakeRejection?)] = [
+            (a, try Self.makeHello("b"), nil),
+            (a, try Self.makeHello("b", clusterName: "other"), .clusterName("other")),
+            (a, try Self.makeHello("b", cluster: two), nil),
+            (try Self.makeHello("a", cluster: one), try Self.makeHello("b"), nil),
+            (try Self.makeHello("a", cluster: one), try Self.makeHello("b", cluster: one), nil),
+            (try Self.makeHello("a", cluster: one), try Self.makeHello("b", cluster: two), .cluster(two)),
             (a, a, .itself),
-            (a, try Self.hello("a", generation: 2), nil),
-            (a, try Self.hello("b", expected: nodeID("a")), nil),
-            (a, try Self.hello("b", expected: nodeID("a", 2)), .wrongNode(actual: a.node)),
-            (a, try Self.hello("b", expected: nodeID("c")), .wrongNode(actual: a.node)),
+            (a, try Self.makeHello("a", generation: 2), nil),
+            (a, try Self.makeHello("b", expected: nodeID("a")), nil),
+            (a, try Self.makeHello("b", expected: nodeID("a", 2)), .wrongNode(actual: a.node)),
+            (a, try Self.makeHello("b", expected: nodeID("c")), .wrongNode(actual: a.node)),
             (
-                try Self.hello("a", expected: nodeID("b", 1)), try Self.hello("b", generation: 2),
+                try Self.makeHello("a", expected: nodeID("b", 1)), try Self.makeHello("b", generation: 2),
                 .wrongNode(actual: try nodeID("b", 2))
             ),
         ]
-        for (mine, theirs, expected) in judged {
-            var refusal: HandshakeRejection?
-            if case .failure(let failure) = mine.negotiate(with: theirs) { refusal = failure }
-            #expect(refusal == expected, "\(mine) judging \(theirs)")
+        for (mine, theirs, expected) in cases {
+            var rejection: HandshakeRejection?
+            if case .failure(let failure) = mine.negotiate(with: theirs) { rejection = failure }
+            #expect(rejection == expected, "\(mine) judging \(theirs)")
         }
     }
 }
 
 extension Result<UInt16, HandshakeRejection> {
-    /// The version, or nil if refused.
+    /// The negotiated version, or nil if the hello was rejected.
     fileprivate var version: UInt16? {
         if case .success(let version) = self { version } else { nil }
     }

@@ -6,15 +6,15 @@ import Testing
 @testable import ApusPeers
 
 @Suite struct LinkTests {
-    @Test func requestIsAnswered() async throws {
+    @Test func requestReceivesResponse() async throws {
         try await withTwoNodes(.start("a"), .start("b")) { a, b in
             await a.link(to: b)
             #expect(await a.request(Frame(7, [1, 2, 3]), to: b.id) == .success(Frame(7, [1, 2, 3])))
-            #expect(b.recorder.told.contains(.request(Frame(7, [1, 2, 3]), a.id)))
+            #expect(b.recorder.calls.contains(.request(Frame(7, [1, 2, 3]), a.id)))
         }
     }
 
-    @Test func eachOfTwoNodesAsksTheOther() async throws {
+    @Test func requestsWorkInBothDirections() async throws {
         try await withTwoNodes(.start("a"), .start("b")) { a, b in
             await a.link(to: b)
             await b.link(to: a)
@@ -23,9 +23,9 @@ import Testing
         }
     }
 
-    @Test func requestsWaitForTheFirstDial() async throws {
+    @Test func requestsWaitForFirstDial() async throws {
         try await withTwoNodes(.start("a"), .start("b")) { a, b in
-            let answer = await withCheckedContinuation { continuation in
+            let response = await withCheckedContinuation { continuation in
                 a.loop.execute {
                     a.transport.setPeers([b.peer])
                     a.transport.request(Frame(1, [1]), to: b.id, within: .seconds(5)) {
@@ -33,19 +33,19 @@ import Testing
                     }
                 }
             }
-            #expect(answer == .success(Frame(1, [1])))
+            #expect(response == .success(Frame(1, [1])))
         }
     }
 
-    @Test func manyRequestsInFlightGetTheirOwnAnswers() async throws {
+    @Test func concurrentRequestsReceiveMatchingResponses() async throws {
         let held = Mutex<[@Sendable () -> Void]>([])
         let recorder = Recorder { frame, _, reply in
             let all = held.withLock { held -> [@Sendable () -> Void] in
                 held.append { reply(Frame(frame.tag &+ 1, frame.body)) }
                 return held.count == 500 ? held : []
             }
-            // Backwards: answers need not come in the order of the questions.
-            for answer in all.reversed() { answer() }
+            // Respond in reverse order, since responses need not follow the order of the requests.
+            for response in all.reversed() { response() }
         }
         try await withTwoNodes(.start("a"), .start("b", recorder: recorder)) { a, b in
             await a.link(to: b)
@@ -57,7 +57,7 @@ import Testing
                             == .success(Frame(UInt16(index) + 1, body))
                     }
                 }
-                for await isRight in group { #expect(isRight) }
+                for await isCorrect in group { #expect(isCorrect) }
             }
         }
     }
@@ -76,8 +76,8 @@ import Testing
                 }
             }
             #expect(await a.request(Frame(1000, []), to: b.id) == .success(Frame(1000, [])))
-            let tags = b.recorder.told.compactMap { told -> UInt16? in
-                switch told {
+            let tags = b.recorder.calls.compactMap { call -> UInt16? in
+                switch call {
                 case .request(let frame, a.id), .message(let frame, a.id): frame.tag
                 default: nil
                 }
@@ -86,7 +86,7 @@ import Testing
         }
     }
 
-    @Test func onlyTheFirstAnswerCounts() async throws {
+    @Test func onlyFirstResponseIsSent() async throws {
         let recorder = Recorder { frame, _, reply in
             reply(Frame(1, frame.body))
             reply(Frame(2, frame.body))
@@ -100,19 +100,19 @@ import Testing
         }
     }
 
-    @Test(arguments: [20, 100]) func requestWithoutAnswerEndsAtItsDeadline(limit: Int) async throws {
+    @Test(arguments: [20, 100]) func requestWithoutResponseTimesOutAtDeadline(limit: Int) async throws {
         try await withTwoNodes(.start("a"), .start("b", recorder: Recorder { _, _, _ in })) { a, b in
             await a.link(to: b)
             let start = ContinuousClock.now
-            let answer = await a.request(Frame(1, []), to: b.id, within: .milliseconds(limit))
+            let response = await a.request(Frame(1, []), to: b.id, within: .milliseconds(limit))
             let elapsed = ContinuousClock.now - start
-            #expect(answer == .failure(.timedOut(sent: true)))
+            #expect(response == .failure(.timedOut(sent: true)))
             #expect(elapsed >= .milliseconds(limit))
             #expect(elapsed < .seconds(2), "5 ms late at most, if the machine is not busy")
         }
     }
 
-    @Test func whatWaitedTooLongForTheLinkIsNotSent() async throws {
+    @Test func requestThatExpiresBeforeLinkIsUpIsNotSent() async throws {
         let a = try await TestNode.start("a")
         let listener = try RawSocket.listen()
         let peer = Peer(id: try nodeID("raw"), address: try listener.address())
@@ -120,19 +120,19 @@ import Testing
         let link = try await listener.accept()
         let early = await a.request(Frame(1, [1]), to: peer.id, within: .milliseconds(20))
         #expect(early == .failure(.timedOut(sent: false)))
-        try await link.greet(as: peer.id)
-        async let answer = a.request(Frame(2, [2]), to: peer.id)
+        try await link.respondToHello(as: peer.id)
+        async let response = a.request(Frame(2, [2]), to: peer.id)
         let envelope = try await link.readEnvelope()
         #expect(envelope.frame == Frame(2, [2]))
         try await link.write(.response, number: envelope.number, Frame(3, []))
-        #expect(await answer == .success(Frame(3, [])))
+        #expect(await response == .success(Frame(3, [])))
         #expect(await a.loop.run { a.transport.queuedBytes(to: peer.id) } == 0)
         link.close()
         listener.close()
-        await a.end()
+        await a.shutdown()
     }
 
-    @Test func lateAnswerIsCountedAndDropped() async throws {
+    @Test func lateResponseIsCountedAndDropped() async throws {
         let held = Mutex<PeerReply?>(nil)
         let recorder = Recorder { frame, _, reply in
             if frame.tag == 1 { held.withLock { $0 = reply } } else { reply(frame) }
@@ -147,7 +147,7 @@ import Testing
         }
     }
 
-    @Test func whatIsTooLongIsRefusedHere() async throws {
+    @Test func oversizedFrameIsRejectedBySender() async throws {
         let longest = Limits.frameBytes - 7
         try await withTwoNodes(.start("a"), .start("b")) { a, b in
             await a.link(to: b)
@@ -160,43 +160,43 @@ import Testing
         }
     }
 
-    @Test func onlyListedPeersAreSpokenTo() async throws {
+    @Test func onlyListedPeersAreReachable() async throws {
         try await withTwoNodes(.start("a"), .start("b")) { a, b in
             #expect(await a.request(Frame(1, []), to: b.id) == .failure(.unknownPeer))
             await a.link(to: b)
             await a.setPeers([b.peer])
             #expect(await a.request(Frame(1, []), to: b.id) == .success(Frame(1, [])))
             await a.setPeers([])
-            #expect(await a.recorder.sees(.linkDown(b.id, .closed)))
-            #expect(await b.recorder.sees(.event(.acceptedEnded(a.id, .goodbye))))
+            #expect(await a.recorder.waitFor(.linkDown(b.id, .closed)))
+            #expect(await b.recorder.waitFor(.event(.acceptedEnded(a.id, .goodbye))))
             #expect(await a.request(Frame(1, []), to: b.id) == .failure(.unknownPeer))
             #expect(await a.loop.run { !a.transport.send(Frame(1, []), to: b.id) })
-            let ups = a.recorder.told.count { isLinkUp($0, b.id) }
+            let ups = a.recorder.calls.count { isLinkUp($0, b.id) }
             #expect(ups == 1, "listing a peer again must not dial again")
         }
     }
 
-    @Test func requestToNobodyFailsAtOnceBetweenDials() async throws {
-        let vacant = try RawSocket.vacant()
+    @Test func requestToUnreachablePeerFailsImmediatelyBetweenDials() async throws {
+        let vacant = try RawSocket.bindWithoutListening()
         let address = try vacant.address()
         let a = try await TestNode.start("a")
         let b = try nodeID("b")
         await a.setPeers([Peer(id: b, address: address)])
         #expect(
-            await a.recorder.sees(.event(.dialFailed(Peer(id: b, address: address), .connectionRefused))))
-        let answer = await a.request(Frame(1, []), to: b, within: .seconds(60))
-        #expect(answer == .failure(.unreachable(.connectionRefused)))
-        #expect(!a.recorder.told.contains(.processGone(b)), "it was never there")
+            await a.recorder.waitFor(.event(.dialFailed(Peer(id: b, address: address), .connectionRefused))))
+        let response = await a.request(Frame(1, []), to: b, within: .seconds(60))
+        #expect(response == .failure(.unreachable(.connectionRefused)))
+        #expect(!a.recorder.calls.contains(.processGone(b)), "it was never there")
         vacant.close()
-        await a.end()
+        await a.shutdown()
     }
 
-    @Test func aPeerIsAskedByItsAddress() async throws {
+    @Test func requestByAddressReturnsPeerIdentity() async throws {
         let cluster = ClusterID(high: 1, low: 2)
         try await withTwoNodes(.start("a"), .start("b") { $0.cluster = cluster }) { a, b in
-            let answer = await a.request(Frame(3, [4]), at: b.address)
-            #expect(answer == .success(IdentifiedResponse(peer: b.id, cluster: cluster, frame: Frame(3, [4]))))
-            #expect(await b.recorder.sees(.event(.acceptedEnded(a.id, .goodbye))))
+            let response = await a.request(Frame(3, [4]), at: b.address)
+            #expect(response == .success(IdentifiedResponse(peer: b.id, cluster: cluster, frame: Frame(3, [4]))))
+            #expect(await b.recorder.waitFor(.event(.acceptedEnded(a.id, .goodbye))))
             #expect(await a.request(Frame(3, [4]), at: a.address) == .failure(.unreachable(.refused(.itself))))
             let nowhere = Address(host: "nowhere", port: 1)
             guard case .failure(.unreachable(.unreachable)) = await a.request(Frame(3, []), at: nowhere) else {
@@ -206,21 +206,21 @@ import Testing
         }
     }
 
-    @Test func aNodeThatIsShutDownAnswersNobodyAndItself() async throws {
+    @Test func shutdownFailsPendingAndNewRequests() async throws {
         try await withTwoNodes(.start("a"), .start("b", recorder: Recorder { _, _, _ in })) { a, b in
             await a.link(to: b)
-            async let answer = a.request(Frame(1, []), to: b.id)
-            #expect(await b.recorder.sees(.request(Frame(1, []), a.id)))
-            await a.end()
-            #expect(await answer == .failure(.linkLost(.closed)))
+            async let response = a.request(Frame(1, []), to: b.id)
+            #expect(await b.recorder.waitFor(.request(Frame(1, []), a.id)))
+            await a.shutdown()
+            #expect(await response == .failure(.linkLost(.closed)))
             #expect(await a.request(Frame(1, []), to: b.id) == .failure(.shutDown))
             #expect(await a.request(Frame(1, []), at: b.address) == .failure(.shutDown))
             #expect(await a.transport.counters().accepted == 0)
-            await a.end()
+            await a.shutdown()
         }
     }
 
-    @Test func aTakenAddressIsReported() async throws {
+    @Test func addressInUseIsReported() async throws {
         let taken = try RawSocket.listen()
         let address = try taken.address()
         let loop = try EventLoop(name: "test")
@@ -236,18 +236,18 @@ import Testing
         await transport.shutdown()
     }
 
-    /// More than is taken in one go, and the end of the connection right behind it.
-    @Test func whatCameBeforeTheEndIsTaken() async throws {
+    /// Sends more frames than the node processes in one batch, and closes the connection right after them.
+    @Test func framesReceivedBeforeCloseAreDelivered() async throws {
         let target = try await TestNode.start("target")
         let socket = try RawSocket.connect(to: target.address)
-        try await socket.introduce(as: try nodeID("raw"))
+        try await socket.initiateHello(as: try nodeID("raw"))
         var bytes: [UInt8] = []
         for index in 0..<500 as Range<UInt16> { bytes.write(.message, number: 0, Frame(index, [1])) }
         try await socket.write(bytes)
         socket.close()
-        #expect(await target.recorder.sees(.event(.acceptedEnded(try nodeID("raw"), .lost))))
-        let tags = target.recorder.told.compactMap { if case .message(let frame, _) = $0 { frame.tag } else { nil } }
+        #expect(await target.recorder.waitFor(.event(.acceptedEnded(try nodeID("raw"), .lost))))
+        let tags = target.recorder.calls.compactMap { if case .message(let frame, _) = $0 { frame.tag } else { nil } }
         #expect(tags == Array(0..<500))
-        await target.end()
+        await target.shutdown()
     }
 }

@@ -4,7 +4,7 @@ import ApusPrimitives
 import ApusSecurity
 import Testing
 
-/// The tests of links once more, on a `SecureNetwork`. One at a time, so that they take no time from the others.
+/// Repeats the link tests on a `SecureNetwork`. Serialized, so that they do not slow down other tests.
 @Suite(.serialized) struct SecureLinkTests {
     struct Case: Sendable, CustomTestStringConvertible {
         let testDescription: String
@@ -17,101 +17,111 @@ import Testing
     }
 
     static let betweenNodes: [Case] = [
-        Case("requestIsAnswered") { try await LinkTests().requestIsAnswered() },
-        Case("eachOfTwoNodesAsksTheOther") { try await LinkTests().eachOfTwoNodesAsksTheOther() },
-        Case("requestsWaitForTheFirstDial") { try await LinkTests().requestsWaitForTheFirstDial() },
-        Case("manyRequestsInFlightGetTheirOwnAnswers") {
-            try await LinkTests().manyRequestsInFlightGetTheirOwnAnswers()
+        Case("requestReceivesResponse") { try await LinkTests().requestReceivesResponse() },
+        Case("requestsWorkInBothDirections") { try await LinkTests().requestsWorkInBothDirections() },
+        Case("requestsWaitForFirstDial") { try await LinkTests().requestsWaitForFirstDial() },
+        Case("concurrentRequestsReceiveMatchingResponses") {
+            try await LinkTests().concurrentRequestsReceiveMatchingResponses()
         },
         Case("requestsAndMessagesArriveInOrder") { try await LinkTests().requestsAndMessagesArriveInOrder() },
-        Case("onlyTheFirstAnswerCounts") { try await LinkTests().onlyTheFirstAnswerCounts() },
-        Case("lateAnswerIsCountedAndDropped") { try await LinkTests().lateAnswerIsCountedAndDropped() },
-        Case("whatIsTooLongIsRefusedHere") { try await LinkTests().whatIsTooLongIsRefusedHere() },
-        Case("onlyListedPeersAreSpokenTo") { try await LinkTests().onlyListedPeersAreSpokenTo() },
-        Case("requestToNobodyFailsAtOnceBetweenDials") {
-            try await LinkTests().requestToNobodyFailsAtOnceBetweenDials()
+        Case("onlyFirstResponseIsSent") { try await LinkTests().onlyFirstResponseIsSent() },
+        Case("lateResponseIsCountedAndDropped") { try await LinkTests().lateResponseIsCountedAndDropped() },
+        Case("oversizedFrameIsRejectedBySender") { try await LinkTests().oversizedFrameIsRejectedBySender() },
+        Case("onlyListedPeersAreReachable") { try await LinkTests().onlyListedPeersAreReachable() },
+        Case("requestToUnreachablePeerFailsImmediatelyBetweenDials") {
+            try await LinkTests().requestToUnreachablePeerFailsImmediatelyBetweenDials()
         },
-        Case("aPeerIsAskedByItsAddress") { try await LinkTests().aPeerIsAskedByItsAddress() },
-        Case("aNodeThatIsShutDownAnswersNobodyAndItself") {
-            try await LinkTests().aNodeThatIsShutDownAnswersNobodyAndItself()
+        Case("requestByAddressReturnsPeerIdentity") { try await LinkTests().requestByAddressReturnsPeerIdentity() },
+        Case("shutdownFailsPendingAndNewRequests") {
+            try await LinkTests().shutdownFailsPendingAndNewRequests()
         },
-        Case("withoutACommonVersionBothSidesSayWhy") {
-            try await HandshakeTests().withoutACommonVersionBothSidesSayWhy()
+        Case("versionMismatchIsReportedOnBothSides") {
+            try await HandshakeTests().versionMismatchIsReportedOnBothSides()
         },
-        Case("anotherClusterIsRefused") { try await HandshakeTests().anotherClusterIsRefused() },
-        Case("anotherGenerationIsRefusedAndNamed") { try await HandshakeTests().anotherGenerationIsRefusedAndNamed() },
-        Case("aNodeNeedNotBeToldToLeaveItselfOut") { try await HandshakeTests().aNodeNeedNotBeToldToLeaveItselfOut() },
-        Case("aNewIdentityIsToldToEverybody") { try await HandshakeTests().aNewIdentityIsToldToEverybody() },
-        Case("learningTheClusterKeepsTheLinks") { try await HandshakeTests().learningTheClusterKeepsTheLinks() },
-        Case("learningAnotherClusterEndsTheLink") { try await HandshakeTests().learningAnotherClusterEndsTheLink() },
-        Case("aNodeThatIsShutDownSaysGoodbye") { try await PeerLossTests().aNodeThatIsShutDownSaysGoodbye() },
-        Case("anAnswerThatIsTooLongIsRefusedByName") {
-            try await BackpressureTests().anAnswerThatIsTooLongIsRefusedByName()
+        Case("anotherClusterIsRejected") { try await HandshakeTests().anotherClusterIsRejected() },
+        Case("wrongGenerationIsRejectedWithActualID") {
+            try await HandshakeTests().wrongGenerationIsRejectedWithActualID()
         },
-        Case("everyRequestCompletesOnce") {
-            try await StressTests().everyRequestCompletesOnceWhateverTheLinksDo(seed: 1)
+        Case("nodeIgnoresItselfInPeerList") { try await HandshakeTests().nodeIgnoresItselfInPeerList() },
+        Case("identityChangeReconnectsAllLinks") { try await HandshakeTests().identityChangeReconnectsAllLinks() },
+        Case("learningSameClusterKeepsLinks") { try await HandshakeTests().learningSameClusterKeepsLinks() },
+        Case("learningDifferentClusterClosesLinks") {
+            try await HandshakeTests().learningDifferentClusterClosesLinks()
+        },
+        Case("shutdownSendsGoodbye") { try await PeerLossTests().shutdownSendsGoodbye() },
+        Case("oversizedResponseBecomesRemoteError") {
+            try await BackpressureTests().oversizedResponseBecomesRemoteError()
+        },
+        Case("everyRequestCompletesExactlyOnceDespiteLinkFailures") {
+            try await StressTests().everyRequestCompletesExactlyOnceDespiteLinkFailures(seed: 1)
         },
     ]
 
-    /// A raw socket has no key.
+    /// Tests that use a raw socket, which cannot authenticate with a key.
     static let withRawSockets: [Case] = [
-        Case("whatWaitedTooLongForTheLinkIsNotSent") { try await LinkTests().whatWaitedTooLongForTheLinkIsNotSent() },
-        Case("whatCameBeforeTheEndIsTaken") { try await LinkTests().whatCameBeforeTheEndIsTaken() },
-        Case("aListenerThatDiesLastIsSeenThrough") { try await PeerLossTests().aListenerThatDiesLastIsSeenThrough() },
-        Case("aGoodbyeIsNotACrash") { try await PeerLossTests().aGoodbyeIsNotACrash() },
-        Case("aResetWithAListenerIsOnlyALostLink") { try await PeerLossTests().aResetWithAListenerIsOnlyALostLink() },
-        Case("whatAPeerDoesNotTakeIsBounded") { try await BackpressureTests().whatAPeerDoesNotTakeIsBounded() },
-        Case("whatIsQueuedIsReleasedWithTheLink") { try await BackpressureTests().whatIsQueuedIsReleasedWithTheLink() },
-        Case("aPeerThatDoesNotTakeItsAnswersIsClosed") {
-            try await BackpressureTests().aPeerThatDoesNotTakeItsAnswersIsClosed()
+        Case("requestThatExpiresBeforeLinkIsUpIsNotSent") {
+            try await LinkTests().requestThatExpiresBeforeLinkIsUpIsNotSent()
+        },
+        Case("framesReceivedBeforeCloseAreDelivered") { try await LinkTests().framesReceivedBeforeCloseAreDelivered() },
+        Case("exitIsDetectedWhenListenerClosesAfterLinks") {
+            try await PeerLossTests().exitIsDetectedWhenListenerClosesAfterLinks()
+        },
+        Case("goodbyeIsNotReportedAsCrash") { try await PeerLossTests().goodbyeIsNotReportedAsCrash() },
+        Case("resetWithLiveListenerOnlyLosesLink") { try await PeerLossTests().resetWithLiveListenerOnlyLosesLink() },
+        Case("sendQueueToStalledPeerIsBounded") { try await BackpressureTests().sendQueueToStalledPeerIsBounded() },
+        Case("queuedBytesAreReleasedWhenLinkCloses") {
+            try await BackpressureTests().queuedBytesAreReleasedWhenLinkCloses()
+        },
+        Case("peerThatDoesNotReadResponsesIsDisconnected") {
+            try await BackpressureTests().peerThatDoesNotReadResponsesIsDisconnected()
         },
     ]
 
-    @Test(arguments: betweenNodes) func withAKey(_ test: Case) async throws {
+    @Test(arguments: betweenNodes) func linkTestPassesWithKey(_ test: Case) async throws {
         try await TestNetwork.$current.withValue(.secure(.random())) { try await test.run() }
     }
 
-    @Test(arguments: betweenNodes + withRawSockets) func withoutAKey(_ test: Case) async throws {
+    @Test(arguments: betweenNodes + withRawSockets) func linkTestPassesWithoutKey(_ test: Case) async throws {
         try await TestNetwork.$current.withValue(.secure(nil)) { try await test.run() }
     }
 
-    /// A loop that ends closes its sockets without a word, as the kernel does for a killed process.
-    @Test func aKilledProcessIsKnownToBeGone() async throws {
+    /// Shutting down the loop closes its sockets without a goodbye, as the kernel does for a killed process.
+    @Test func killedProcessIsReportedGone() async throws {
         try await TestNetwork.$current.withValue(.secure(.random())) {
             let a = try await TestNode.start("a") { $0.tuning.exitProofWindow = .seconds(60) }
             let b = try await TestNode.start("b")
             await a.link(to: b)
             await b.loop.shutdown()
-            #expect(await a.recorder.sees(.linkDown(b.id, .lost)))
-            #expect(await a.recorder.sees(.processGone(b.id)))
-            await a.end()
+            #expect(await a.recorder.waitFor(.linkDown(b.id, .lost)))
+            #expect(await a.recorder.waitFor(.processGone(b.id)))
+            await a.shutdown()
         }
     }
 
-    @Test func halfAHandshakeHasTheTimeOfAHello() async throws {
+    @Test func incompleteHandshakeHitsHelloTimeout() async throws {
         try await TestNetwork.$current.withValue(.secure(.random())) {
             let target = try await TestNode.start("target") { $0.tuning.helloTimeout = .milliseconds(200) }
             let socket = try RawSocket.connect(to: target.address)
             try await socket.write([0x16, 3, 1, 1, 0, 1])
-            let isRejected = await target.recorder.sees {
+            let isRejected = await target.recorder.waitFor {
                 $0.contains { if case .event(.rejected(_, .noHello)) = $0 { true } else { false } }
             }
             #expect(isRejected)
-            #expect(try await socket.isEnded())
-            await target.end()
+            #expect(try await socket.waitForPeerClose())
+            await target.shutdown()
         }
     }
 
-    /// Versions that know no keys listen so.
-    @Test func aNodeOnPlainTCPClosesADialWithAKey() async throws {
+    /// Versions without support for cluster keys listen on plain TCP.
+    @Test func plaintextNodeClosesEncryptedDial() async throws {
         let old = try await TestNode.start("old")
         let new = try await TestNetwork.$current.withValue(.secure(.random())) { try await TestNode.start("new") }
-        let answer = await new.request(Frame(1, []), at: old.address)
-        guard case .failure(.unreachable(.unreachable(let reason))) = answer else {
-            return #expect(Bool(false), "\(answer)")
+        let response = await new.request(Frame(1, []), at: old.address)
+        guard case .failure(.unreachable(.unreachable(let reason))) = response else {
+            return #expect(Bool(false), "\(response)")
         }
         #expect(reason.contains("ECONNRESET"))
-        await new.end()
-        await old.end()
+        await new.shutdown()
+        await old.shutdown()
     }
 }

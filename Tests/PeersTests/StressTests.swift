@@ -5,11 +5,12 @@ import Testing
 @testable import ApusPeers
 
 @Suite struct StressTests {
-    /// Whatever happens to the links, every request completes exactly once, and nothing stays counted as queued.
+    /// While links are dropped and nodes restart, every request completes exactly once and no bytes stay counted as
+    /// queued.
     @Test(.timeLimit(.minutes(1)), arguments: 0..<6 as Range<UInt64>)
-    func everyRequestCompletesOnceWhateverTheLinksDo(seed: UInt64) async throws {
+    func everyRequestCompletesExactlyOnceDespiteLinkFailures(seed: UInt64) async throws {
         var random = SeededGenerator(seed: seed)
-        // One in four is never answered, one in four is answered later.
+        // One request in four never gets a response.
         let recorder = Recorder { frame, _, reply in
             if frame.tag % 4 != 0 { reply(frame) }
         }
@@ -44,11 +45,11 @@ import Testing
             case 0: await a.setPeers([])
             case 1: await a.setPeers([b.peer])
             case 2:
-                let reborn = try nodeID("a", UInt64(sent))
-                await a.loop.run { a.transport.setIdentity(reborn, cluster: nil) }
+                let newID = try nodeID("a", UInt64(sent))
+                await a.loop.run { a.transport.setIdentity(newID, cluster: nil) }
             case 3: await b.loop.run { [b] in b.transport.setIdentity(identity, cluster: nil) }
             case 4:
-                await b.end()
+                await b.shutdown()
                 b = try await TestNode.start("b", recorder: recorder)
                 await a.setPeers([b.peer])
             default: await Task.yield()
@@ -58,8 +59,8 @@ import Testing
         let isComplete = await eventually { completions.withLock { $0.count } == total }
         #expect(isComplete, "\(completions.withLock { $0.count }) of \(total)")
         #expect(await eventually { await a.loop.run { a.transport.queuedBytes(to: identity) } == 0 })
-        await a.end()
-        await b.end()
+        await a.shutdown()
+        await b.shutdown()
         #expect(completions.withLock { $0.values.allSatisfy { $0 == 1 } })
     }
 }

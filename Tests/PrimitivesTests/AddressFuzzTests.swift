@@ -2,14 +2,14 @@ import ApusMutator
 import ApusPrimitives
 import Testing
 
-/// What is accepted prints and reads back as itself.
+/// Checks that every accepted address or pattern parses back from its own description.
 @Suite struct AddressFuzzTests {
-    @Test func addressesOfNodes() async {
+    @Test func acceptedNodeAddressRoundTrips() async {
         var mutator = Mutator(
             texts: ["10.0.0.7:9000", "[::1]:80", "node-1.local:1"], words: [":", "[", "]", ".", "+"])
         let accepted = await mutator.runTexts(10_000) { text in
             guard let address = Address(text) else { return false }
-            // No host is called so: it is refused when it is looked up, or listened at.
+            // Such hosts do not exist, and are rejected later, on lookup or on listening.
             guard !address.host.hasPrefix("["), address.host.utf8.allSatisfy({ $0 < 0x80 }) else { return false }
             #expect(Address(address.description) == address, "\(text.debugDescription)")
             return true
@@ -17,7 +17,7 @@ import Testing
         #expect(accepted > 1000)
     }
 
-    @Test func addressesOfWebServers() async throws {
+    @Test func acceptedWebAddressRoundTrips() async throws {
         var mutator = Mutator(
             texts: ["https://api.example.com/a/b?c=d", "http://[::1]:8000", "HTTP://Host_1:80?x"],
             words: [":", "[", "]", "/", "//", "?", "#", "@", "\\", "%2F", "..", "http", "https", "443"])
@@ -31,8 +31,8 @@ import Testing
         #expect(accepted > 400)
     }
 
-    /// A pattern also fits the topic that has a word for each of its `*` and `#`.
-    @Test func topics() async {
+    /// A pattern must also match the topic that results from replacing each `*` and `#` with a word.
+    @Test func acceptedTopicPatternRoundTripsAndMatches() async {
         var mutator = Mutator(
             texts: ["orders.eu.paid", "orders.*.paid", "#", "a.#.b-c.*"], words: [".", "*", "#", "_"])
         let accepted = await mutator.runTexts(5000) { text in

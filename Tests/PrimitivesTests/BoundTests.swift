@@ -2,7 +2,7 @@ import ApusPrimitives
 import Testing
 
 @Suite struct BoundTests {
-    @Test(arguments: [0, 1, 5, 6, 17]) func partsEndAtTheCountOrAtTheBytes(count: Int) {
+    @Test(arguments: [0, 1, 5, 6, 17]) func partsEndAtCountOrByteLimit(count: Int) {
         let all = Array(0..<count)
         let byCount = all.parts(within: Bound(count: 5, bytes: 1000)) { _ in 1 }
         #expect(byCount.allSatisfy { (1...5).contains($0.count) })
@@ -12,16 +12,16 @@ import Testing
         #expect(byBytes.flatMap(\.self) == all && byBytes.count == (count + 2) / 3)
     }
 
-    /// However large, an element has to go somewhere.
-    @Test func anElementThatIsTooLargeIsAPartByItself() {
+    /// An element over the byte limit must not be dropped.
+    @Test func oversizedElementFormsItsOwnPart() {
         let parts = [1, 50, 1].parts(within: Bound(count: 9, bytes: 10)) { $0 }
         #expect(parts.map(Array.init) == [[1], [50], [1]])
     }
 
-    @Test func whatBelongsTogetherIsCountedTogether() {
-        var room = Bound(count: 10, bytes: 100).budget
-        let taken = [room.reserve(10, count: 8), room.reserve(10, count: 3), room.reserve(10, count: 2)]
+    @Test func budgetTakesGroupOfElementsAtomically() {
+        var budget = Bound(count: 10, bytes: 100).budget
+        let taken = [budget.reserve(10, count: 8), budget.reserve(10, count: 3), budget.reserve(10, count: 2)]
         #expect(taken == [true, false, true])
-        #expect(room.isFull)
+        #expect(budget.isFull)
     }
 }

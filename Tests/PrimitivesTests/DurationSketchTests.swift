@@ -2,12 +2,12 @@ import ApusPrimitives
 import Testing
 
 @Suite struct DurationSketchTests {
-    @Test(arguments: [0.5, 0.95, 0.99, 1.0]) func quantiles_are_near_the_truth(part: Double) throws {
+    @Test(arguments: [0.5, 0.95, 0.99, 1.0]) func quantilesAreWithinErrorBound(fraction: Double) throws {
         var random = SeededGenerator(seed: 4)
         var sketch = DurationSketch()
         var all: [Double] = []
         for _ in 0..<20_000 {
-            // Over seven decades.
+            // The durations span seven orders of magnitude.
             let exponent = Double.random(in: 0...23, using: &random)
             var microseconds = 10.0
             for _ in 0..<Int(exponent) { microseconds *= 2 }
@@ -16,12 +16,12 @@ import Testing
             all.append(microseconds)
         }
         all.sort()
-        let truth = all[min(all.count - 1, Int((part * Double(all.count)).rounded(.up)) - 1)]
-        let told = Double(try #require(sketch.quantile(part)).nanoseconds) / 1000
-        #expect(abs(told - truth) <= truth * 0.063 + 1, "\(told) for \(truth)")
+        let exact = all[min(all.count - 1, Int((fraction * Double(all.count)).rounded(.up)) - 1)]
+        let estimate = Double(try #require(sketch.quantile(fraction)).nanoseconds) / 1000
+        #expect(abs(estimate - exact) <= exact * 0.063 + 1, "\(estimate) for \(exact)")
     }
 
-    @Test func sketches_add_up() {
+    @Test func mergedSketchesEqualCombinedSketch() {
         var (a, b, both) = (DurationSketch(), DurationSketch(), DurationSketch())
         for number in 0..<1000 {
             let duration = Duration.microseconds(number * number)
@@ -33,7 +33,7 @@ import Testing
         #expect(a.total == 1000)
     }
 
-    @Test func nothing_has_no_quantile_and_bounds_hold() {
+    @Test func emptySketchHasNoQuantileAndExtremesAreClamped() {
         #expect(DurationSketch().quantile(0.5) == nil)
         var sketch = DurationSketch()
         sketch.add(.seconds(1_000_000_000))

@@ -1,9 +1,9 @@
 import ApusPrimitives
 import Testing
 
-/// Time that saturates where it would overflow, since durations may come from a peer.
+/// Checks that time arithmetic saturates instead of overflowing, since durations may come from a peer.
 @Suite struct InstantTests {
-    @Test func sumsAndDifferencesSaturate() {
+    @Test func instantArithmeticSaturates() {
         let (early, late) = (Instant(nanoseconds: .min), Instant.distantFuture)
         #expect(late + Duration.seconds(1) == late)
         #expect(early - Duration.seconds(1) == early)
@@ -15,7 +15,7 @@ import Testing
         #expect(Instant.zero - Duration.nanoseconds(Int64.min) == late)
     }
 
-    @Test func timesOfTheClockSaturateAsWell() {
+    @Test func timestampArithmeticSaturates() {
         let (early, late) = (Timestamp(milliseconds: .min), Timestamp(milliseconds: .max))
         #expect(late + .milliseconds(1) == late && early - .milliseconds(1) == early)
         #expect(late - .milliseconds(-1) == late && early + .milliseconds(-1) == early)
@@ -26,15 +26,15 @@ import Testing
         #expect(Timestamp(validating: Timestamp.last.milliseconds + 1) == nil)
     }
 
-    /// What another node tells is added, and may be anything.
-    @Test func figuresOfOthersAddUpWhateverTheyAre() {
+    /// Stats from other nodes are added to the local ones, and may have any value.
+    @Test func addingTypeStatsDoesNotOverflow() {
         var stats = TypeStats(name: "t")
         (stats.running, stats.completed, stats.failed) = (.max, .max, .max)
         let sum = stats.adding(stats)
         #expect(Set([sum.running, sum.completed, sum.failed]) == [UInt64.max - 1])
     }
 
-    @Test func nanosecondsOfADurationSaturate() {
+    @Test func durationInNanosecondsSaturates() {
         #expect(Duration.seconds(2).nanoseconds == 2_000_000_000)
         #expect(Duration.seconds(Int64.max).nanoseconds == .max)
         #expect(Duration.seconds(Int64.min).nanoseconds == .min)
@@ -44,9 +44,9 @@ import Testing
     }
 }
 
-/// The random numbers of machines.
-@Suite struct GeneratorTests {
-    @Test func sameSeedGivesTheSameStream() {
+/// Tests the deterministic random number generator of the state machines.
+@Suite struct SeededGeneratorTests {
+    @Test func sameSeedProducesSameSequence() {
         var (a, b, c) = (SeededGenerator(seed: 1), SeededGenerator(seed: 1), SeededGenerator(seed: 2))
         let stream = (0..<100).map { _ in a.next() }
         let (same, other) = ((0..<100).map { _ in b.next() }, (0..<100).map { _ in c.next() })
@@ -55,7 +55,7 @@ import Testing
         #expect(Set(stream).count == 100)
     }
 
-    @Test func forkIsIndependentOfWhatIsDrawnLater() {
+    @Test func forkIsIndependentOfLaterDraws() {
         var (a, b) = (SeededGenerator(seed: 1), SeededGenerator(seed: 1))
         var (x, y) = (a.fork(), b.fork())
         _ = a.next()

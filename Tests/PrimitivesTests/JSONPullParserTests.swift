@@ -2,8 +2,8 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-/// Why `bytes` are not one JSON value; nil if they are.
-private func failure(of bytes: [UInt8]) -> JSONError? {
+/// Returns the error from parsing `bytes` as one JSON value. Nil if the bytes are valid.
+private func parseError(of bytes: [UInt8]) -> JSONError? {
     var parser = JSONPullParser(bytes)
     do {
         try parser.skipValue()
@@ -14,7 +14,7 @@ private func failure(of bytes: [UInt8]) -> JSONError? {
     }
 }
 
-private func accepts(_ bytes: [UInt8]) -> Bool { failure(of: bytes) == nil }
+private func accepts(_ bytes: [UInt8]) -> Bool { parseError(of: bytes) == nil }
 
 @Suite struct JSONPullParserTests {
     @Test(arguments: [
@@ -52,7 +52,7 @@ private func accepts(_ bytes: [UInt8]) -> Bool { failure(of: bytes) == nil }
     @Test(arguments: [
         ("{\"a\":tru}", 5), ("[1,2", 4), ("{} {}", 3), ("\"ab\u{1}\"", 3), ("", 0), ("[1,]", 3),
     ])
-    func errorsTellWhere(text: String, offset: Int) {
+    func errorsReportByteOffset(text: String, offset: Int) {
         let error = #expect(throws: JSONError.self) {
             var parser = JSONPullParser(Array(text.utf8))
             try parser.skipValue()
@@ -66,25 +66,25 @@ private func accepts(_ bytes: [UInt8]) -> Bool { failure(of: bytes) == nil }
         #expect(try parser.readString() == "aé😀\n\"/é")
     }
 
-    @Test func aSkippedValueIsItsBytes() throws {
+    @Test func skipValueReturnsItsByteRange() throws {
         let text = #"  {"b" : [1.50,  "\u0041"]} "#
         var parser = JSONPullParser(Array(text.utf8))
         let range = try parser.skipValue()
         #expect(String(decoding: parser.bytes[range], as: UTF8.self) == #"{"b" : [1.50,  "\u0041"]}"#)
     }
 
-    /// Names count as they are spelled, since the paths of a template are not unescaped either.
+    /// Member names are compared without unescaping, since the paths in a template are not unescaped either.
     @Test(arguments: [
         ("a.1.b", "1.50"), (#"\u00e9"#, "[ ]"), ("0", "true"), ("é", nil), ("a.2", nil), ("a.-1", nil), ("a.0.b", nil),
     ])
-    func valuesAreFoundByTheirPath(path: String, value: String?) {
+    func valuesAreFoundByPath(path: String, value: String?) {
         let json = Array(#" {"a" : [7, {"b": 1.50 }], "\u00e9": [ ], "0": true, "0": false}"#.utf8)
         let found = JSONPullParser.value(at: path.split(separator: ".")[...], in: json)
         #expect(found.map { String(decoding: $0, as: UTF8.self) } == value)
     }
 
-    /// Foundation's decoder is the oracle. Where they may differ, as the type's comment says, the inputs are not drawn: no
-    /// byte order marks or other encodings, no numbers past a double, no more than the depth.
+    /// Uses Foundation's parser as the oracle. The inputs avoid the differences that `JSONPullParser` documents: byte
+    /// order marks, other encodings, numbers beyond `Double`, and nesting over the depth limit.
     @Test func agreesWithFoundationOnMutatedDocuments() {
         let seeds = [
             #"{"task_type":"echo","payload":{"a":[1,2.5,-3e2],"b":"x\u00e9\n"},"priority":5,"metadata":{"k":"v"}}"#,
@@ -109,14 +109,14 @@ private func accepts(_ bytes: [UInt8]) -> Bool { failure(of: bytes) == nil }
             }
             let isAccepted = accepts(bytes)
             if isAccepted { accepted += 1 }
-            guard isAccepted != oracle(bytes), !isKnownDifference(bytes) else { continue }
+            guard isAccepted != foundationAccepts(bytes), !isKnownDifference(bytes) else { continue }
             Issue.record("differs (we: \(isAccepted)) on \(String(decoding: bytes, as: UTF8.self)) = \(bytes)")
             return
         }
         #expect(accepted > 5000)
     }
 
-    private func oracle(_ bytes: [UInt8]) -> Bool {
+    private func foundationAccepts(_ bytes: [UInt8]) -> Bool {
         do {
             _ = try JSONSerialization.jsonObject(with: Data(bytes), options: .fragmentsAllowed)
             return true
@@ -125,8 +125,8 @@ private func accepts(_ bytes: [UInt8]) -> Bool { failure(of: bytes) == nil }
         }
     }
 
-    /// Foundation takes a zero byte among the first four for UTF-16 or UTF-32, and allows a comma before the end.
+    /// Foundation reads input with a zero among its first four bytes as UTF-16 or UTF-32, and allows trailing commas.
     private func isKnownDifference(_ bytes: [UInt8]) -> Bool {
-        bytes.prefix(4).contains(0) || failure(of: bytes)?.reason == "trailing comma"
+        bytes.prefix(4).contains(0) || parseError(of: bytes)?.reason == "trailing comma"
     }
 }

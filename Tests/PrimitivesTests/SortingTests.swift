@@ -7,8 +7,9 @@ struct SortingTests {
         let position: Int
     }
 
-    /// `ContiguousArray.sort` is the standard library's. Few distinct keys make the comparison test stability.
-    @Test(arguments: [0, 1, 2, 3, 20, 21, 64, 1000]) func theOrderIsThatOfTheStandardLibrary(count: Int) {
+    /// `ContiguousArray.sort` is the standard library's implementation. With few distinct keys, the comparison also
+    /// tests stability.
+    @Test(arguments: [0, 1, 2, 3, 20, 21, 64, 1000]) func sortOrderMatchesStandardLibrary(count: Int) {
         var random = SeededGenerator(seed: UInt64(count))
         var items = (0..<count).map { Item(key: Int.random(in: 0..<8, using: &random), position: $0) }
         var expected = ContiguousArray(items)
@@ -20,7 +21,7 @@ struct SortingTests {
         #expect(items == Array(expected))
     }
 
-    @Test func aComparisonThatThrowsLosesNoElement() {
+    @Test func throwingComparatorLosesNoElement() {
         var numbers = [3, 1, 2]
         #expect(throws: CancellationError.self) { try numbers.sort { _, _ in throw CancellationError() } }
         #expect(numbers == [3, 1, 2])

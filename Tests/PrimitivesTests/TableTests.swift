@@ -5,22 +5,22 @@ import Testing
 @Suite struct TableTests {
     private static func time(_ seconds: Int64) -> Instant { .zero + .seconds(seconds) }
 
-    private static func table(_ whenFull: Table<String, Int>.WhenFull) -> Table<String, Int> {
+    private static func makeTable(_ whenFull: Table<String, Int>.WhenFull) -> Table<String, Int> {
         Table("numbers", limit: 3, age: .seconds(10), whenFull: whenFull)
     }
 
-    @Test func theEntryThatWasSetLongestAgoMakesRoom() {
-        var table = Self.table(.dropOldest)
-        for (place, name) in ["a", "b", "c", "a", "d"].enumerated() {
-            #expect(table.set(name, to: place, at: Self.time(Int64(place))) == true)
+    @Test func fullTableEvictsLeastRecentlySetEntry() {
+        var table = Self.makeTable(.dropOldest)
+        for (index, name) in ["a", "b", "c", "a", "d"].enumerated() {
+            #expect(table.set(name, to: index, at: Self.time(Int64(index))) == true)
         }
         #expect(table.unexpiredEntries(at: Self.time(5)).map(\.key) == ["c", "a", "d"])
         #expect(table.value(of: "a", at: Self.time(5)) == 3 && table.value(of: "b", at: Self.time(5)) == nil)
         #expect(table.stats(at: Self.time(5)) == TableStats("numbers", entries: 3, limit: 3, dropped: 1))
     }
 
-    @Test func aFullTableThatRefusesTakesWhatItHasAndNothingNewUntilSomethingIsTooOld() {
-        var table = Self.table(.reject)
+    @Test func fullRejectingTableAcceptsOnlyUpdatesUntilEntryExpires() {
+        var table = Self.makeTable(.reject)
         for name in ["a", "b", "c"] { table.set(name, to: 1, at: Self.time(0)) }
         #expect(table.set("d", to: 1, at: Self.time(10)) == false)
         #expect(table.set("b", to: 2, at: Self.time(10)) == true)
@@ -30,8 +30,8 @@ import Testing
         #expect(table.unexpiredEntries(at: Self.time(11)).map(\.key) == ["b", "d"])
     }
 
-    @Test func whatIsRenewedStaysAndWhatIsChangedKeepsItsPlace() {
-        var table = Self.table(.dropOldest)
+    @Test func renewResetsAgeAndChangeKeepsPosition() {
+        var table = Self.makeTable(.dropOldest)
         for name in ["a", "b"] { table.set(name, to: 1, at: Self.time(0)) }
         table.renew("a", at: Self.time(8))
         table.update("b") { $0 = 5 }
@@ -43,8 +43,8 @@ import Testing
         #expect(table.count == 1 && table.value(of: "c", at: Self.time(12)) == 1)
     }
 
-    /// As a list of names would.
-    @Test func itDoesWhatAListDoes() {
+    /// Applies random operations to the table and to a plain list, and compares the two.
+    @Test func tableMatchesListModel() {
         var random = SeededGenerator(seed: 7)
         var table = Table<UInt64, UInt64>("numbers", limit: 20, age: .seconds(30), whenFull: .dropOldest)
         var list: [(key: UInt64, value: UInt64, at: Int64)] = []
@@ -62,14 +62,14 @@ import Testing
         }
     }
 
-    @Test func peopleAreWarnedFromFourFifthsOnOfTablesThatRefuse() {
-        var figure = TableStats("task_types", entries: 39, limit: 50, remedy: "remove one")
-        #expect(figure.capacityWarning(for: "node-1") == nil)
-        figure.entries = 40
+    @Test func rejectingTableWarnsAtEightyPercent() {
+        var stats = TableStats("task_types", entries: 39, limit: 50, remedy: "remove one")
+        #expect(stats.capacityWarning(for: "node-1") == nil)
+        stats.entries = 40
         #expect(
-            figure.capacityWarning(for: "node-1")
+            stats.capacityWarning(for: "node-1")
                 == "node-1 has 40 task types and rejects new ones at the limit of 50; remove one")
-        figure.remedy = nil
-        #expect(figure.capacityWarning(for: "node-1") == nil)
+        stats.remedy = nil
+        #expect(stats.capacityWarning(for: "node-1") == nil)
     }
 }

@@ -13,7 +13,7 @@ import Testing
             ("#.#", "a", true), ("#.b.#", "a.b.c", true), ("#.b.#", "a.c", false), ("*.#", "a", true),
             ("#.*.*", "a", false), ("A", "a", false),
         ] as [(String, String, Bool)])
-    func whatMatches(pattern: String, topic: String, isMatch: Bool) throws {
+    func patternMatchesExpectedTopics(pattern: String, topic: String, isMatch: Bool) throws {
         #expect(TopicPattern.isTopic(topic))
         #expect(try #require(TopicPattern(pattern)).matches(topic) == isMatch)
     }
@@ -22,17 +22,17 @@ import Testing
         arguments: [
             "", ".", "a.", ".a", "a..b", "a b", "a*", "#b", "**", "ä", "a/b", String(repeating: "a", count: 256),
         ])
-    func whatIsNoPattern(text: String) {
+    func invalidPatternIsRejected(text: String) {
         #expect(TopicPattern(text) == nil)
         #expect(!TopicPattern.isTopic(text))
     }
 
-    @Test func patternsAreNoTopics() {
+    @Test func wildcardPatternIsNotATopic() {
         for text in ["*", "#", "a.*", "a.#.b"] { #expect(TopicPattern(text) != nil && !TopicPattern.isTopic(text)) }
     }
 
-    /// Every way to divide the words between many `#` would be tried by a simpler matcher: this one takes no longer.
-    @Test func manySignsCostNoMoreThanTheirNumber() throws {
+    /// A naive matcher would try every way to divide the words among the `#` wildcards.
+    @Test func manyWildcardsDoNotCauseExponentialBacktracking() throws {
         let pattern = try #require(TopicPattern(Array(repeating: "#.a", count: 60).joined(separator: ".") + ".b"))
         #expect(!pattern.matches(Array(repeating: "a", count: 127).joined(separator: ".")))
     }

@@ -9,7 +9,7 @@ struct WebAddressTests {
         ("http://[FE80::1]:80/", false, "fe80::1", 80, "/"), ("https://h:/p", true, "h", 443, "/p"),
         ("http://a_b-c.d/%20~'()*;:@", false, "a_b-c.d", 80, "/%20~'()*;:@"),
     ])
-    func parts(text: String, isSecure: Bool, host: String, port: Int, target: String) throws {
+    func validURLIsParsedIntoComponents(text: String, isSecure: Bool, host: String, port: Int, target: String) throws {
         let address = try WebAddress(text)
         #expect(address.isSecure == isSecure && address.host == host)
         #expect(Int(address.port) == port && address.target == target)
@@ -23,9 +23,9 @@ struct WebAddressTests {
         "http://" + String(repeating: "a", count: Limits.hostBytes + 1),
         "http://h/" + String(repeating: "a", count: Limits.urlBytes),
     ])
-    func refused(text: String) { #expect(throws: WebAddress.Invalid.self) { try WebAddress(text) } }
+    func invalidURLIsRejected(text: String) { #expect(throws: WebAddress.Invalid.self) { try WebAddress(text) } }
 
-    @Test func longestThatIsTaken() throws {
+    @Test func maximumLengthURLIsAccepted() throws {
         let text = "http://h/"
         _ = try WebAddress(text + String(repeating: "a", count: Limits.urlBytes - text.utf8.count))
         _ = try WebAddress("http://" + String(repeating: "a", count: Limits.hostBytes))
@@ -35,12 +35,12 @@ struct WebAddressTests {
         ("/x?y#z", "https://h:1/x?y"), ("x", "https://h:1/a/x"), ("?q", "https://h:1/a/b?q"),
         ("//i/x", "https://i/x"), ("http://i", "http://i/"), ("", "https://h:1/a/b?c"), ("#f", "https://h:1/a/b?c"),
     ])
-    func following(location: String, next: String) throws {
+    func redirectLocationIsResolved(location: String, next: String) throws {
         #expect(try WebAddress("https://h:1/a/b?c").resolvingRedirect(location).description == next)
     }
 
     @Test(arguments: ["http://u@i/", "ftp://i/", "//u@i", "/a b", "mailto:x"])
-    func followedNowhere(location: String) throws {
+    func invalidRedirectLocationIsRejected(location: String) throws {
         let address = try WebAddress("https://h:1/a/b?c")
         #expect(throws: WebAddress.Invalid.self) { try address.resolvingRedirect(location) }
     }

@@ -3,12 +3,12 @@ import Testing
 
 extension ProcessTests {
     @Suite struct ReadmeCommands {
-        @Test func workAsPrinted() async throws { try await runCommands(of: ["README.md"]) }
+        @Test func commandsProduceDocumentedOutput() async throws { try await runCommands(of: ["README.md"]) }
     }
 
     @Suite struct DocumentedCommands {
         /// `APUS_TEST_PAGES=Tasks,Queues` runs only those pages.
-        @Test func workAsPrinted() async throws {
+        @Test func commandsProduceDocumentedOutput() async throws {
             let selected = ProcessInfo.processInfo.environment["APUS_TEST_PAGES"]?.split(separator: ",")
             let pages = Manual.pages.filter { page in
                 page != "README.md" && (selected?.contains { page.hasSuffix("/\($0).md") } ?? true)
@@ -19,39 +19,41 @@ extension ProcessTests {
     }
 }
 
-/// Runs the commands of the pages in their order, on one cluster.
+/// Runs the commands of each page in order, on a single cluster.
 private func runCommands(of pages: [String]) async throws {
     let supervisor = try Supervisor()
     do {
-        var reader = try ManualReader(project: Manual.project, supervisor: supervisor)
+        var runner = try ManualRunner(project: Manual.project, supervisor: supervisor)
         for name in pages {
             do {
                 let page = try ManualPage(Manual.text(of: name))
                 for omission in page.omissions { print("not run: \(name), \(omission)") }
-                try await reader.follow(page)
+                try await runner.runPage(page)
             } catch {
                 // The next page starts by repairing the cluster with `up`.
                 Issue.record("\(name), \(error)")
             }
         }
     } catch {
-        try await supervisor.end()
+        try await supervisor.tearDown()
         throw error
     }
-    try await supervisor.end()
+    try await supervisor.tearDown()
 }
 
-/// The README and the pages of the manual, by their paths below the project's folder.
+/// The README and the manual pages, identified by their paths relative to the project root.
 enum Manual {
     static let project = URL(filePath: #filePath).deletingLastPathComponent().deletingLastPathComponent()
         .deletingLastPathComponent()
-    private static let folder = "Sources/Apus/Documentation.docc"
+    private static let directory = "Sources/Apus/Documentation.docc"
 
     static let pages: [String] = {
-        // Without the folder its first page is missing, and its test says so.
+        // If the directory is missing, list its first page anyway so that the tests fail instead of passing vacuously.
         let files =
-            (try? FileManager.default.contentsOfDirectory(atPath: project.appending(path: folder).path)) ?? ["Apus.md"]
-        return ["README.md"] + files.filter { $0.hasSuffix(".md") }.sorted().map { "\(folder)/\($0)" }
+            (try? FileManager.default.contentsOfDirectory(atPath: project.appending(path: directory).path)) ?? [
+                "Apus.md"
+            ]
+        return ["README.md"] + files.filter { $0.hasSuffix(".md") }.sorted().map { "\(directory)/\($0)" }
     }()
 
     static func text(of path: String) throws -> String {

@@ -2,9 +2,9 @@ import Foundation
 import Testing
 
 extension ProcessTests {
-    /// What the documents say of the repository itself.
+    /// Checks the links, page lists, benchmark numbers and length of the README and the manual.
     @Suite struct DocumentedLayout {
-        @Test(arguments: Manual.pages) func linksLeadToFilesAndHeadings(_ name: String) throws {
+        @Test(arguments: Manual.pages) func linksResolveToFilesAndHeadings(_ name: String) throws {
             let page = Manual.project.appending(path: name)
             for match in try prose(of: page).matches(of: /\]\(([^):#]*)(?:#([^)]*))?\)/) {
                 let (link, file, heading) = match.output
@@ -14,12 +14,12 @@ extension ProcessTests {
                     continue
                 }
                 guard let heading else { continue }
-                let isThere = try anchors(of: target).contains(String(heading))
-                #expect(isThere, "\(name): there is no heading for \(link)")
+                let hasHeading = try anchors(of: target).contains(String(heading))
+                #expect(hasHeading, "\(name): there is no heading for \(link)")
             }
         }
 
-        @Test func bothListsHaveAllPagesInOneOrder() throws {
+        @Test func readmeAndManualIndexListAllPagesInSameOrder() throws {
             func pages(in name: String, below heading: String) throws -> [String] {
                 let list = try #require(try Manual.text(of: name).split(separator: heading).last)
                 return list.matches(of: /(\w+\.md)\)/).map { String($0.output.1) }
@@ -30,13 +30,13 @@ extension ProcessTests {
             #expect(order.sorted() == Manual.pages.dropFirst().map { URL(filePath: $0).lastPathComponent })
         }
 
-        @Test func theFiguresOfTheReadmeWereMeasured() throws {
-            func stats(in text: some StringProtocol) -> Set<String> {
+        @Test func readmeBenchmarkNumbersAppearInBenchmarksPage() throws {
+            func numbers(in text: some StringProtocol) -> Set<String> {
                 Set(String(text).matches(of: /\d+[.,]\d+/).map { String($0.output) })
             }
             let paragraphs = try Manual.text(of: "README.md").split(separator: "\n\n")
-            let shown = stats(in: try #require(paragraphs.first { $0.hasPrefix("| Measurement | Result |") }))
-            let measured = stats(in: try Manual.text(of: "Sources/Apus/Documentation.docc/Benchmarks.md"))
+            let shown = numbers(in: try #require(paragraphs.first { $0.hasPrefix("| Measurement | Result |") }))
+            let measured = numbers(in: try Manual.text(of: "Sources/Apus/Documentation.docc/Benchmarks.md"))
             #expect(!shown.isEmpty)
             #expect(shown.subtracting(measured).isEmpty)
         }
@@ -49,7 +49,7 @@ extension ProcessTests {
             #expect(count <= 45_000)
         }
 
-        /// Evaluators search for these terms, and conclude that a feature is missing if no heading has them.
+        /// Readers search for these terms, and conclude that a feature is missing if no heading contains them.
         @Test(arguments: [
             "authentication", "security", "architecture", "autoscaling", "deduplication", "failover",
             "high availability",
@@ -57,7 +57,7 @@ extension ProcessTests {
             "webhook",
             "exactly once", "kubernetes", "django", "upgrade",
         ])
-        func aCommonSearchTermLeadsToAHeading(_ term: String) throws {
+        func commonSearchTermAppearsInHeading(_ term: String) throws {
             let lines = try Manual.pages.dropFirst().flatMap {
                 try prose(of: Manual.project.appending(path: $0)).split(separator: "\n")
             }
@@ -65,13 +65,13 @@ extension ProcessTests {
             #expect(isFound)
         }
 
-        /// A page without its blocks of code, whose comments look like headings.
+        /// Returns the page without its code blocks, in which comments would look like headings.
         private func prose(of page: URL) throws -> String {
             let parts = try String(contentsOf: page, encoding: .utf8).components(separatedBy: "\n```")
             return stride(from: 0, to: parts.count, by: 2).map { parts[$0] }.joined()
         }
 
-        /// What GitHub calls the headings of a page in links.
+        /// Returns the anchors that GitHub generates for the headings of a page.
         private func anchors(of page: URL) throws -> [String] {
             try prose(of: page).matches(of: /(?m)^#+ (.+)$/).map { match in
                 match.output.1.lowercased().replacing(" ", with: "-").filter { $0.isLetter || $0.isNumber || $0 == "-" }

@@ -6,7 +6,8 @@ import Testing
 @testable import ApusClientCommands
 
 extension ProcessTests {
-    /// Common uses of the library, in memory and with real nodes. One of them is an example of the page "Swift".
+    /// Common usage patterns of the Swift library, in memory and with real nodes. The fan-out example must match the
+    /// manual page "Swift".
     @Suite struct Patterns {
         // Work queue
 
@@ -55,7 +56,7 @@ extension ProcessTests {
         struct Refund: TaskParameters { static let taskType = "refund" }
         struct Ship: TaskParameters { static let taskType = "ship" }
 
-        // Do it once
+        // Idempotent submission
 
         struct Charge: TaskParameters {
             static let taskType = "charge"
@@ -83,8 +84,8 @@ extension ProcessTests {
             return handlers
         }
 
-        /// What holds with any cluster, also one that is only in memory.
-        private func follow(_ client: Client) async throws {
+        /// Runs the examples that work with both a real cluster and an in-memory cluster.
+        private func runExamples(_ client: Client) async throws {
             let thumbnail = try await client.submit(Thumbnail(path: "a.png"))
             #expect(try await thumbnail.result() == "a.png.small")
 
@@ -112,7 +113,7 @@ extension ProcessTests {
 
         @Test func theExamplesWorkWithoutACluster() async throws {
             let cluster = TestCluster(Self.handlers)
-            try await follow(cluster.client)
+            try await runExamples(cluster.client)
             #expect(await cluster.failures.map(\.taskType) == ["ship"])
         }
 
@@ -121,13 +122,14 @@ extension ProcessTests {
                 let client = Client(cluster.nodes[1].url)
                 let worker = Worker(cluster.nodes[0].url, handlers: Self.handlers)
                 let working = Task { try await worker.run() }
-                // Also if something here fails: it would go on with the next cluster at this address.
+                // Cancel the worker even if the test fails. Otherwise it would connect to the next cluster at this
+                // address.
                 defer { working.cancel() }
-                try await cluster.await("the worker has asked") {
+                try await cluster.waitUntil("the worker has asked") {
                     do { try await client.submit(Thumbnail(path: "")) } catch is Refused { return false }
                     return true
                 }
-                try await follow(client)
+                try await runExamples(client)
 
                 let steps = [
                     Step(ref: "pay", task_type: "pay", compensate: ["task_type": "refund"]),
@@ -141,7 +143,7 @@ extension ProcessTests {
                     var tasks: [Task]
                 }
                 let id = try JSONDecoder().decode(Accepted.self, from: order).id
-                try await cluster.await("the order is undone") {
+                try await cluster.waitUntil("the order is undone") {
                     let state = try JSONDecoder().decode(
                         Workflow.self, from: try await client.call("GET", "/api/workflows/\(id)"))
                     return state.status == "failed"
@@ -156,20 +158,20 @@ extension ProcessTests {
             }
         }
 
-        @Test func theExampleOfThePageIsAmongThese() throws {
+        @Test func manualExampleMatchesCodeInThisFile() throws {
             func lines(_ text: some StringProtocol) -> [String] {
                 text.split(separator: "\n").map { $0.trimmingCharacters(in: .whitespaces) }.filter { !$0.isEmpty }
             }
-            let here = Set(lines(try String(contentsOfFile: #filePath, encoding: .utf8)))
+            let sourceLines = Set(lines(try String(contentsOfFile: #filePath, encoding: .utf8)))
             let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Swift.md")
             let section = try #require(page.split(separator: "\n## ").first { $0.hasPrefix("Fan out and gather") })
             let examples = section.matches(of: /```swift\n([^`]+)```/).flatMap { lines($0.output.1) }
             #expect(!examples.isEmpty)
-            #expect(examples.filter { !here.contains($0) } == [])
+            #expect(examples.filter { !sourceLines.contains($0) } == [])
         }
 
-        /// Time passes when the test says so.
-        @Test func aTestMovesTheTime() async throws {
+        /// In a `TestCluster`, time passes only when the test advances it.
+        @Test func advancingTestClockRunsDelayedTasksAndRetries() async throws {
             struct Flaky: TaskParameters {
                 static let taskType = "flaky"
                 typealias Output = Int

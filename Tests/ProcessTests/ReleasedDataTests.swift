@@ -6,42 +6,49 @@ import Testing
 @testable import ApusClientCommands
 
 extension ProcessTests {
-    /// Data folders that released versions left. Each is kept in `Released/VERSION`, with what its nodes told of it.
+    /// Data directories written by earlier releases. `Released/VERSION` holds each directory and the API responses that
+    /// its nodes returned.
     @Suite struct ReleasedData {
-        private static let folder = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "Released")
-        /// How long failed tasks are kept; others say it themselves.
+        private static let fixtureDirectory = URL(filePath: #filePath).deletingLastPathComponent().appending(
+            path: "Released")
+        /// The retention period of failed tasks. Other tasks use their own `result_ttl`.
         private static let deadLetterSeconds = 30 * 86_400.0
 
-        /// They open whole; the cluster goes on with them, in the present format, and opens that, too.
+        /// The cluster loads all old data, continues writing in the current format, and loads the combined data after a
+        /// restart.
         @Test(arguments: [(1, "local"), (2, "local-56d9")])
-        func dataOfAnEarlierVersionOpensWhole(_ version: Int, ofTheCluster name: String) async throws {
-            let folder = Self.folder.appending(path: "\(version)")
-            let data = try Data(contentsOf: folder.appending(path: "expected.json"))
+        func dataFromEarlierReleaseLoadsCompletely(_ version: Int, clusterName name: String) async throws {
+            let directory = Self.fixtureDirectory.appending(path: "\(version)")
+            let data = try Data(contentsOf: directory.appending(path: "expected.json"))
             let expected = try #require(try JSONSerialization.jsonObject(with: data) as? [String: [String: Any]])
             let options = LocalCluster.Options(
-                name: name, archive: folder.appending(path: "data.tar.gz").path(percentEncoded: false))
+                name: name, archive: directory.appending(path: "data.tar.gz").path(percentEncoded: false))
             try await LocalCluster.run(options) { cluster in
-                try await compare(expected, at: cluster.nodes[1])
+                try await expectDocuments(expected, at: cluster.nodes[1])
                 let ids = try await cluster.nodes[2].submit(20, "echo", "1")
-                #expect(try await cluster.outcomes(of: ids).allSatisfy { $0.status == "completed" })
+                #expect(try await cluster.awaitOutcomes(of: ids).allSatisfy { $0.status == "completed" })
 
                 for node in cluster.nodes { try await node.kill() }
                 for node in cluster.nodes { try node.start() }
                 try await cluster.awaitHealthy()
-                try await compare(expected, at: cluster.nodes[0])
-                #expect(try await cluster.outcomes(of: ids).allSatisfy { $0.status == "completed" })
+                try await expectDocuments(expected, at: cluster.nodes[0])
+                #expect(try await cluster.awaitOutcomes(of: ids).allSatisfy { $0.status == "completed" })
             }
         }
 
-        /// What Apus 1.1 wrote after these requests, and refused at its next start:
+        /// Apus 1.1 wrote this journal, and then rejected it at its next startup. The workload was:
         ///
-        /// - 2,500 tasks with short keys, and a snapshot; 2,050 dead letters run again at once with 64 slots;
-        /// - a chain of 1,000 tasks with a `gather`; a step that names its parent twice, once in capitals;
-        /// - a `for_each` with a ref of 62 letters, and one whose item has 400,000 `\b`; a schedule with jitter and an expiry of a year.
-        @Test func aJournalThatItsOwnVersionRefusesOpensWhole() async throws {
-            let folder = Self.folder.appending(path: "2-refused/data.tar.gz")
+        /// - 2,500 tasks with short keys, followed by a snapshot
+        /// - 2,050 dead letters retried at once with 64 slots
+        /// - a chain of 1,000 tasks with a `gather`
+        /// - a step that lists its parent twice, once in uppercase
+        /// - a `for_each` with a 62-character ref, and a `for_each` whose item contains 400,000 `\b` characters
+        /// - a schedule with jitter and an expiry of one year
+        @Test func journalRejectedByItsOwnReleaseLoadsCompletely() async throws {
+            let directory = Self.fixtureDirectory.appending(path: "2-refused/data.tar.gz")
             let options = LocalCluster.Options(
-                nodes: 1, name: "local", ofAll: ["--copies", "1"], archive: folder.path(percentEncoded: false))
+                nodes: 1, name: "local", nodeArguments: ["--copies", "1"],
+                archive: directory.path(percentEncoded: false))
             try await LocalCluster.run(options) { cluster in
                 let node = cluster.nodes[0]
                 let halted = try await depth(of: "halted", at: node)
@@ -49,7 +56,7 @@ extension ProcessTests {
                 #expect(try await depth(of: "dead", at: node).values.reduce(0, +) == 2050)
 
                 #expect(try await node.send(.patch, "/api/queues/halted", body: #"{"paused": false}"#).status == 200)
-                try await cluster.await("all of it has run", within: .seconds(60)) {
+                try await cluster.waitUntil("all of it has run", within: .seconds(60)) {
                     try await depth(of: "halted", at: node)["completed"] == 3503
                 }
                 for id in ["01a2a038-dcfd-77ca-8000-047dcd1671ab", "01a2a038-de48-748f-8000-07ee804ddbf8"] {
@@ -67,18 +74,18 @@ extension ProcessTests {
             try await node.get("/api/queues/\(queue)", as: QueueDocument.self).depth
         }
 
-        private func compare(_ expected: [String: [String: Any]], at node: TestNode) async throws {
+        private func expectDocuments(_ expected: [String: [String: Any]], at node: TestNode) async throws {
             let paths = [
                 "workflow": "/api/workflows/", "schedules": "/api/schedules", "subscriptions": "/api/subscriptions",
             ]
             var compared = 0
-            for (name, wanted) in expected where !Self.isOver(wanted) {
+            for (name, recorded) in expected where !Self.isOutdated(recorded) {
                 let path = paths[name.hasPrefix("workflow") ? "workflow" : name] ?? "/api/tasks/"
-                let answer = try await node.send(
-                    .get, path + (path.hasSuffix("/") ? wanted["id"] as? String ?? "" : ""))
-                #expect(answer.status == 200, "\(name): \(answer.problem)")
-                let told = try JSONSerialization.jsonObject(with: Data(answer.body))
-                #expect(Self.differences(wanted, told, name) == [])
+                let response = try await node.send(
+                    .get, path + (path.hasSuffix("/") ? recorded["id"] as? String ?? "" : ""))
+                #expect(response.status == 200, "\(name): \(response.problem)")
+                let actual = try JSONSerialization.jsonObject(with: Data(response.body))
+                #expect(Self.differences(recorded, actual, name) == [])
                 compared += 1
             }
             #expect(compared >= 6, "the others have run, or are forgotten by now")
@@ -90,31 +97,35 @@ extension ProcessTests {
             return try? Date(text, strategy: style).timeIntervalSince1970
         }
 
-        /// The data is of December 2026: what had ended then is forgotten some day, and what waited for a time runs.
-        private static func isOver(_ task: [String: Any]) -> Bool {
+        /// Returns whether a recorded document no longer applies. The fixtures date from December 2026, so finished
+        /// tasks eventually expire and scheduled tasks eventually run.
+        private static func isOutdated(_ task: [String: Any]) -> Bool {
             let now = Date.now.timeIntervalSince1970
             if let end = task["looked_at_until"] as? Double { return now > end }
             if let end = seconds(task["finished_at"]) {
-                let kept = task["status"] as? String == "failed" ? deadLetterSeconds : task["result_ttl"] as? Double
-                return now > end + (kept ?? 0)
+                let retention =
+                    task["status"] as? String == "failed" ? deadLetterSeconds : task["result_ttl"] as? Double
+                return now > end + (retention ?? 0)
             }
             return seconds(task["run_at"]).map { now > $0 } ?? false
         }
 
-        /// More than there was is right.
-        private static func differences(_ wanted: Any, _ told: Any?, _ place: String) -> [String] {
-            switch (wanted, told) {
-            case (let wanted as [String: Any], let told as [String: Any]):
-                return wanted.filter { $0.key != "looked_at_until" }.flatMap {
-                    differences($1, told[$0], "\(place)/\($0)")
+        /// Describes each recorded value that `actual` lacks or contradicts. Additional fields in `actual` are allowed.
+        private static func differences(_ recorded: Any, _ actual: Any?, _ pointer: String) -> [String] {
+            switch (recorded, actual) {
+            case (let recorded as [String: Any], let actual as [String: Any]):
+                return recorded.filter { $0.key != "looked_at_until" }.flatMap {
+                    differences($1, actual[$0], "\(pointer)/\($0)")
                 }
-            case (let wanted as [Any], let told as [Any]) where wanted.count == told.count:
-                return zip(wanted, told).enumerated().flatMap { differences($1.0, $1.1, "\(place)/\($0)") }
-            case (let wanted as NSObject, let told as NSObject) where wanted == told: return []
+            case (let recorded as [Any], let actual as [Any]) where recorded.count == actual.count:
+                return zip(recorded, actual).enumerated().flatMap { differences($1.0, $1.1, "\(pointer)/\($0)") }
+            case (let recorded as NSObject, let actual as NSObject) where recorded == actual: return []
             default:
-                // The times of a copy lack what it took to arrive.
-                if let wanted = seconds(wanted), let told = seconds(told), abs(wanted - told) < 0.5 { return [] }
-                return ["\(place): \(told ?? "nothing") instead of \(wanted)"]
+                // Timestamps on a replica can be off by the replication delay.
+                if let recorded = seconds(recorded), let actual = seconds(actual), abs(recorded - actual) < 0.5 {
+                    return []
+                }
+                return ["\(pointer): \(actual ?? "nothing") instead of \(recorded)"]
             }
         }
     }

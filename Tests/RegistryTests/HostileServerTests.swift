@@ -6,7 +6,8 @@ import Testing
 
 @testable import ApusRegistry
 
-/// Something that is no Redis, or one that lies: everything is an error, nothing ends the process.
+/// Checks that invalid replies, from a broken Redis or another kind of server, cause errors but never crash the
+/// process.
 struct HostileServerTests {
     @Test(arguments: [
         "HTTP/1.1 400 Bad Request\r\n\r\n",
@@ -24,28 +25,28 @@ struct HostileServerTests {
         "%1\r\n+a\r\n+b\r\n",
         "\0\0\0\0\r\n",
     ])
-    func whatIsNoReplyIsAnError(reply: String) async throws {
+    func invalidReplyCausesDisconnect(reply: String) async throws {
         let server = try FakeServer { _ in Array(reply.utf8) }
-        defer { server.end() }
-        try await withRegistry(url: "redis://127.0.0.1:\(server.port)", settings: impatient) { fixture in
+        defer { server.stop() }
+        try await withRegistry(url: "redis://127.0.0.1:\(server.port)", settings: shortTimeoutSettings) { fixture in
             let events = try await fixture.events.wait(count: 2)
             #expect(events.allSatisfy { $0.isDisconnection })
         }
     }
 
     /// hiredis 1.x parses any depth, and reading or freeing such a reply would overflow the stack.
-    @Test func aDeeplyNestedReplyIsRejected() async throws {
+    @Test func deeplyNestedReplyIsRejected() async throws {
         let server = try FakeServer { _ in Array((String(repeating: "*1\r\n", count: 200_000) + ":1\r\n").utf8) }
-        defer { server.end() }
+        defer { server.stop() }
         try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
             let events = try await fixture.events.wait(count: 1)
-            guard case .disconnected(.malformed(let text)) = events[0] else { return unexpected(events) }
+            guard case .disconnected(.malformed(let text)) = events[0] else { return failUnexpected(events) }
             #expect(text.contains("an invalid reply"))
         }
     }
 
-    /// A reply that nobody has asked for: hiredis's own asynchronous interface asserts on it.
-    @Test func aReplyTooManyIsAnError() async throws {
+    /// The asynchronous API of hiredis would hit an assertion on an unsolicited reply.
+    @Test func unsolicitedReplyCausesDisconnect() async throws {
         let id = "$47\r\nrun_id:0123456789012345678901234567890123456789\r\n"
         let server = try FakeServer { round in
             switch round {
@@ -54,67 +55,68 @@ struct HostileServerTests {
             default: []
             }
         }
-        defer { server.end() }
+        defer { server.stop() }
         try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
             let events = try await fixture.events.wait { $0.contains(where: \.isDisconnection) }
             guard case .disconnected(.malformed(let text))? = events.first(where: \.isDisconnection) else {
-                return unexpected(events)
+                return failUnexpected(events)
             }
             #expect(text.contains("without a pending command"))
             #expect(events.contains { $0.isConnection })
         }
     }
 
-    @Test func aReplyWithoutEndIsCutOff() async throws {
+    @Test func oversizedReplyIsRejected() async throws {
         let server = try FakeServer { round in
             round == 0 ? Array("$500000000\r\n".utf8) : [UInt8](repeating: 0x78, count: 1 << 20)
         }
         server.isEndless = true
-        defer { server.end() }
+        defer { server.stop() }
         try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
             let events = try await fixture.events.wait(count: 1)
-            guard case .disconnected(.malformed(let text)) = events[0] else { return unexpected(events) }
+            guard case .disconnected(.malformed(let text)) = events[0] else { return failUnexpected(events) }
             #expect(text.contains("larger than \(Limits.registryReplyBytes) bytes"))
         }
     }
 
-    /// A Redis in protected mode says what to do about it, and hangs up.
-    @Test func whoIsTurnedAwayHearsWhy() async throws {
-        let words = "DENIED Redis is running in protected mode because protected mode is enabled and no password is set"
-        let server = try FakeServer { _ in Array("-\(words)\r\n".utf8) }
+    /// Redis in protected mode sends an error with instructions, and then closes the connection.
+    @Test func protectedModeErrorIsReported() async throws {
+        let message =
+            "DENIED Redis is running in protected mode because protected mode is enabled and no password is set"
+        let server = try FakeServer { _ in Array("-\(message)\r\n".utf8) }
         server.hangsUp = true
-        defer { server.end() }
+        defer { server.stop() }
         try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
             let events = try await fixture.events.wait(count: 1)
-            guard case .disconnected(.refused(let text)) = events[0] else { return unexpected(events) }
-            #expect(text.hasSuffix(words), "\(text)")
+            guard case .disconnected(.refused(let text)) = events[0] else { return failUnexpected(events) }
+            #expect(text.hasSuffix(message), "\(text)")
         }
     }
 
-    @Test func aServerThatSaysNothingIsGivenUp() async throws {
+    @Test func silentServerTimesOut() async throws {
         let server = try FakeServer { _ in [] }
-        defer { server.end() }
-        try await withRegistry(url: "redis://127.0.0.1:\(server.port)", settings: impatient) { fixture in
+        defer { server.stop() }
+        try await withRegistry(url: "redis://127.0.0.1:\(server.port)", settings: shortTimeoutSettings) { fixture in
             let events = try await fixture.events.wait(count: 1)
-            guard case .disconnected(.timedOut) = events[0] else { return unexpected(events) }
+            guard case .disconnected(.timedOut) = events[0] else { return failUnexpected(events) }
         }
     }
 }
 
-/// Answers whatever comes with bytes of the test's choice, on a thread of its own.
+/// A TCP server on its own thread, which responds to any input with bytes that the test chooses.
 ///
-/// `@unchecked`: the thread only reads what is set before the client connects.
+/// `@unchecked`: the thread only reads properties that are set before the client connects.
 private final class FakeServer: @unchecked Sendable {
     let port: UInt16
-    /// Goes on sending without being asked.
+    /// Whether the server keeps sending without waiting for further requests.
     var isEndless = false
-    /// Does not listen to what comes after its answer.
+    /// Whether the server closes the connection after its first response.
     var hangsUp = false
     private let listener: Int32
-    private let answer: @Sendable (Int) -> [UInt8]
+    private let response: @Sendable (Int) -> [UInt8]
     private let ended = DispatchSemaphore(value: 0)
 
-    init(_ answer: @escaping @Sendable (Int) -> [UInt8]) throws {
+    init(_ response: @escaping @Sendable (Int) -> [UInt8]) throws {
         let listener = socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
         var address = RedisServer.loopback(0)
         var length = socklen_t(MemoryLayout<sockaddr_in>.size)
@@ -124,7 +126,7 @@ private final class FakeServer: @unchecked Sendable {
             }
         }
         guard isBound, listen(listener, 16) == 0 else { throw RedisServer.Failure(description: "no port is free") }
-        self.answer = answer
+        self.response = response
         self.listener = listener
         port = UInt16(bigEndian: address.sin_port)
         let queue = DispatchQueue(label: "fake")
@@ -134,7 +136,7 @@ private final class FakeServer: @unchecked Sendable {
         }
     }
 
-    func end() {
+    func stop() {
         shutdown(listener, Int32(SHUT_RDWR))
         ended.wait()
         close(listener)
@@ -147,7 +149,7 @@ private final class FakeServer: @unchecked Sendable {
             var buffer = [UInt8](repeating: 0, count: 65_536)
             var round = 0
             while isEndless && round > 0 || recv(client, &buffer, buffer.count, 0) > 0 {
-                let bytes = answer(round)
+                let bytes = response(round)
                 round += 1
                 guard bytes.isEmpty || send(client, bytes, bytes.count, Int32(MSG_NOSIGNAL)) > 0, !hangsUp else {
                     break

@@ -3,7 +3,7 @@ import Testing
 
 @testable import ApusRegistry
 
-/// Redis Cluster and Valkey, with real servers.
+/// Tests the registry against real Redis Cluster and Valkey servers.
 @Suite(.timeLimit(.minutes(1))) struct RedisClusterTests {
     /// Runs `body` with a cluster whose first server owns all slots.
     private func withCluster(
@@ -12,22 +12,22 @@ import Testing
     ) async throws {
         let common = ["--cluster-enabled", "yes", "--cluster-node-timeout", "1000", "--repl-diskless-sync-delay", "0"]
         let servers = try (0..<count).map { _ in try RedisServer(program: program, arguments: common + arguments) }
-        defer { for server in servers { server.end() } }
+        defer { for server in servers { server.stop() } }
         for server in servers { try await server.start() }
         try servers[0].cli("cluster", "addslotsrange", "0", "16383")
         for server in servers.dropFirst() {
             try server.cli("cluster", "meet", "127.0.0.1", "\(servers[0].port)", "\(servers[0].busPort)")
         }
-        for server in servers { try await until { try server.cli("cluster", "info").contains("cluster_state:ok") } }
+        for server in servers { try await waitUntil { try server.cli("cluster", "info").contains("cluster_state:ok") } }
         try await body(servers)
     }
 
-    /// The suite's time limit is the deadline.
-    private func until(_ condition: () async throws -> Bool) async throws {
+    /// Polls until `condition` holds. The suite's time limit serves as the timeout.
+    private func waitUntil(_ condition: () async throws -> Bool) async throws {
         while try await !condition() { try await Task.sleep(for: .milliseconds(20)) }
     }
 
-    private func write(_ number: UInt64, to fixture: Fixture) async throws -> WriteOutcome {
+    private func writeResult(_ number: UInt64, to fixture: RegistryFixture) async throws -> WriteOutcome {
         let result = StoredResult(
             id: TaskID(high: 1, low: number), token: token(1, 1, 1), document: Array("{}".utf8), ttl: .seconds(60))
         return try await fixture.call { $0.writeResult(result, $1) }
@@ -37,7 +37,7 @@ import Testing
         try await withRegistry(url: "redis://\(login)127.0.0.1:\(server.port)") { fixture in
             let first = try await fixture.events.wait(count: 1)[0]
             try #require(first.isConnection, "\(first)")
-            #expect(try await write(UInt64(server.port), to: fixture) == .written)
+            #expect(try await writeResult(UInt64(server.port), to: fixture) == .written)
         }
     }
 
@@ -60,7 +60,7 @@ import Testing
         }
     }
 
-    @Test func aRedirectWithoutAHostIsFollowed() async throws {
+    @Test func redirectWithoutHostIsFollowed() async throws {
         try await withCluster(of: 2, arguments: ["--cluster-preferred-endpoint-type", "unknown-endpoint"]) { servers in
             try await expectResultsAreStored(through: servers[1])
         }
@@ -78,22 +78,22 @@ import Testing
         #expect(address == host.map { Address(host: $0, port: 6381) })
     }
 
-    @Test func aFailoverOfTheConfiguredServerIsFollowed() async throws {
+    @Test func failoverOfConfiguredServerIsFollowed() async throws {
         try await withCluster(of: 2) { servers in
             let (primary, replica) = (servers[0], servers[1])
             try replica.cli("cluster", "replicate", try primary.cli("cluster", "myid"))
             // Redis lists a replica only after it has replicated something.
-            try await until {
+            try await waitUntil {
                 try primary.cli("incr", "counter")
                 return try primary.cli("cluster", "slots").split(separator: "\n").contains("\(replica.port)")
             }
             try await withRegistry(url: "redis://127.0.0.1:\(primary.port)") { fixture in
-                try await fixture.connected()
-                #expect(try await write(1, to: fixture) == .written)
+                try await fixture.waitForConnection()
+                #expect(try await writeResult(1, to: fixture) == .written)
                 primary.crash()
                 try replica.cli("cluster", "failover", "takeover")
-                try await fixture.connected(2)
-                #expect(try await write(2, to: fixture) == .written)
+                try await fixture.waitForConnection(2)
+                #expect(try await writeResult(2, to: fixture) == .written)
             }
         }
     }
@@ -104,25 +104,25 @@ import Testing
             let slot = try source.cli("cluster", "keyslot", "{test}")
             let (sourceID, targetID) = (try source.cli("cluster", "myid"), try target.cli("cluster", "myid"))
             try await withRegistry(url: "redis://127.0.0.1:\(source.port)") { fixture in
-                try await fixture.connected()
-                try await until { try target.cli("cluster", "setslot", slot, "importing", sourceID) == "OK" }
-                try await until { try source.cli("cluster", "setslot", slot, "migrating", targetID) == "OK" }
-                await #expect(throws: RegistryError.self) { try await write(1, to: fixture) }
+                try await fixture.waitForConnection()
+                try await waitUntil { try target.cli("cluster", "setslot", slot, "importing", sourceID) == "OK" }
+                try await waitUntil { try source.cli("cluster", "setslot", slot, "migrating", targetID) == "OK" }
+                await #expect(throws: RegistryError.self) { try await writeResult(1, to: fixture) }
                 try source.cli("migrate", "127.0.0.1", "\(target.port)", "apus:{test}:sentinel", "0", "5000")
                 for server in [target, source] { try server.cli("cluster", "setslot", slot, "node", targetID) }
-                try await fixture.connected(2)
-                #expect(try await write(1, to: fixture) == .written)
+                try await fixture.waitForConnection(2)
+                #expect(try await writeResult(1, to: fixture) == .written)
             }
         }
     }
 
-    @Test func aSentinelIsRejectedWithTheFix() async throws {
+    @Test func sentinelIsRejectedWithExplanation() async throws {
         let server = try RedisServer(arguments: ["--sentinel"])
-        defer { server.end() }
+        defer { server.stop() }
         try await server.start()
         try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
             let events = try await fixture.events.wait(count: 1)
-            guard case .disconnected(.refused(let text)) = events[0] else { return unexpected(events) }
+            guard case .disconnected(.refused(let text)) = events[0] else { return failUnexpected(events) }
             #expect(text.contains("Sentinel, which is not supported"))
         }
     }

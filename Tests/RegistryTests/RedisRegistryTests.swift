@@ -13,11 +13,11 @@ struct RedisRegistryTests {
             let empty = try await fixture.call { $0.members($1) }
             #expect(empty == MemberListing(members: []))
             for name in ["b", "a"] {
-                let entry = try member(name)
+                let entry = try makeMember(name)
                 try await fixture.call { $0.register(entry, ttl: .seconds(10), $1) }
             }
             let listing = try await fixture.call { $0.members($1) }
-            #expect(try listing == MemberListing(members: [member("a"), member("b")]))
+            #expect(try listing == MemberListing(members: [makeMember("a"), makeMember("b")]))
             let shown = try server.cli("get", "apus:test:member:a")
             #expect(
                 shown
@@ -28,10 +28,11 @@ struct RedisRegistryTests {
         }
     }
 
-    /// As managed ones often are: keys of one command have to be in one slot, and each slot is at one shard.
-    @Test func aRedisInClusterModeServesWhicheverShardIsNamed() async throws {
+    /// Managed Redis often runs in cluster mode, where all keys of a command must be in one slot, and each slot is on
+    /// one shard.
+    @Test func clusterModeWorksThroughAnyShard() async throws {
         let shards = try [0, 1].map { _ in try RedisServer(arguments: ["--cluster-enabled", "yes"]) }
-        defer { for shard in shards { shard.end() } }
+        defer { for shard in shards { shard.stop() } }
         for (shard, slots) in zip(shards, [("0", "8191"), ("8192", "16383")]) {
             try await shard.start()
             try shard.cli("cluster", "addslotsrange", slots.0, slots.1)
@@ -42,13 +43,13 @@ struct RedisRegistryTests {
         }
         for shard in shards {
             try await withRegistry(url: "redis://127.0.0.1:\(shard.port)") { fixture in
-                try await fixture.connected()
+                try await fixture.waitForConnection()
                 for name in ["a", "b"] {
-                    let entry = try member(name)
+                    let entry = try makeMember(name)
                     try await fixture.call { $0.register(entry, ttl: .seconds(10), $1) }
                 }
                 let listing = try await fixture.call { $0.members($1) }
-                #expect(try listing == MemberListing(members: [member("a"), member("b")]))
+                #expect(try listing == MemberListing(members: [makeMember("a"), makeMember("b")]))
                 let result = StoredResult(
                     id: TaskID(high: 1, low: UInt64(shard.port)), token: token(1, 1, 1), document: Array("{}".utf8),
                     ttl: .seconds(10))
@@ -58,33 +59,33 @@ struct RedisRegistryTests {
         #expect(try shards.contains { try $0.cli("get", "apus:{test}:member:a").contains("127.0.0.1:1") })
     }
 
-    @Test func aWriteThatRedisRefusesIsQuoted() async throws {
+    @Test func rejectedWriteReportsRedisError() async throws {
         try await withRedis { server, fixture in
             try server.cli("config", "set", "maxmemory", "1")
-            let entry = try member("a")
+            let entry = try makeMember("a")
             let error = await #expect(throws: RegistryError.self) {
                 try await fixture.call { $0.register(entry, ttl: .seconds(10), $1) }
             }
-            guard case .refused(let text) = error else { return unexpected(error as Any) }
+            guard case .refused(let text) = error else { return failUnexpected(error as Any) }
             #expect(text.contains("OOM command not allowed when used memory > 'maxmemory'"))
         }
     }
 
-    @Test func aRegistrationEndsWithItsTTL() async throws {
+    @Test func registrationExpiresAfterTTL() async throws {
         try await withRedis { server, fixture in
-            let entry = try member("a")
+            let entry = try makeMember("a")
             try await fixture.call { $0.register(entry, ttl: .milliseconds(50), $1) }
             while try await fixture.call({ $0.members($1) }).members != [] {}
         }
     }
 
-    @Test func unregisteringTakesBackOnlyOnesOwn() async throws {
+    @Test func unregisterRemovesOnlyOwnGeneration() async throws {
         try await withRedis { server, fixture in
-            let entry = try member("a", generation: 1)
+            let entry = try makeMember("a", generation: 1)
             let id = NodeID(name: entry.name, generation: entry.generation)
             try await fixture.call { $0.register(entry, ttl: .seconds(10), $1) }
-            // A later generation, of another process.
-            let later = try MemberEntry.encode(try member("a", generation: 2))
+            // Another process registers a later generation under the same name.
+            let later = try MemberEntry.encode(try makeMember("a", generation: 2))
             try server.cli("set", "apus:test:member:a", String(decoding: later, as: UTF8.self))
             try await fixture.call { $0.unregister(id, $1) }
             #expect(try server.cli("exists", "apus:test:member:a") == "1")
@@ -98,10 +99,10 @@ struct RedisRegistryTests {
         try await withRedis { server, fixture in
             let own = ours
             for (name, cluster) in [("a", ours), ("b", theirs)] {
-                let entry = try member(name, cluster: cluster)
+                let entry = try makeMember(name, cluster: cluster)
                 try await fixture.call { $0.register(entry, ttl: .seconds(10), $1) }
             }
-            let fresh = try member("c")
+            let fresh = try makeMember("c")
             try await fixture.call { $0.register(fresh, ttl: .seconds(10), $1) }
             let garbage = [
                 "", "null", "{}", "[1]", "\u{1}\u{2}", #"{"cluster":null,"name":"g0"}"#,
@@ -117,10 +118,10 @@ struct RedisRegistryTests {
                 try server.cli("sadd", "apus:test:members", "g\(number)")
             }
             try server.cli("sadd", "apus:test:members", "NOT A NAME")
-            // Shown as nothing, as an entry whose time is up.
+            // A key of the wrong type reads as missing, like an expired entry.
             try server.cli("lpush", "apus:test:member:list", "x")
             try server.cli("sadd", "apus:test:members", "list")
-            // What nobody names is not looked for.
+            // An entry that the members set does not list is never read.
             try server.cli("set", "apus:test:member:unnamed", "x")
             let before = try await fixture.call { $0.members($1) }
             #expect(before.members.map(\.name.rawValue) == ["a", "b", "c"])
@@ -131,10 +132,10 @@ struct RedisRegistryTests {
         }
     }
 
-    @Test func aListingReadsEveryPage() async throws {
+    @Test func listingReadsEveryPage() async throws {
         try await withRedis { server, fixture in
             for number in 0..<600 {
-                let entry = try member("n\(number)")
+                let entry = try makeMember("n\(number)")
                 fixture.loop.execute { [registry = fixture.registry] in
                     registry.register(entry, ttl: .seconds(60)) { _ in }
                 }
@@ -145,28 +146,28 @@ struct RedisRegistryTests {
         }
     }
 
-    @Test func oneOfManyFounds() async throws {
+    @Test func concurrentFounderClaimsAgreeOnOneCluster() async throws {
         let server = try RedisServer()
-        defer { server.end() }
+        defer { server.stop() }
         try await server.start()
-        let answers = Record<FounderClaim>()
+        let results = ValueCollector<FounderClaim>()
         try await withThrowingTaskGroup(of: Void.self) { group in
             for number in 0..<8 {
                 group.addTask { [port = server.port] in
                     try await withRegistry(url: "redis://127.0.0.1:\(port)") { fixture in
-                        try await fixture.connected()
+                        try await fixture.waitForConnection()
                         let candidate = ClusterID(high: 7, low: UInt64(number))
-                        answers.append(
+                        results.append(
                             try await fixture.call { $0.claimFounder(candidate, ttl: .seconds(30), $1) })
                     }
                 }
             }
             try await group.waitForAll()
         }
-        #expect(answers.values.count == 8 && Set(answers.values).count == 1)
+        #expect(results.values.count == 8 && Set(results.values).count == 1)
     }
 
-    @Test func aConfirmedClusterStays() async throws {
+    @Test func confirmedClusterIDIsPermanent() async throws {
         try await withRedis { server, fixture in
             let (ours, theirs) = (ours, theirs)
             let none = try await fixture.call { $0.clusterID($1) }
@@ -175,7 +176,7 @@ struct RedisRegistryTests {
             let confirmed = try await fixture.call { $0.confirmCluster(ours, $1) }
             let known = try await fixture.call { $0.clusterID($1) }
             #expect(founder == FounderClaim(id: ours, isConfirmed: false) && confirmed == ours && known == ours)
-            // The claim ends; who comes then does not found another cluster.
+            // After the founder claim has expired, a late node must not found another cluster.
             try server.cli("del", "apus:test:founder")
             let late = try await fixture.call { $0.claimFounder(theirs, ttl: .seconds(30), $1) }
             let stray = try await fixture.call { $0.confirmCluster(theirs, $1) }
@@ -185,7 +186,7 @@ struct RedisRegistryTests {
         }
     }
 
-    @Test func aViewIsWonByTheFirst() async throws {
+    @Test func firstViewClaimWins() async throws {
         try await withRedis { server, fixture in
             let (a, b) = (try #require(NodeName("a")), try #require(NodeName("b")))
             let first = try await fixture.call { $0.claimView(7, by: a, ttl: .seconds(30), $1) }
@@ -195,7 +196,7 @@ struct RedisRegistryTests {
         }
     }
 
-    @Test func theHighestTokenStays() async throws {
+    @Test func resultWithHighestTokenWins() async throws {
         try await withRedis { server, fixture in
             let id = TaskID(high: 5, low: 6)
             func write(_ token: FencingToken, _ text: String) async throws -> WriteOutcome {
@@ -204,7 +205,7 @@ struct RedisRegistryTests {
             }
             let none = try await fixture.call { $0.readResult(id, $1) }
             #expect(none == nil)
-            // Beyond 53 bits, and where the digits of one part are more than the other's.
+            // The steps include terms beyond 53 bits, and token parts with different numbers of digits.
             let steps: [(FencingToken, String, WriteOutcome, String)] = [
                 (token(1, 9, 9), "a", .written, "a"),
                 (token(1, 9, 9), "b", .present, "a"),
@@ -231,7 +232,7 @@ struct RedisRegistryTests {
         }
     }
 
-    @Test func aLostScriptIsSentAgain() async throws {
+    @Test func flushedScriptIsReloaded() async throws {
         try await withRedis { server, fixture in
             try server.cli("script", "flush")
             let result = StoredResult(
@@ -241,7 +242,7 @@ struct RedisRegistryTests {
         }
     }
 
-    @Test func documentsOfAnyBytesComeBack() async throws {
+    @Test func binaryDocumentsRoundTripUpToLimit() async throws {
         try await withRedis { server, fixture in
             for size in [0, 1, 16_384, 1 << 20, Limits.registryDocumentBytes] {
                 let document = (0..<size).map { UInt8(truncatingIfNeeded: $0 &* 31) }
@@ -258,9 +259,9 @@ struct RedisRegistryTests {
         }
     }
 
-    @Test func answersComeInTheOrderOfTheCalls() async throws {
+    @Test func responsesArriveInCallOrder() async throws {
         try await withRedis { server, fixture in
-            let order = Record<Int>()
+            let order = ValueCollector<Int>()
             fixture.loop.execute { [registry = fixture.registry] in
                 for number in 0..<2000 {
                     let result = StoredResult(
@@ -277,9 +278,9 @@ struct RedisRegistryTests {
         }
     }
 
-    @Test func callsBeyondTheBoundAreRefusedAtOnce() async throws {
+    @Test func callsOverLimitFailImmediately() async throws {
         try await withRedis { server, fixture in
-            let outcomes = Record<Bool>()
+            let outcomes = ValueCollector<Bool>()
             fixture.loop.execute { [registry = fixture.registry] in
                 for _ in 0..<Limits.registryCommands + 100 {
                     registry.readResult(TaskID(high: 0, low: 0)) { result in
@@ -289,7 +290,7 @@ struct RedisRegistryTests {
             }
             let values = try await outcomes.wait(count: Limits.registryCommands + 100)
             #expect((100...110).contains(values.filter { !$0 }.count))
-            let large = Record<Bool>()
+            let large = ValueCollector<Bool>()
             fixture.loop.execute { [registry = fixture.registry] in
                 let document = [UInt8](repeating: 0, count: Limits.registryDocumentBytes)
                 for number in 0..<12 {
@@ -300,13 +301,13 @@ struct RedisRegistryTests {
                     }
                 }
             }
-            let answers = try await large.wait(count: 12)
-            #expect(answers.filter { $0 }.count == (Limits.registryBytes - 1) / Limits.registryDocumentBytes)
+            let results = try await large.wait(count: 12)
+            #expect(results.filter { $0 }.count == (Limits.registryBytes - 1) / Limits.registryDocumentBytes)
         }
     }
 
-    /// Whatever lies at our keys, calls end in errors, and the connection lives.
-    @Test func valuesOfAWrongKindAreErrors() async throws {
+    /// Unexpected values under the registry's keys make calls fail, but leave the connection open.
+    @Test func valuesOfWrongTypeCauseErrors() async throws {
         try await withRedis { server, fixture in
             let id = TaskID(high: 1, low: 1)
             let (ours, a) = (ours, try #require(NodeName("a")))
@@ -336,17 +337,17 @@ struct RedisRegistryTests {
         }
     }
 
-    @Test func theStaticRegistrySaysThatItIsNone() async throws {
+    @Test func staticRegistryErrorSuggestsRedisOption() async throws {
         let loop = try EventLoop(name: "test")
         loop.start()
-        let answers = Record<String>()
+        let results = ValueCollector<String>()
         loop.execute {
             let registry = StaticRegistry(scheduler: loop)
-            registry.members { if case .failure(let error) = $0 { answers.append(error.description) } }
-            #expect(answers.values == [])
+            registry.members { if case .failure(let error) = $0 { results.append(error.description) } }
+            #expect(results.values == [])
         }
-        let told = try await answers.wait(count: 1)
-        #expect(told[0].contains("--redis"))
+        let messages = try await results.wait(count: 1)
+        #expect(messages[0].contains("--redis"))
         await loop.shutdown()
     }
 }

@@ -3,13 +3,13 @@ import ApusPrimitives
 import Foundation
 import Glibc
 
-/// A redis-server of a test's own, on a free port of the loopback interface and in a directory of its own. It ends with
-/// the test, by its own pid.
+/// A redis-server process for one test, on a free loopback port and in its own directory. The process is killed by its
+/// PID when the test ends.
 final class RedisServer {
     var port: UInt16 { ports.clients.number }
-    /// For the other shards, if it is one of several.
+    /// The cluster bus port, which the other shards use in cluster mode.
     var busPort: UInt16 { ports.bus.number }
-    private let ports: (clients: HeldPort, bus: HeldPort)
+    private let ports: (clients: ReservedPort, bus: ReservedPort)
     private let directory: String
     private let program: String
     private let arguments: [String]
@@ -25,17 +25,17 @@ final class RedisServer {
 
     init(program: String = redis, arguments: [String] = []) throws {
         self.program = program
-        ports = (try HeldPort(), try HeldPort())
+        ports = (try ReservedPort(), try ReservedPort())
         directory = FileManager.default.temporaryDirectory.appendingPathComponent("apus-\(UUID().uuidString)").path
         try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
         self.arguments = arguments
     }
 
-    deinit { end() }
+    deinit { stop() }
 
     var pid: Int32 { process?.processIdentifier ?? 0 }
 
-    /// Starts it, or starts it again. Returns when it accepts connections.
+    /// Starts or restarts the server, and returns when it accepts connections.
     func start() async throws {
         let process = Process()
         process.executableURL = URL(fileURLWithPath: program)
@@ -63,19 +63,19 @@ final class RedisServer {
 
     func signal(_ number: Int32) { if pid > 0, process?.isRunning == true { kill(pid, number) } }
 
-    /// SIGKILL, and waits for its end.
+    /// Sends SIGKILL, and waits for the process to exit.
     func crash() {
         signal(SIGKILL)
         process?.waitUntilExit()
         process = nil
     }
 
-    func end() {
+    func stop() {
         crash()
-        try? FileManager.default.removeItem(atPath: directory)  // It lies in the temporary directory.
+        try? FileManager.default.removeItem(atPath: directory)  // Best-effort cleanup.
     }
 
-    /// What `redis-cli` prints, without the last line's end.
+    /// Runs `redis-cli` against the server, and returns its output without the trailing newline.
     @discardableResult
     func cli(_ arguments: String...) throws -> String {
         let process = Process()

@@ -3,8 +3,8 @@ import ApusRegistry
 import Testing
 
 @Suite struct RedisURLFuzzTests {
-    /// But for its login, which it does not print as it was written.
-    @Test func whatIsAcceptedPrintsAndReadsBackAsItself() async {
+    /// URLs with a password are skipped, because the description redacts the password.
+    @Test func acceptedURLRoundTrips() async {
         var mutator = Mutator(
             texts: ["redis://cache.local:6380/2", "redis://[::1]", "redis://ann:se%40cret@10.0.0.1/0"],
             words: [":", "[", "]", "/", "@", "%", "%00", "%2F"])

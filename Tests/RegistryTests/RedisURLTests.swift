@@ -15,7 +15,7 @@ struct RedisURLTests {
             ("redis://[::1]:7000", "::1", 7000, nil, nil, 0),
             ("redis://[::1]", "::1", 6379, nil, nil, 0),
         ] as [(String, String, UInt16, String?, String?, Int)])
-    func validURLsAreRead(
+    func validURLsAreParsed(
         text: String, host: String, port: UInt16, user: String?, password: String?, database: Int
     ) throws {
         let url = try RedisURL(text)
@@ -33,19 +33,19 @@ struct RedisURLTests {
         ("redis://a b", "character"), ("rediss://h?x=1", "ca=FILE"), ("rediss://h?ca=", "ca=FILE"),
         ("rediss://h?ca=a&ca=b", "once"), ("rediss://h?key=a", "without cert"), ("rediss://h#a", "fragment"),
     ])
-    func othersAreRefusedWithTheReason(text: String, reason: String) {
+    func invalidURLsAreRejectedWithReason(text: String, reason: String) {
         let error = #expect(throws: RedisURL.Invalid.self) { try RedisURL(text) }
         #expect(error?.description.contains(reason) == true)
     }
 
-    @Test func theFilesOfTLSAreRead() throws {
+    @Test func tlsFileParametersAreParsed() throws {
         let url = try RedisURL("rediss://h:1/2?key=k&ca=/etc/a%20b.pem&cert=c")
         #expect(url.tls == RedisTLS(authorities: "/etc/a b.pem", certificate: "c", key: "k") && url.database == 2)
         #expect(try RedisURL(url.description) == url)
         #expect(try RedisURL("rediss://h").tls?.files.isEmpty == true && RedisURL("redis://h").tls == nil)
     }
 
-    @Test func thePasswordIsNotPrinted() throws {
+    @Test func descriptionRedactsPassword() throws {
         #expect(try RedisURL("redis://me:secret@h:1/2").description == "redis://me:***@h:1/2")
     }
 }

@@ -5,7 +5,7 @@ import Testing
 @testable import ApusSchedules
 
 @Suite struct CronFuzzTests {
-    @Test func whatIsAcceptedReadsBackAsItselfAndComesToPass() async {
+    @Test func acceptedExpressionRoundTripsAndHasNextFiring() async {
         var mutator = Mutator(
             texts: ["*/15 9-17 * * mon-fri", "0 0 29 2 *", "30 5/10 1,2 ? jan-mar 0,7", "@daily"],
             words: ["*", "/", "-", ",", "?", " ", "7", "31", "59", "60", "sun", "dec"])

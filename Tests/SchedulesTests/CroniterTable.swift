@@ -1,6 +1,6 @@
-// Times as croniter 7.0.0 (Python) tells them, in UTC, for expressions drawn at random: the start, and the three next. The
-// second comes first where there are six fields. Left out are expressions in which a day field begins with `*/` and the
-// other is restricted, too: there croniter does not follow crontab(5).
+// Firing times that croniter 7.0.0 (Python) computes in UTC for random expressions. Each row has a start time and the
+// next three firings. In six-field expressions, the seconds field comes first. Expressions in which one day field
+// begins with `*/` and the other is also restricted are omitted, because croniter deviates from crontab(5) for them.
 enum CroniterTable {
     static let rows: [(expression: String, start: Int64, next: [Int64])] = [
         ("* * * * 1-5,3 */2", 912070277, [915235200, 915235201, 915235202]),

@@ -4,12 +4,12 @@ import Testing
 
 @testable import ApusSecurity
 
-/// Keys that a test changes, and what was refused. `@unchecked`: only touched on the loop.
+/// A key policy that a test can change, and that records rejections. `@unchecked`: only accessed on the loop.
 final class TestPolicy: LinkKeyPolicy, @unchecked Sendable {
     var dialled: ClusterKey?
     var accepted: [KeyID: ClusterKey]
     var acceptsPlain: Bool
-    var refusals: [LinkRejection] = []
+    var rejections: [LinkRejection] = []
 
     init(_ keys: ClusterKey..., acceptsPlain: Bool = false) {
         dialled = keys.first
@@ -19,23 +19,24 @@ final class TestPolicy: LinkKeyPolicy, @unchecked Sendable {
 
     func key(toDial address: Address) -> ClusterKey? { dialled }
     func key(accepting id: KeyID) -> ClusterKey? { accepted[id] }
-    func handleRejection(_ peer: Address?, _ reason: LinkRejection) { refusals.append(reason) }
+    func handleRejection(_ peer: Address?, _ reason: LinkRejection) { rejections.append(reason) }
 }
 
-/// One end of a connection, and all that it was told. `@unchecked`: only touched on the loop.
-final class End: ByteStreamDelegate, @unchecked Sendable {
+/// One end of a connection, which records and validates its delegate callbacks. `@unchecked`: only accessed on the
+/// loop.
+final class StreamEndpoint: ByteStreamDelegate, @unchecked Sendable {
     var stream: (any ByteStream)?
     var isConnected = false
     var bytes: [UInt8] = []
     var hasEnded = false
     var drains = 0
     var failure: SystemError?
-    /// Stops reading after each part.
-    var pauses = false
+    /// Whether to stop reading after each received chunk.
+    var pausesAfterRead = false
     private var isWanted = false
     private var isCalling = false
 
-    func call(_ body: (any ByteStream) -> Void) {
+    func withStream(_ body: (any ByteStream) -> Void) {
         isCalling = true
         if let stream { body(stream) }
         isCalling = false
@@ -43,48 +44,50 @@ final class End: ByteStreamDelegate, @unchecked Sendable {
 
     func read(_ isWanted: Bool) {
         self.isWanted = isWanted
-        call { $0.setReading(isWanted) }
+        withStream { $0.setReading(isWanted) }
     }
 
-    func write(_ bytes: [UInt8]) { call { $0.write(bytes) } }
+    func write(_ bytes: [UInt8]) { withStream { $0.write(bytes) } }
 
-    private func told() { #expect(!isCalling && failure == nil, "told from within a call, or after the end") }
+    private func expectValidCallback() {
+        #expect(!isCalling && failure == nil, "told from within a call, or after the end")
+    }
 
     func didConnect() {
-        told()
+        expectValidCallback()
         isConnected = true
     }
 
     func didReceive(_ part: UnsafeRawBufferPointer) {
-        told()
+        expectValidCallback()
         #expect(isWanted && !hasEnded)
         bytes += part
-        if pauses { read(false) }
+        if pausesAfterRead { read(false) }
     }
 
     func remoteDidFinish() {
-        told()
+        expectValidCallback()
         #expect(isWanted)
         hasEnded = true
     }
 
     func didDrain() {
-        told()
+        expectValidCallback()
         #expect(stream?.queuedBytes == 0)
         drains += 1
     }
 
     func didFail(_ error: SystemError) {
-        told()
+        expectValidCallback()
         failure = error
     }
 }
 
-/// A loop with a port. `@unchecked`: only touched on the loop.
-final class Bench: @unchecked Sendable {
+/// An event loop with a TCP network and the connections that it has accepted. `@unchecked`: only accessed on the loop.
+final class NetworkFixture: @unchecked Sendable {
     let loop: EventLoop
     let tcp: TCPNetwork
-    var accepted: [End] = []
+    var accepted: [StreamEndpoint] = []
 
     private init() throws {
         loop = try EventLoop(name: "test")
@@ -92,15 +95,15 @@ final class Bench: @unchecked Sendable {
         loop.start()
     }
 
-    static func with(_ body: (Bench) async throws -> Void) async throws {
-        let bench = try Bench()
+    static func with(_ body: (NetworkFixture) async throws -> Void) async throws {
+        let fixture = try NetworkFixture()
         do {
-            try await body(bench)
+            try await body(fixture)
         } catch {
-            await bench.loop.shutdown()
+            await fixture.loop.shutdown()
             throw error
         }
-        await bench.loop.shutdown()
+        await fixture.loop.shutdown()
     }
 
     func run<Value: Sendable>(_ body: @escaping @Sendable () -> Value) async -> Value {
@@ -109,18 +112,18 @@ final class Bench: @unchecked Sendable {
         }
     }
 
-    /// Waits until `condition` holds on the loop.
-    func sees(_ condition: @escaping @Sendable () -> Bool) async -> Bool {
+    /// Polls `condition` on the loop until it holds. Returns false after 30 seconds.
+    func waitFor(_ condition: @escaping @Sendable () -> Bool) async -> Bool {
         let end = ContinuousClock.now + .seconds(30)
         while ContinuousClock.now < end {
             if await run(condition) { return true }
-            // A cancelled test fails by its condition.
+            // Cancellation is ignored, since the condition decides the result.
             try? await Task.sleep(for: .milliseconds(1))
         }
         return false
     }
 
-    func network(_ policy: TestPolicy) -> SecureNetwork {
+    func makeSecureNetwork(_ policy: TestPolicy) -> SecureNetwork {
         SecureNetwork(sharedKeysOver: tcp, policy: policy, scheduler: loop)
     }
 
@@ -130,7 +133,7 @@ final class Bench: @unchecked Sendable {
                 try network.listen(
                     at: Address(host: "127.0.0.1", port: 0),
                     onAccept: { [self] stream, _ in
-                        let end = End()
+                        let end = StreamEndpoint()
                         end.stream = stream
                         stream.setDelegate(end)
                         accepted.append(end)
@@ -140,25 +143,27 @@ final class Bench: @unchecked Sendable {
         }.get()
     }
 
-    func dial(_ address: Address, on network: any StreamNetwork) async -> End {
+    func dial(_ address: Address, on network: any StreamNetwork) async -> StreamEndpoint {
         await run {
-            let end = End()
+            let end = StreamEndpoint()
             end.stream = network.connect(to: address, delegate: end)
             return end
         }
     }
 
-    /// Both ends of a connection that is there.
-    func connect(_ address: Address, on network: any StreamNetwork) async throws -> (dialler: End, acceptor: End) {
+    /// Establishes a connection and returns both of its ends.
+    func connect(_ address: Address, on network: any StreamNetwork) async throws -> (
+        dialler: StreamEndpoint, acceptor: StreamEndpoint
+    ) {
         let before = await run { self.accepted.count }
         let dialler = await dial(address, on: network)
-        try #require(await sees { dialler.isConnected && self.accepted.count > before })
+        try #require(await waitFor { dialler.isConnected && self.accepted.count > before })
         return (dialler, await run { self.accepted[before] })
     }
 }
 
-/// Bytes in which no part looks like another.
-func sample(_ count: Int) -> [UInt8] {
+/// Returns bytes with a long, prime period, so that reordered or duplicated chunks are detected.
+func makeTestBytes(_ count: Int) -> [UInt8] {
     let pattern = (0..<65_521).map { UInt8(truncatingIfNeeded: $0 ^ ($0 >> 8)) }
     var bytes: [UInt8] = []
     while bytes.count < count { bytes += pattern.prefix(count - bytes.count) }

@@ -5,35 +5,39 @@ import Testing
 
 @testable import ApusSecurity
 
-/// What `ByteStream` promises. TCP is among the kinds, so that the tests ask for nothing else.
+/// Tests the `ByteStream` contract. The tests also run on plain TCP, which ensures that they require no more than TCP
+/// provides.
 @Suite(.serialized) struct StreamTests {
     enum Kind: CaseIterable {
-        case tcp, plain, sealed
-        /// With a new key after every three records.
-        case updating
+        case tcp, plain, encrypted
+        /// Encrypted, with a key update after every three records.
+        case rekeying
 
-        func network(_ bench: Bench) -> any StreamNetwork {
+        func makeNetwork(_ fixture: NetworkFixture) -> any StreamNetwork {
             switch self {
-            case .tcp: bench.tcp
-            case .plain: bench.network(TestPolicy(acceptsPlain: true))
-            case .sealed: bench.network(TestPolicy(.random()))
-            case .updating:
+            case .tcp: fixture.tcp
+            case .plain: fixture.makeSecureNetwork(TestPolicy(acceptsPlain: true))
+            case .encrypted: fixture.makeSecureNetwork(TestPolicy(.random()))
+            case .rekeying:
                 SecureNetwork(
-                    TLSSharedKeyRole(TestPolicy(.random()), recordsPerKey: 3), over: bench.tcp, scheduler: bench.loop)
+                    TLSSharedKeyRole(TestPolicy(.random()), recordsPerKey: 3), over: fixture.tcp,
+                    scheduler: fixture.loop)
             }
         }
 
-        func pair(_ bench: Bench) async throws -> (dialler: End, acceptor: End) {
-            let network = network(bench)
-            return try await bench.connect(try await bench.listen(on: network), on: network)
+        func makeConnectedPair(_ fixture: NetworkFixture) async throws -> (
+            dialler: StreamEndpoint, acceptor: StreamEndpoint
+        ) {
+            let network = makeNetwork(fixture)
+            return try await fixture.connect(try await fixture.listen(on: network), on: network)
         }
     }
 
-    @Test(arguments: Kind.allCases) func largeFramesGoBothWaysAtOnce(kind: Kind) async throws {
-        try await Bench.with { bench in
-            let (a, b) = try await kind.pair(bench)
-            let frame = sample(8 << 20)
-            await bench.run {
+    @Test(arguments: Kind.allCases) func largeFramesTransferInBothDirectionsAtOnce(kind: Kind) async throws {
+        try await NetworkFixture.with { fixture in
+            let (a, b) = try await kind.makeConnectedPair(fixture)
+            let frame = makeTestBytes(8 << 20)
+            await fixture.run {
                 for end in [a, b] {
                     end.write(frame)
                     end.write([7])
@@ -41,89 +45,89 @@ import Testing
                     end.read(true)
                 }
             }
-            #expect(await bench.sees { [a, b].allSatisfy { $0.bytes.count > frame.count && $0.drains > 0 } })
-            let isSame = await bench.run { [a, b].allSatisfy { $0.bytes == frame + [7] } }
+            #expect(await fixture.waitFor { [a, b].allSatisfy { $0.bytes.count > frame.count && $0.drains > 0 } })
+            let isSame = await fixture.run { [a, b].allSatisfy { $0.bytes == frame + [7] } }
             #expect(isSame)
         }
     }
 
-    @Test(arguments: Kind.allCases) func aReaderThatPausesLosesNothingAndHearsTheEndLast(kind: Kind) async throws {
-        try await Bench.with { bench in
-            let (a, b) = try await kind.pair(bench)
-            let bytes = sample(1 << 20)
-            await bench.run {
-                b.pauses = true
+    @Test(arguments: Kind.allCases) func pausingReaderReceivesAllBytesBeforeEndOfStream(kind: Kind) async throws {
+        try await NetworkFixture.with { fixture in
+            let (a, b) = try await kind.makeConnectedPair(fixture)
+            let bytes = makeTestBytes(1 << 20)
+            await fixture.run {
+                b.pausesAfterRead = true
                 a.write(bytes)
-                a.call { $0.finishWriting() }
+                a.withStream { $0.finishWriting() }
             }
-            let hasEnded = await bench.sees {
+            let hasEnded = await fixture.waitFor {
                 if !b.hasEnded { b.read(true) }
                 return b.hasEnded
             }
             #expect(hasEnded)
-            let isSame = await bench.run { b.bytes == bytes }
+            let isSame = await fixture.run { b.bytes == bytes }
             #expect(isSame)
         }
     }
 
     @Test(arguments: Kind.allCases, [true, false])
-    func whoHasFinishedStillReads(kind: Kind, diallerFirst: Bool) async throws {
-        try await Bench.with { bench in
-            let (a, b) = try await kind.pair(bench)
+    func halfClosedStreamStillReceives(kind: Kind, diallerFirst: Bool) async throws {
+        try await NetworkFixture.with { fixture in
+            let (a, b) = try await kind.makeConnectedPair(fixture)
             let (first, second) = diallerFirst ? (a, b) : (b, a)
-            await bench.run {
-                // The dialler of a plain link speaks first.
+            await fixture.run {
+                // On a plaintext link, the dialer must send first.
                 a.write([0])
-                first.call { $0.finishWriting() }
+                first.withStream { $0.finishWriting() }
                 first.write([9])
                 first.read(true)
                 second.read(true)
             }
-            #expect(await bench.sees { second.hasEnded })
-            let answer = sample(600_000)
-            await bench.run {
-                second.write(answer)
-                second.call { $0.finishWriting() }
+            #expect(await fixture.waitFor { second.hasEnded })
+            let response = makeTestBytes(600_000)
+            await fixture.run {
+                second.write(response)
+                second.withStream { $0.finishWriting() }
             }
-            #expect(await bench.sees { first.hasEnded })
-            let isSame = await bench.run {
-                diallerFirst ? a.bytes == answer && b.bytes == [0] : a.bytes.isEmpty && b.bytes == [0] + answer
+            #expect(await fixture.waitFor { first.hasEnded })
+            let isSame = await fixture.run {
+                diallerFirst ? a.bytes == response && b.bytes == [0] : a.bytes.isEmpty && b.bytes == [0] + response
             }
             #expect(isSame)
         }
     }
 
-    @Test(arguments: Kind.allCases) func whatIsWrittenBeforeTheConnectionWaitsForIt(kind: Kind) async throws {
-        try await Bench.with { bench in
-            let network = kind.network(bench)
-            let address = try await bench.listen(on: network)
-            await bench.run {
-                let end = End()
+    @Test(arguments: Kind.allCases) func writesBeforeConnectAreBuffered(kind: Kind) async throws {
+        try await NetworkFixture.with { fixture in
+            let network = kind.makeNetwork(fixture)
+            let address = try await fixture.listen(on: network)
+            await fixture.run {
+                let end = StreamEndpoint()
                 end.stream = network.connect(to: address, delegate: end)
                 end.write([0, 1, 2])
-                end.call { $0.finishWriting() }
+                end.withStream { $0.finishWriting() }
             }
-            try #require(await bench.sees { !bench.accepted.isEmpty })
-            await bench.run { bench.accepted[0].read(true) }
-            #expect(await bench.sees { bench.accepted[0].hasEnded && bench.accepted[0].bytes == [0, 1, 2] })
+            try #require(await fixture.waitFor { !fixture.accepted.isEmpty })
+            await fixture.run { fixture.accepted[0].read(true) }
+            #expect(await fixture.waitFor { fixture.accepted[0].hasEnded && fixture.accepted[0].bytes == [0, 1, 2] })
         }
     }
 
-    @Test(arguments: Kind.allCases) func aCloseWithoutAWordIsAnEnd(kind: Kind) async throws {
-        try await Bench.with { bench in
-            let (a, b) = try await kind.pair(bench)
-            await bench.run {
+    @Test(arguments: Kind.allCases) func abruptCloseIsReportedAsEndOfStream(kind: Kind) async throws {
+        try await NetworkFixture.with { fixture in
+            let (a, b) = try await kind.makeConnectedPair(fixture)
+            await fixture.run {
                 a.write([0, 1])
-                a.call { $0.close() }
+                a.withStream { $0.close() }
                 b.read(true)
             }
-            #expect(await bench.sees { b.hasEnded && b.bytes == [0, 1] && b.failure == nil && a.failure == nil })
+            #expect(await fixture.waitFor { b.hasEnded && b.bytes == [0, 1] && b.failure == nil && a.failure == nil })
         }
     }
 
-    @Test(arguments: Kind.allCases) func aPortOfNobodyIsRefused(kind: Kind) async throws {
-        try await Bench.with { bench in
-            // A port that is bound and does not listen: nobody else gets it meanwhile.
+    @Test(arguments: Kind.allCases) func connectingToClosedPortIsRefused(kind: Kind) async throws {
+        try await NetworkFixture.with { fixture in
+            // The socket is bound, so that no other test gets the port, but does not listen.
             let socket = Glibc.socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
             defer { close(socket) }
             var name = sockaddr_in()
@@ -137,8 +141,8 @@ import Testing
             }
             try #require(isBound)
             let address = Address(host: "127.0.0.1", port: UInt16(bigEndian: name.sin_port))
-            let end = await bench.dial(address, on: kind.network(bench))
-            #expect(await bench.sees { end.failure?.isConnectionRefused == true && !end.isConnected })
+            let end = await fixture.dial(address, on: kind.makeNetwork(fixture))
+            #expect(await fixture.waitFor { end.failure?.isConnectionRefused == true && !end.isConnected })
         }
     }
 }

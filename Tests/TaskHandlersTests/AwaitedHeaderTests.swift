@@ -5,7 +5,9 @@ import Testing
 @testable import ApusTaskHandlers
 
 @Suite struct AwaitedHeaderTests {
-    @Test(arguments: 1...50 as ClosedRange<UInt64>) func itIsJSONInASCIIWithTheLatestThatFit(seed: UInt64) throws {
+    @Test(arguments: 1...50 as ClosedRange<UInt64>) func headerIsASCIIJSONWithTheLatestEntriesThatFit(seed: UInt64)
+        throws
+    {
         var random = SeededGenerator(seed: seed)
         let letters = ["a", "\"", "\\", "é", "😀", "\u{7F}", " "]
         let all = (0..<UInt64.random(in: 1...100, using: &random)).map { number in
@@ -17,10 +19,10 @@ import Testing
         let text = try #require(AwaitedHeader.value(for: all))
         #expect(
             text.utf8.count <= HandlerLimits.awaitedHeaderBytes && text.utf8.allSatisfy { (0x20..<0x7F).contains($0) })
-        let told = try JSONParser.parse(Array(text.utf8)).elements
-        #expect(told.map { $0["signal"]?.text } == all.suffix(told.count).map(\.signal))
-        #expect(told.count == all.count || text.utf8.count > HandlerLimits.awaitedHeaderBytes - 700)
+        let entries = try JSONParser.parse(Array(text.utf8)).elements
+        #expect(entries.map { $0["signal"]?.text } == all.suffix(entries.count).map(\.signal))
+        #expect(entries.count == all.count || text.utf8.count > HandlerLimits.awaitedHeaderBytes - 700)
     }
 
-    @Test func aTaskThatHasNotWaitedHasNone() { #expect(AwaitedHeader.value(for: []) == nil) }
+    @Test func taskThatNeverWaitedHasNoHeader() { #expect(AwaitedHeader.value(for: []) == nil) }
 }

@@ -10,7 +10,7 @@ import Testing
 
     init() throws { work = try Workspace() }
 
-    @Test func everyTypeIsServedOnce() {
+    @Test func everyBuiltinTypeHasOneHandler() {
         #expect(
             BuiltinHandlers.all(http: work.http).map(\.taskType).sorted() == [
                 "apus.callback", "data", "echo", "email", "fail", "for_each", "gather", "http", "image", "noop",
@@ -27,16 +27,16 @@ import Testing
         #expect(result == Array(payload.utf8))
     }
 
-    /// Only what takes no time may run on the loop: a large payload is looked through first.
-    @Test(arguments: ["noop", "echo", "sleep", "fail", "data"]) func onlyWhatTakesNoTimeIsBrief(type: String) throws {
+    /// Only trivial work may run on the event loop, and a large payload takes time to scan.
+    @Test(arguments: ["noop", "echo", "sleep", "fail", "data"]) func onlyTrivialTasksRunInline(type: String) throws {
         let handler = try #require(BuiltinHandlers.all(http: work.http).first { $0.taskType == type })
-        let isSmallBrief = handler.runsInline(try work.attempt(Array("1".utf8)).spec)
-        #expect(isSmallBrief == ["noop", "echo"].contains(type))
+        let smallRunsInline = handler.runsInline(try work.attempt(Array("1".utf8)).spec)
+        #expect(smallRunsInline == ["noop", "echo"].contains(type))
         let large = [UInt8](repeating: UInt8(ascii: "1"), count: HandlerLimits.inlinePayloadBytes + 1)
         #expect(!handler.runsInline(try work.attempt(large).spec))
     }
 
-    @Test func gatherReturnsWhatItsParentsDid() async throws {
+    @Test func gatherReturnsParentOutcomes() async throws {
         let ids = (1...4).map { TaskID(high: 0x0199_0000_0000_7000, low: 1 << 63 | $0) }
         let parents = [
             ParentTask(id: ids[0], status: "completed", result: Array("[1.50]".utf8), resultBytes: 6),
@@ -62,8 +62,8 @@ import Testing
         #expect(failure?.isRetryable == true)
     }
 
-    @Test func aHandlerSeesWhoHasSubmittedItsTask() async throws {
-        struct Witness: TaskHandler {
+    @Test func handlerReceivesSubmittedBy() async throws {
+        struct SubmitterHandler: TaskHandler {
             let taskType = "witness"
             func run(_ attempt: TaskAttempt) async throws -> [UInt8] { Array((attempt.spec.submittedBy ?? "").utf8) }
         }
@@ -73,7 +73,7 @@ import Testing
         let attempt = TaskAttempt(
             id: plain.id, spec: spec, token: plain.token, deadline: plain.deadline, workDirectory: plain.workDirectory,
             node: plain.node)
-        #expect(try await Witness().run(attempt) == Array("ada".utf8))
+        #expect(try await SubmitterHandler().run(attempt) == Array("ada".utf8))
     }
 
     @Test func noopReturnsNull() async throws {
@@ -81,7 +81,7 @@ import Testing
     }
 
     @Test(arguments: [("{\"seconds\": 0.002}", 0.002), ("{\"milliseconds\": 2}", 0.002), ("{\"seconds\": 0}", 0)])
-    func sleepTakesItsTime(payload: String, seconds: Double) async throws {
+    func sleepWaitsForTheGivenDuration(payload: String, seconds: Double) async throws {
         let start = ContinuousClock.now
         #expect(try await work.run("sleep", payload) == .object([.init("slept", .number(seconds))]))
         #expect(ContinuousClock.now - start >= .seconds(seconds))
@@ -93,7 +93,7 @@ import Testing
         ("{\"seconds\":86401}", "from 0.0 to 86400.0"), ("{\"seconds\":\"1\"}", "is a string"),
         ("{\"second\":1}", "did you mean \"seconds\""),
     ])
-    func sleepRefusesOtherPayloads(payload: String, message: String) async throws {
+    func sleepRejectsInvalidPayloads(payload: String, message: String) async throws {
         let error = try await work.failure("sleep", payload)
         #expect(error.type == "invalid_payload")
         #expect(error.message.contains(message), "\(error.message)")
@@ -119,7 +119,7 @@ import Testing
                 ]))
     }
 
-    @Test func processTakesTheQueriesOfData() async throws {
+    @Test func processAcceptsDataQueries() async throws {
         let query =
             #"{"input": {"rows": [{"a": 1}, {"a": 2}]}, "aggregate": [{"op": "sum", "column": "a", "as": "sum"}]}"#
         let result = try await work.run("process", query)
@@ -128,7 +128,7 @@ import Testing
         #expect(try await work.failure("process", "7").type == "invalid_payload")
     }
 
-    @Test func failDescribesItsFailure() async throws {
+    @Test func failThrowsTheConfiguredError() async throws {
         let plain = try await work.failure("fail", "null")
         #expect(plain == HandlerError(type: "asked_to_fail", message: "failed on purpose", isRetryable: true))
         let other = try await work.failure("fail", "{\"message\":\"broken\",\"retryable\":false}")
@@ -136,7 +136,7 @@ import Testing
     }
 
     @Test(arguments: [(UInt32(1), false), (2, false), (3, true), (9, true)])
-    func failSucceedsAfterSoManyAttempts(attempt: UInt32, succeeds: Bool) async throws {
+    func failSucceedsAfterTheConfiguredAttempts(attempt: UInt32, succeeds: Bool) async throws {
         if succeeds {
             let result = try await work.run("fail", "{\"times\": 2}", attempt: attempt)
             #expect(result["attempt"]?.count == Int(attempt))
@@ -150,17 +150,17 @@ import Testing
     @Test(arguments: [
         "{\"times\": 1001}", "{\"times\": -1}", "{\"times\": 1.5}", "{\"retryable\": 1}", "[]", "{\"reason\": \"\"}",
     ])
-    func failRefusesOtherPayloads(payload: String) async throws {
+    func failRejectsInvalidPayloads(payload: String) async throws {
         #expect(try await work.failure("fail", payload).type == "invalid_payload")
     }
 
-    @Test func failRefusesAMessageBeyondItsLimit() async throws {
+    @Test func failRejectsAnOversizedMessage() async throws {
         let long = String(repeating: "x", count: Limits.errorBytes)
         #expect(try await work.failure("fail", "{\"message\":\"\(long)\"}").message == long)
         #expect(try await work.failure("fail", "{\"message\":\"\(long)x\"}").type == "invalid_payload")
     }
 
-    @Test func everyRunIsRecordedInALineOfItsOwn() async throws {
+    @Test func everyRunAppendsOneLineToTheCountFile() async throws {
         let work = work
         await withTaskGroup(of: Void.self) { group in
             for id in 0..<100 as Range<UInt64> {
@@ -171,11 +171,11 @@ import Testing
                             do {
                                 _ = try await work.run(type, payload, id: id)
                             } catch let error as HandlerError where error.type == "busy" {
-                                // Other tests have the threads.
+                                // Other tests are occupying the thread pool.
                                 await Task.yield()
                                 continue
                             } catch {
-                                // What the handlers return is the business of other tests.
+                                // Other tests cover the handlers' results and errors.
                             }
                             break
                         }
@@ -189,7 +189,7 @@ import Testing
         #expect(Set(lines).contains("01990000-0000-7000-8000-000000000007 1.1.1 node-1"))
     }
 
-    @Test func runRecordsMeetTheirLimits() async throws {
+    @Test func countFileSizeAndPathAreValidated() async throws {
         let line = "01990000-0000-7000-8000-000000000001 1.1.1 node-1\n".utf8.count
         try work.write(
             [UInt8](repeating: 0x0A, count: HandlerLimits.recordFileBytes - line), to: "runs")

@@ -6,14 +6,14 @@ import Testing
 
 @testable import ApusTaskHandlers
 
-/// Deliveries of callbacks, and how they are signed.
+/// Tests the delivery and signing of callbacks.
 @Suite(.timeLimit(.minutes(1))) struct CallbackHandlerTests {
     let work: Workspace
 
     init() throws { work = try Workspace() }
 
-    /// The example of the specification's reference libraries.
-    @Test func signatureOfTheSpecification() throws {
+    /// Uses the example from the reference libraries of the Standard Webhooks specification.
+    @Test func signatureMatchesTheReferenceExample() throws {
         let secrets = try WebhookSecrets("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")
         #expect(
             secrets.signature(
@@ -22,7 +22,7 @@ import Testing
                 == "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=")
     }
 
-    @Test func severalSecretsSignAll() throws {
+    @Test func everySecretAddsASignature() throws {
         let one = WebhookSecrets.random()
         let two = WebhookSecrets.random()
         #expect(one != two)
@@ -39,7 +39,7 @@ import Testing
         "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\nMfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw",
         String(repeating: "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n", count: HandlerLimits.webhookSecrets + 1),
     ])
-    func whatIsNoSecretIsRefusedAndNotRepeated(text: String) {
+    func invalidSecretIsRejectedWithoutBeingEchoed(text: String) {
         let error = #expect(throws: WebhookSecrets.Invalid.self) { try WebhookSecrets(text) }
         #expect(error?.description.contains("MfKQ") == false)
     }
@@ -51,7 +51,7 @@ import Testing
         return try await CallbackHandler(client: work.http, secrets: secrets).run(try work.attempt(payload))
     }
 
-    @Test func theMessageIsSentAsItIsAndSigned() async throws {
+    @Test func messageIsSentUnchangedAndSigned() async throws {
         let server = try await TestServer { _ in .init(204) }
         let secrets = try WebhookSecrets(WebhookSecrets.random())
         let result = try await deliver(to: server.url + "/hook", secrets: secrets)
@@ -70,7 +70,7 @@ import Testing
     }
 
     @Test(arguments: [(400, true), (404, true), (410, false), (302, true), (500, true), (503, true)])
-    func onlyGoneIsForGood(status: Int, isRetryable: Bool) async throws {
+    func onlyStatus410IsAPermanentFailure(status: Int, isRetryable: Bool) async throws {
         let server = try await TestServer { _ in .init(status, ["Location": "/elsewhere", "Retry-After": "9"]) }
         let secrets = try WebhookSecrets(WebhookSecrets.random())
         let error = try #require(

@@ -24,12 +24,15 @@ import Testing
         return (result["rows"]?.rendered, result["warnings"]?.elements.compactMap(\.text) ?? [])
     }
 
-    /// A JSON array whose column `a` has these values.
+    /// Returns a JSON array whose column `a` has the given values.
     private func column(_ values: [String]) -> String {
         "[" + values.map { #"{"a":\#($0)}"# }.joined(separator: ",") + "]"
     }
 
-    @Test(arguments: ColumnsTests.lists + [["9.50", "100.00"], ["31 Jan 2026", "2 Mar 2026"], ["-3", "9", "10"]])
+    @Test(
+        arguments: ColumnInferenceTests.orderedColumns + [
+            ["9.50", "100.00"], ["31 Jan 2026", "2 Mar 2026"], ["-3", "9", "10"],
+        ])
     func jsonStringsAreOrderedLikeCSVFields(cells: [String]) async throws {
         let sorted = try await run("json", column(cells.reversed().map(quoted)), "", #""sort":[{"column":"a"}]"#)
         #expect(sorted.rows == column(cells.map(quoted)))
@@ -67,7 +70,7 @@ import Testing
         (#"[{"a":9},{"a":"n/a"}]"#, "", #""missing": ["n/a"]"#), ("[\n{},\n]", "", ", line 3)"),
         (#"{"data":7}"#, #""record_path":"data""#, "points to a number, expected an array"),
     ])
-    func unclearJSONIsRejectedWithTheFix(text: String, options: String, message: String) async throws {
+    func ambiguousJSONIsRejectedWithTheFix(text: String, options: String, message: String) async throws {
         let error = try await work.failure("data", payload("json", text, options, Self.max))
         #expect(error.type == "invalid_payload" && error.message.contains(message), "\(error.message)")
     }

@@ -5,9 +5,9 @@ import Testing
 
 @testable import ApusTaskHandlers
 
-/// Python's csv and numpy as second opinions on random input.
+/// Compares results on random input with Python's csv module and NumPy.
 @Suite(.timeLimit(.minutes(2))) struct DataOracleTests {
-    @Test(.enabled(if: Oracle.hasPython, "python3 is missing")) func pythonReadsTheSameFields() throws {
+    @Test(.enabled(if: Oracle.hasPython, "python3 is missing")) func csvReaderAgreesWithPython() throws {
         var generator = SeededGenerator(seed: 7)
         let alphabet = Array("aé,,\"\"\n\r x;").map(String.init) + ["\r\n", "\"a\"", "\"\""]
         var cases: [JSONValue] = []
@@ -15,7 +15,7 @@ import Testing
             let length = Int.random(in: 0...14, using: &generator)
             let text = (0..<length).compactMap { _ in alphabet.randomElement(using: &generator) }.joined()
             var read = JSONValue.null
-            // A refusal is an answer to compare, too.
+            // Rejected input is compared too, as null.
             if let records = try? Self.records(text) {
                 read = .array(records.map { .array($0.map { .string($0) }) })
             }
@@ -34,9 +34,9 @@ import Testing
                 if read != expected: faults.append([text, read, expected])
             answer({'faults': faults, 'refused': refused})
             """
-        let verdict = try Oracle.ask(script, .array(cases))
+        let verdict = try Oracle.evaluate(script, .array(cases))
         #expect(verdict["faults"] == .array([]))
-        // Both kinds were met.
+        // The cases must include both accepted and rejected input.
         let refused = try #require(verdict["refused"]?.count)
         #expect((100...2900).contains(refused))
     }
@@ -50,14 +50,14 @@ import Testing
     }
 
     @Test(.enabled(if: Oracle.hasNumPy, "numpy is missing"), arguments: 1...4 as ClosedRange<UInt64>)
-    func numpyAgreesOnEveryFigure(seed: UInt64) async throws {
+    func aggregatesAgreeWithNumPy(seed: UInt64) async throws {
         var generator = SeededGenerator(seed: seed)
         var csv = "group,whole,real,wild\n"
         for _ in 0..<3000 {
             let group = ["a", "b", "c", ""].randomElement(using: &generator) ?? ""
             let whole = Int.random(in: -1_000_000...1_000_000, using: &generator)
             let real = Double.random(in: 100...101, using: &generator)
-            // Large terms that nearly cancel.
+            // These values include large terms that nearly cancel.
             let scale = ([1e-3, 1, 1e12] as [Double]).randomElement(using: &generator) ?? 1
             let wild = Double.random(in: -1...1, using: &generator) * scale
             csv += "\(group),\(whole),\(real),\(Int.random(in: 0..<9, using: &generator) == 0 ? "" : String(wild))\n"
@@ -100,13 +100,13 @@ import Testing
                         worst, compared = max(worst, abs(have - want) / scale), compared + 1
             answer([worst, compared, type(data['result']['rows'][0]['sum_whole']).__name__])
             """
-        let answer = try Oracle.ask(
+        let response = try Oracle.evaluate(
             script, .object([.init("csv", .string(csv)), .init("result", result)])
         ).elements
-        #expect(answer.count == 3)
-        let worst = try #require(answer.first.flatMap { Cell($0)?.double })
+        #expect(response.count == 3)
+        let worst = try #require(response.first.flatMap { Cell($0)?.double })
         #expect(worst < 1e-12)
-        #expect(answer[1] == .integer(4 * 3 * 10))
-        #expect(answer[2] == .string("int"))
+        #expect(response[1] == .integer(4 * 3 * 10))
+        #expect(response[2] == .string("int"))
     }
 }

@@ -11,13 +11,13 @@ import Testing
 
     init() throws { work = try Workspace() }
 
-    private func query(_ rest: String, csv: String = Self.csv) -> String {
-        "{\"input\":{\"format\":\"csv\",\"text\":\"\(csv)\"}\(rest.isEmpty ? "" : ",")\(rest)}"
+    private func query(_ clauses: String, csv: String = Self.csv) -> String {
+        "{\"input\":{\"format\":\"csv\",\"text\":\"\(csv)\"}\(clauses.isEmpty ? "" : ",")\(clauses)}"
     }
 
-    /// A number's exponent may be anything that has digits.
+    /// JSON allows an exponent with any number of digits.
     @Test(arguments: ["0.0e-9223372036854775808", "0.0e9223372036854775807", "0.0e-99999999999999999999"])
-    func everyExponentIsTaken(number: String) async throws {
+    func anyExponentIsAccepted(number: String) async throws {
         let filter = #""filter":[{"column":"a","op":"==","value":0}]"#
         let groups = #""group_by":["a"],"aggregate":[{"op":"max","column":"a"}]"#
         let rows = #"{"input":{"rows":[{"a":\#(number)},{"a":0}]},"#
@@ -68,8 +68,8 @@ import Testing
             "[[0.125]]"
         ),
     ])
-    func queriesAreAnswered(rest: String, rows: String) async throws {
-        let result = try await work.run("data", query(rest))
+    func queriesReturnTheExpectedRows(clauses: String, rows: String) async throws {
+        let result = try await work.run("data", query(clauses))
         let columns = try #require(result["columns"]).elements
         let values = try #require(result["rows"]).elements.map { row in
             JSONValue.array(columns.map { row[$0.text ?? ""] ?? .string("missing") })
@@ -100,7 +100,7 @@ import Testing
         ("9223372036854775808\\n", "integer", "9223372036854775808"), ("1.\\n", "text", "\"1.\""),
         ("\\\"5\\\"\\n", "integer", "5"),
     ])
-    func fieldsBecomeWhatTheyLookLike(csv: String, kind: String, first: String) throws {
+    func fieldTypesAreInferred(csv: String, kind: String, first: String) throws {
         let text = try JSONParser.parse(Array("\"\(csv)\"".utf8)).text ?? ""
         let table = try table(Array(text.utf8), .init(delimiter: UInt8(ascii: ","), hasHeader: false))
         #expect(table.columns[0].kind.rawValue == kind)
@@ -164,7 +164,7 @@ import Testing
         ("{\"input\":{\"rows\":[]},\"agregate\":[]}", "did you mean \"aggregate\""),
         ("{\"input\":{\"format\":\"csv\",\"file\":\"/etc/passwd\"}}", "the path is absolute"),
     ])
-    func badQueriesAreRefusedWithTheirPlace(payload: String, message: String) async throws {
+    func invalidQueriesAreRejectedWithTheirLocation(payload: String, message: String) async throws {
         let error = try await work.failure("data", payload)
         #expect(error.type == "invalid_payload")
         #expect(error.message.contains(message), "\(error.message)")
@@ -178,14 +178,14 @@ import Testing
         #expect(result["rows"]?.rendered == "[{\"n\":1,\"t\":\"a\"},{\"n\":2,\"t\":\"b\"}]")
     }
 
-    @Test func aFileOfTheWorkFolderIsRead() async throws {
+    @Test func fileInTheWorkDirectoryIsRead() async throws {
         try work.write("[{\"a\":1},{\"b\":true},{\"a\":2.5}]".utf8, to: "rows.json")
         let result = try await work.run("data", "{\"input\":{\"format\":\"json\",\"file\":\"rows.json\"}}")
         #expect(
             result["rows"]?.rendered == "[{\"a\":1,\"b\":null},{\"a\":null,\"b\":true},{\"a\":2.5,\"b\":null}]")
     }
 
-    @Test func integersAddUpExactlyUntilTheyNoLongerFit() async throws {
+    @Test func integerSumsAreExactAndInfiniteSumsFail() async throws {
         func sum(_ values: String) async throws -> JSONValue? {
             let payload =
                 #"{"input":{"format":"csv","text":"a\n\#(values)"},"#
@@ -199,28 +199,28 @@ import Testing
         #expect(try await work.failure("data", payload).type == "not_finite")
     }
 
-    @Test func sumsKeepWhatCancellationWouldTake() {
-        func figure(_ start: Accumulator, _ values: [Double], ddof: Int = 0) -> Cell {
-            var figure = start
-            for value in values { figure.add(.number(value)) }
-            return figure.resultCell(ddof: ddof)
+    @Test func aggregatesAvoidCatastrophicCancellation() {
+        func aggregate(_ start: Accumulator, _ values: [Double], ddof: Int = 0) -> Cell {
+            var accumulator = start
+            for value in values { accumulator.add(.number(value)) }
+            return accumulator.resultCell(ddof: ddof)
         }
-        #expect(figure(.sum(CompensatedSum()), [1, 1e100, 1, -1e100]) == .number(2))
-        #expect(figure(.sum(CompensatedSum()), Array(repeating: 0.1, count: 10)) == .number(1))
-        #expect(figure(.variance(Moments()), [1e9 + 4, 1e9 + 7, 1e9 + 13, 1e9 + 16], ddof: 1) == .number(30))
-        // The first value, from which distances count, may be far from the others.
-        #expect(figure(.variance(Moments()), [1e9] + Array(repeating: 0, count: 99_999)) == .number(9999.9 * 1e9))
+        #expect(aggregate(.sum(CompensatedSum()), [1, 1e100, 1, -1e100]) == .number(2))
+        #expect(aggregate(.sum(CompensatedSum()), Array(repeating: 0.1, count: 10)) == .number(1))
+        #expect(aggregate(.variance(Moments()), [1e9 + 4, 1e9 + 7, 1e9 + 13, 1e9 + 16], ddof: 1) == .number(30))
+        // Deviations are measured from the first value, which may be an outlier.
+        #expect(aggregate(.variance(Moments()), [1e9] + Array(repeating: 0, count: 99_999)) == .number(9999.9 * 1e9))
     }
 
-    @Test func limitsAreMet() async throws {
+    @Test func limitsAreEnforced() async throws {
         let wide = (0..<HandlerLimits.dataColumns).map { "c\($0)" }.joined(separator: ",")
         _ = try await work.run("data", query("", csv: wide))
         #expect(try await work.failure("data", query("", csv: wide + ",x")).type == "invalid_payload")
 
-        func rows(_ count: Int, _ rest: String = "") -> String {
-            query(rest, csv: "a\\n" + String(repeating: "1\\n", count: count))
+        func rows(_ count: Int, _ clauses: String = "") -> String {
+            query(clauses, csv: "a\\n" + String(repeating: "1\\n", count: count))
         }
-        // What is kept is bounded; what is gone through is not.
+        // The limit applies to the rows that are retained, not to the rows that are scanned.
         #expect(try await work.failure("data", rows(HandlerLimits.dataRows + 1)).type == "too_large")
 
         let header = (0..<100).map { "c\($0)" }.joined(separator: ",")
@@ -253,8 +253,8 @@ import Testing
         #expect(try await work.failure("data", file).type == "too_large")
     }
 
-    /// Of an order only the first rows are kept, and the others are dropped now and then.
-    @Test func theFirstOfManyAreFound() async throws {
+    /// A sort with a limit retains only the first rows and periodically discards the others.
+    @Test func sortWithLimitFindsTheFirstRowsOfALargeInput() async throws {
         let count = HandlerLimits.dataRows / 10 + 5000
         let csv = "a,b\\n" + (0..<count).map { "\($0 * 7919 % count),\($0)" }.joined(separator: "\\n")
         let result = try await work.run(

@@ -76,19 +76,20 @@ import Testing
             "non-multipart"
         ),
     ])
-    func badPayloadsAreRefusedWithTheirPlace(payload: String, message: String) async throws {
+    func invalidPayloadsAreRejectedWithTheirLocation(payload: String, message: String) async throws {
         let error = try await work.failure("email", payload)
         #expect(error.type == "invalid_payload")
         #expect(error.message.contains(message), "\(error.message)")
         #expect(try work.names().isEmpty)
     }
 
-    @Test func limitsAreMet() async throws {
-        func to(_ count: Int) -> String {
+    @Test func limitsAreEnforced() async throws {
+        func recipients(_ count: Int) -> String {
             "{\"to\":[\(Array(repeating: "\"a@b\"", count: count - 1).joined(separator: ","))],\"bcc\":\"c@d\"}"
         }
-        _ = try await work.run("email", to(HandlerLimits.recipients))
-        #expect(try await work.failure("email", to(HandlerLimits.recipients + 1)).message.contains("recipients"))
+        _ = try await work.run("email", recipients(HandlerLimits.recipients))
+        #expect(
+            try await work.failure("email", recipients(HandlerLimits.recipients + 1)).message.contains("recipients"))
 
         func subject(_ count: Int) -> String {
             "{\"to\":\"a@b\",\"subject\":\"\(String(repeating: "x", count: count))\"}"
@@ -118,19 +119,19 @@ import Testing
         #expect(try await work.failure("email", payload).type == "too_large")
     }
 
-    /// Python's parser as the oracle: no defects, and every field reads back.
-    @Test(.enabled(if: Oracle.hasPython, "python3 is required")) func pythonReadsBackWhatWasWritten() async throws {
+    /// Uses Python's email parser as the oracle: it must find no defects and read back every field.
+    @Test(.enabled(if: Oracle.hasPython, "python3 is required")) func pythonParsesEveryGeneratedEmail() async throws {
         var cases: [JSONValue] = []
         for (number, payload) in try Self.payloads().enumerated() {
             let result = try await work.run("email", payload.rendered, id: UInt64(number))
             let path = try #require(result["path"]?.text)
             cases.append(.object([.init("path", .string(work.path + "/" + path)), .init("payload", payload)]))
         }
-        let faults = try Oracle.ask(Self.script, .array(cases))
+        let faults = try Oracle.evaluate(Self.script, .array(cases))
         #expect(faults == .array([]))
     }
 
-    /// Handpicked ones, then random ones from an alphabet of what is hard to encode.
+    /// Returns fixed edge cases, followed by random payloads made of characters that are hard to encode.
     private static func payloads() throws -> [JSONValue] {
         let long = String(repeating: "word ", count: 100) + "end"
         let unbroken = String(repeating: "x", count: 1500)

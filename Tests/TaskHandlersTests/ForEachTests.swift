@@ -10,14 +10,14 @@ import Testing
     private static let workflow = TaskID(high: 0x0199_0000_0000_7000, low: 1 << 63)
     private static let parent = TaskID(high: 0x0199_0000_0000_7000, low: 1 << 63 | 1)
     let work: Workspace
-    private let sizes = Sizes()
+    private let batchSizes = BatchSizes()
 
-    /// Of the parts in which tasks were added.
-    private final class Sizes: Sendable { let all = Mutex<[Int]>([]) }
+    /// Records the size of each batch of added tasks.
+    private final class BatchSizes: Sendable { let all = Mutex<[Int]>([]) }
 
     init() throws { work = try Workspace() }
 
-    /// Runs the handler as the step `split` of a workflow. Returns what it has added.
+    /// Runs the handler as the workflow step `split`, and returns the added tasks and the result.
     private func run(
         _ payload: String, after result: String? = nil, parents: Int = 1, failing failure: HandlerError? = nil
     ) async throws -> (added: [ChildTask], result: String) {
@@ -26,7 +26,7 @@ import Testing
         let access = WorkflowAccess(id: Self.workflow, ref: "split") { tasks throws(HandlerError) in
             if let failure { throw failure }
             added.withLock { $0 += tasks }
-            sizes.all.withLock { $0.append(tasks.count) }
+            batchSizes.all.withLock { $0.append(tasks.count) }
             return tasks.indices.map { TaskID(high: 1, low: UInt64($0)) }
         }
         let all = (0..<(result == nil ? 0 : parents)).map { number in
@@ -49,8 +49,8 @@ import Testing
         #expect(result.hasPrefix(#"{"added":["00000000-0000-0001-"#))
     }
 
-    /// A ref may have 63 bytes, whoever has chosen it.
-    @Test func longNamesLeaveRoomForTheirNumbers() {
+    /// A ref is limited to 63 bytes, including the generated suffix.
+    @Test func longRefsAreShortenedToFitTheirSuffix() {
         let long = String(repeating: "é", count: 31)
         let refs = ["0", "998", "then"].map { ForEachHandler.childRef($0, of: long) }
         #expect(refs.allSatisfy { $0.utf8.count <= 63 && $0.hasPrefix("ééé") } && Set(refs).count == 3)
@@ -64,12 +64,12 @@ import Testing
     @Test(arguments: [
         (#"{"task_type":"echo"}"#, "[1,2]"), (#"{"task_type":"echo","from":"rows"}"#, #"{"rows":[1,2]}"#),
     ])
-    func theItemsMayBeTheResultOfTheParent(payload: String, result: String) async throws {
+    func itemsCanComeFromTheParentResult(payload: String, result: String) async throws {
         let (added, _) = try await run(payload, after: result)
         #expect(added.map { String(decoding: $0.payload, as: UTF8.self) } == ["1", "2"])
     }
 
-    @Test func oneMoreTaskGetsTheResultsOfAll() async throws {
+    @Test func thenTaskDependsOnAllItemTasks() async throws {
         let (added, _) = try await run(#"{"task_type":"echo","items":[1,2],"then":"gather"}"#)
         #expect(
             added.last
@@ -91,7 +91,7 @@ import Testing
             (#"{"task_type":"echo","items":[],"group":""}"#, nil, "payload.group must be 1 to 63 bytes"),
             (#"{"task_type":"echo","item":[]}"#, nil, "did you mean \"items\""),
         ] as [(String, String?, String)])
-    func otherPayloadsAreRefused(payload: String, result: String?, message: String) async throws {
+    func invalidPayloadsAreRejected(payload: String, result: String?, message: String) async throws {
         let failure = await #expect(throws: HandlerError.self) { try await run(payload, after: result) }
         #expect(failure?.message.contains(message) == true, "\(failure?.message ?? "")")
         #expect(failure?.isRetryable == false)
@@ -108,27 +108,27 @@ import Testing
             (2, #","group":"pages""#, "pages", [2]), (0, #","group":"pages","then":"gather""#, "pages", [1]),
             (100_000, "", "split", Array(repeating: 1000, count: 100)),
         ] as [(Int, String, String?, [Int])])
-    func manyAreAGroup(count: Int, rest: String, group: String?, parts: [Int]) async throws {
-        let (added, _) = try await run(#"{"task_type":"echo","items":\#(items(count))\#(rest)}"#)
-        #expect(sizes.all.withLock { $0 } == parts)
+    func manyItemsAreAddedAsAGroup(count: Int, extraFields: String, group: String?, parts: [Int]) async throws {
+        let (added, _) = try await run(#"{"task_type":"echo","items":\#(items(count))\#(extraFields)}"#)
+        #expect(batchSizes.all.withLock { $0 } == parts)
         #expect(Set(added.prefix(count).map(\.group)).subtracting([group]).isEmpty)
         guard let then = added.dropFirst(count).first else { return }
         #expect(then.ref == "split-then" && then.group == nil && then.afterGroup == group)
         #expect(then.dependsOn.count == (group == nil ? count : 0))
     }
 
-    @Test func largeItemsMakeSmallParts() async throws {
+    @Test func largeItemsAreAddedInSmallerBatches() async throws {
         let largest = quoted(String(repeating: "x", count: Limits.payloadBytes - 2))
         _ = try await run(#"{"task_type":"echo","group":"g"}"#, after: items(4, largest))
-        #expect(sizes.all.withLock { $0 } == [3, 1])
+        #expect(batchSizes.all.withLock { $0 } == [3, 1])
         let failure = await #expect(throws: HandlerError.self) {
             try await run(#"{"task_type":"echo","group":"g"}"#, after: "[1,\"x\(largest.dropFirst())]")
         }
         #expect(failure?.message.hasPrefix("item 1 is 1048577 bytes") == true)
-        #expect(sizes.all.withLock { $0 } == [3, 1], "none is added")
+        #expect(batchSizes.all.withLock { $0 } == [3, 1], "none is added")
     }
 
-    @Test func itHasLimits() async throws {
+    @Test func itemAndParentCountsAreLimited() async throws {
         let many = await #expect(throws: HandlerError.self) {
             try await run(#"{"task_type":"echo","items":\#(items(100_001))}"#)
         }
@@ -139,15 +139,15 @@ import Testing
         #expect(two?.message.contains("this task has 2") == true)
     }
 
-    @Test func whatTheWorkflowRefusesFailsTheAttempt() async throws {
-        let refusal = HandlerError(type: "workflow_full", message: "m", isRetryable: true)
+    @Test func workflowRejectionFailsTheAttempt() async throws {
+        let rejection = HandlerError(type: "workflow_full", message: "m", isRetryable: true)
         let failure = await #expect(throws: HandlerError.self) {
-            try await run(#"{"task_type":"echo","items":[1]}"#, failing: refusal)
+            try await run(#"{"task_type":"echo","items":[1]}"#, failing: rejection)
         }
-        #expect(failure == refusal)
+        #expect(failure == rejection)
     }
 
-    @Test func outsideOfAWorkflowItFails() async throws {
+    @Test func failsOutsideAWorkflow() async throws {
         let attempt = try work.attempt(Array(#"{"task_type":"echo","items":[1]}"#.utf8))
         let failure = await #expect(throws: HandlerError.self) { try await ForEachHandler().run(attempt) }
         #expect(failure?.type == "not_in_workflow")

@@ -8,7 +8,7 @@ import Testing
 
 @testable import ApusTaskHandlers
 
-/// `http` against a real server on loopback.
+/// Tests the `http` handler against a real server on loopback.
 @Suite(.timeLimit(.minutes(1))) struct HTTPHandlerTests {
     let work: Workspace
 
@@ -17,14 +17,14 @@ import Testing
     private func run(_ payload: String) async throws -> JSONValue { try await work.run("http", payload) }
     private func failure(_ payload: String) async throws -> HandlerError { try await work.failure("http", payload) }
 
-    @Test func asksAndTellsWhatWasAnswered() async throws {
+    @Test func sendsTheRequestAndReturnsTheResponse() async throws {
         let server = try await TestServer { _ in
             .init(201, ["Content-Type": "application/json; charset=utf-8", "X-A": "1", "x-a": "2"], "{\"n\":1e400}")
         }
         let text = try await work.run(
             "http", "{\"url\":\"\(server.url)/orders?x=1\",\"method\":\"GET\",\"headers\":{\"X-Mine\":\"v\"}}")
         #expect(text["status"]?.count == 201)
-        // A number that no type of ours can hold is no JSON to us: the text is kept.
+        // A body with a number that no numeric type can hold is returned as text.
         #expect(text["body"] == .string("{\"n\":1e400}"))
         #expect(text["headers"]?["x-a"] == .string("1, 2"))
         let request = try #require(server.requests.first)
@@ -36,8 +36,8 @@ import Testing
         await server.stop()
     }
 
-    /// Who is asked takes part in the trace of the submission.
-    @Test func theTraceOfTheTaskGoesWithIt() async throws {
+    /// The called service joins the trace of the submission.
+    @Test func traceparentIsPropagated() async throws {
         let server = try await TestServer { _ in .init(200, [:], "1") }
         let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
         let handler = try #require(BuiltinHandlers.all(http: work.http).first { $0.taskType == "http" })
@@ -51,8 +51,8 @@ import Testing
         await server.stop()
     }
 
-    /// What undoes a step knows what that has returned.
-    @Test func resultsOfEarlierTasksAreFilledIn() async throws {
+    /// A compensation step needs the result of the step that it undoes.
+    @Test func parentResultsFillPlaceholders() async throws {
         let server = try await TestServer { _ in .init(200, [:], "1") }
         func run(_ payload: String, _ results: [String]) async throws {
             let plain = try work.attempt(Array(payload.replacing("SERVER", with: server.url).utf8))
@@ -87,7 +87,7 @@ import Testing
         await server.stop()
     }
 
-    @Test func bodiesGoByteForByteBothWays() async throws {
+    @Test func bodiesArePreservedByteForByte() async throws {
         let server = try await TestServer { request in
             .init(200, ["Content-Type": "application/vnd.x+json"], String(decoding: request.body, as: UTF8.self))
         }
@@ -100,8 +100,8 @@ import Testing
         #expect(request.method == "POST" && request.body == Array(json.utf8))
         #expect(request.headers["content-type"] == "application/json")
         #expect(request.headers["idempotency-key"] == "mine")
-        let answer = try await run("{\"url\":\"\(server.url)\",\"body\":\"\",\"method\":\"put\"}")
-        #expect(answer["body"] == .string(""))
+        let response = try await run("{\"url\":\"\(server.url)\",\"body\":\"\",\"method\":\"put\"}")
+        #expect(response["body"] == .string(""))
         #expect(server.requests.last?.method == "PUT")
         await server.stop()
     }
@@ -110,7 +110,7 @@ import Testing
         (400, false), (401, false), (404, false), (410, false), (422, false), (451, false), (408, true), (409, true),
         (425, true), (429, true), (500, true), (502, true), (503, true), (599, true), (304, false), (300, false),
     ])
-    func statusesSayWhetherToTryAgain(status: Int, isRetryable: Bool) async throws {
+    func statusDeterminesWhetherFailureIsRetryable(status: Int, isRetryable: Bool) async throws {
         let server = try await TestServer { _ in .init(status, [:], status == 304 ? "" : "why not") }
         let error = try await failure("{\"url\":\"\(server.url)/p?secret\"}")
         #expect(error.type == "http_status" && error.isRetryable == isRetryable && error.retryAfter == nil)
@@ -119,7 +119,7 @@ import Testing
         await server.stop()
     }
 
-    @Test func expectedStatusesReplaceThoseOfSuccess() async throws {
+    @Test func expectedStatusesReplaceTheDefaultSuccessRange() async throws {
         let server = try await TestServer { .init($0.target == "/gone" ? 410 : 200) }
         #expect(try await run("{\"url\":\"\(server.url)/gone\",\"expect\":[200,410]}")["status"]?.count == 410)
         #expect(try await failure("{\"url\":\"\(server.url)\",\"expect\":[204]}").isRetryable == false)
@@ -133,33 +133,33 @@ import Testing
         (503, "0.25", .milliseconds(250)), (503, "1.2.3", nil), (503, "", nil),
         (500, "7", nil), (503, "soon", nil), (503, "-1", nil),
     ])
-    func retryAfterIsKeptTo(status: Int, header: String, rest: Duration?) async throws {
+    func retryAfterIsHonored(status: Int, header: String, rest: Duration?) async throws {
         let server = try await TestServer { _ in .init(status, ["Retry-After": header]) }
         #expect(try await failure("{\"url\":\"\(server.url)\"}").retryAfter == rest)
         await server.stop()
     }
 
-    /// A cookie has commas of its own: joined, nobody could tell two apart.
-    @Test(arguments: [1, 2, 3]) func cookiesStayApart(count: Int) async throws {
+    /// A cookie can contain commas, so joined cookies could not be separated again.
+    @Test(arguments: [1, 2, 3]) func setCookieHeadersAreNotJoined(count: Int) async throws {
         let cookies = (1...count).map { "c\($0)=1; Expires=Wed, 21 Oct 2099 07:28:00 GMT" }
         let server = try await TestServer { _ in
-            var answer = TestServer.Answer(200)
-            for cookie in cookies { answer.headers.append(HTTPField(name: .setCookie, value: cookie)) }
-            return answer
+            var response = TestServer.StubResponse(200)
+            for cookie in cookies { response.headers.append(HTTPField(name: .setCookie, value: cookie)) }
+            return response
         }
-        let told = try await run("{\"url\":\"\(server.url)\"}")["headers"]?["set-cookie"]
-        #expect(told == (count == 1 ? .string(cookies[0]) : .array(cookies.map(JSONValue.string))))
+        let received = try await run("{\"url\":\"\(server.url)\"}")["headers"]?["set-cookie"]
+        #expect(received == (count == 1 ? .string(cookies[0]) : .array(cookies.map(JSONValue.string))))
         await server.stop()
     }
 
     @Test func redirectsAreFollowed() async throws {
         let other = try await TestServer { _ in .init(200, [:], "there") }
-        let place = other.url
+        let otherURL = other.url
         let server = try await TestServer { request in
             switch request.target {
             case "/see": .init(303, ["Location": "/end#x"])
             case "/same": .init(307, ["Location": "end"])
-            case "/other": .init(308, ["Location": "\(place)/p"])
+            case "/other": .init(308, ["Location": "\(otherURL)/p"])
             case "/loop": .init(302, ["Location": "/loop"])
             case "/bad": .init(302, ["Location": "file:///etc/passwd"])
             default: .init(200, [:], request.method + String(decoding: request.body, as: UTF8.self))
@@ -170,8 +170,8 @@ import Testing
         #expect(try await run("{\"url\":\"\(url)/same\",\"body\":\"b\"}")["body"] == .string("POSTb"))
         let headers = "{\"authorization\":\"Bearer s\",\"cookie\":\"c\",\"x\":\"y\"}"
         #expect(try await run("{\"url\":\"\(url)/other\",\"headers\":\(headers)}")["body"] == .string("there"))
-        let told = try #require(other.requests.first).headers
-        #expect(told["authorization"] == nil && told["cookie"] == nil && told["x"] == "y")
+        let received = try #require(other.requests.first).headers
+        #expect(received["authorization"] == nil && received["cookie"] == nil && received["x"] == "y")
         #expect(server.requests.last?.headers["authorization"] == "Bearer s")
         let endless = try await failure("{\"url\":\"\(url)/loop\"}")
         #expect(endless.type == "too_many_redirects" && !endless.isRetryable)
@@ -182,8 +182,8 @@ import Testing
         await other.stop()
     }
 
-    @Test func whoDoesNotAnswerIsTriedAgain() async throws {
-        let server = try await TestServer { _ in .silence }
+    @Test func timeoutAndConnectionFailureAreRetryable() async throws {
+        let server = try await TestServer { _ in .noResponse }
         let late = try await failure("{\"url\":\"\(server.url)\",\"timeout\":0.2}")
         #expect(late.type == "http_timeout" && late.isRetryable)
         let port = server.port
@@ -192,17 +192,17 @@ import Testing
         #expect(gone.type == "http_unreachable" && gone.isRetryable)
     }
 
-    /// The type that keeps them traps when there are some ten thousand.
-    @Test(arguments: [(990, true), (1001, false)]) func anAnswerHasSoManyHeaderLines(count: Int, isTaken: Bool)
+    /// `HTTPFields` traps when it holds tens of thousands of fields.
+    @Test(arguments: [(990, true), (1001, false)]) func responseHeaderCountIsLimited(count: Int, isAccepted: Bool)
         async throws
     {
         let server = try await TestServer { _ in
-            var answer = TestServer.Answer()
-            for _ in 0..<count { answer.headers.append(HTTPField(name: .accept, value: "")) }
-            return answer
+            var response = TestServer.StubResponse()
+            for _ in 0..<count { response.headers.append(HTTPField(name: .accept, value: "")) }
+            return response
         }
         let payload = "{\"url\":\"http://127.0.0.1:\(server.port)/\"}"
-        if isTaken {
+        if isAccepted {
             _ = try await run(payload)
         } else {
             let failure = try await failure(payload)
@@ -212,7 +212,7 @@ import Testing
     }
 
     @Test func cancellingEndsTheRequest() async throws {
-        let server = try await TestServer { _ in .silence }
+        let server = try await TestServer { _ in .noResponse }
         let payload = "{\"url\":\"\(server.url)\"}"
         let task = Task { [work] in try await work.run("http", payload) }
         _ = await server.firstRequest()
@@ -221,36 +221,38 @@ import Testing
         await server.stop()
     }
 
-    /// Some servers compress what nobody has asked them to.
+    /// Some servers compress responses even if the request has no `Accept-Encoding`.
     @Test(arguments: [
         ("gzip", "H4sIAAAAAAACA6tWKi5JLCpWslIwrQUA/4qTOgwAAAA="), ("deflate", "eJyrViouSSwqVrJSMK0FABuJA/k="),
         ("deflate", "q1YqLkksKlayUjCtBQA="), ("GZIP", "eyJzdGFycyI6IDV9"), ("utf-8", "eyJzdGFycyI6IDV9"),
     ])
-    func compressedAnswersAreUnpacked(coding: String, body: String) async throws {
+    func compressedResponsesAreDecompressed(coding: String, body: String) async throws {
         let server = try await TestServer { _ in
-            var answer = TestServer.Answer(200, ["Content-Type": "application/json", "Content-Encoding": coding])
-            answer.body = Array(Data(base64Encoded: body) ?? Data())
-            return answer
+            var response = TestServer.StubResponse(
+                200, ["Content-Type": "application/json", "Content-Encoding": coding])
+            response.body = Array(Data(base64Encoded: body) ?? Data())
+            return response
         }
         let result = try await run("{\"url\":\"\(server.url)\"}")
         #expect(result["body"]?["stars"]?.count == 5)
         #expect(server.requests.first?.headers["accept-encoding"] == nil)
-        let polled = try await run(#"{"url":"\#(server.url)","headers":{"Accept-Encoding":"gzip"}}"#)
-        #expect(polled["headers"]?["content-encoding"]?.text == coding, "who asks for it gets it")
+        let stillCompressed = try await run(#"{"url":"\#(server.url)","headers":{"Accept-Encoding":"gzip"}}"#)
+        #expect(stillCompressed["headers"]?["content-encoding"]?.text == coding, "who asks for it gets it")
         await server.stop()
     }
 
-    /// gzip of `one`, followed by: gzip of `two`; that and padding; a member that breaks off; bytes that are no member.
+    /// The body is a gzip member for `one`, followed by: a member for `two`; that member and padding; a truncated
+    /// member; or garbage.
     @Test(arguments: [
         ("H4sIAAAAAAACAyspzwcAZorKEQMAAAA=", "onetwo", false),
         ("H4sIAAAAAAACAyspzwcAZorKEQMAAAAAAA0K", "onetwo", false),
         ("H4sIAAAAAAA=", "one", true), ("Z2FyYmFnZQ==", "one", true),
     ])
-    func allMembersOfAGzipBodyAreUnpacked(rest: String, body: String, isTruncated: Bool) async throws {
+    func allGzipMembersAreDecompressed(rest: String, body: String, isTruncated: Bool) async throws {
         let server = try await TestServer { _ in
-            var answer = TestServer.Answer(200, ["Content-Type": "text/plain", "Content-Encoding": "gzip"])
-            answer.body = ["H4sIAAAAAAACA8vPSwUA8YZsegMAAAA=", rest].flatMap { Data(base64Encoded: $0) ?? Data() }
-            return answer
+            var response = TestServer.StubResponse(200, ["Content-Type": "text/plain", "Content-Encoding": "gzip"])
+            response.body = ["H4sIAAAAAAACA8vPSwUA8YZsegMAAAA=", rest].flatMap { Data(base64Encoded: $0) ?? Data() }
+            return response
         }
         let result = try await run(#"{"url":"\#(server.url)"}"#)
         #expect(result["body"]?.text == body && result["truncated"] == (isTruncated ? .boolean(true) : nil))
@@ -268,27 +270,29 @@ import Testing
             client.recv(65536)
             client.sendall(b'HTTP/1.1 200 OK\r\nX-A: one\r\n  two: 2\r\n\tthree\r\nContent-Length: 0\r\n\r\n')
             """#
-        let server = try Oracle.Conversation(script, work.path)
-        defer { server.end() }
-        let port = try #require(try await server.answer().count)
+        let server = try Oracle.RunningScript(script, work.path)
+        defer { server.stop() }
+        let port = try #require(try await server.readJSONLine().count)
         let result = try await run(#"{"url":"http://127.0.0.1:\#(port)"}"#)
         #expect(result["headers"]?["x-a"]?.text == "one two: 2 three")
     }
 
-    @Test func longAnswersAreCutAndOthersKeptAsTheyAre() async throws {
+    @Test func longResponsesAreTruncatedAndBinaryOnesEncoded() async throws {
         let server = try await TestServer { request in
-            var answer = TestServer.Answer(200, ["Content-Type": "application/json"])
-            answer.body = Array(repeating: UInt8(ascii: "1"), count: HandlerLimits.responseBytes)
-            if request.target == "/more" { answer.body.append(UInt8(ascii: "1")) }
-            if request.target == "/binary" { answer.body = [0xFF, 0x00, 0xFE] }
-            if request.target == "/controls" { answer.body = Array(repeating: 1, count: HandlerLimits.responseBytes) }
-            return answer
+            var response = TestServer.StubResponse(200, ["Content-Type": "application/json"])
+            response.body = Array(repeating: UInt8(ascii: "1"), count: HandlerLimits.responseBytes)
+            if request.target == "/more" { response.body.append(UInt8(ascii: "1")) }
+            if request.target == "/binary" { response.body = [0xFF, 0x00, 0xFE] }
+            if request.target == "/controls" { response.body = Array(repeating: 1, count: HandlerLimits.responseBytes) }
+            return response
         }
         let whole = try await run("{\"url\":\"\(server.url)/whole\"}")
-        // A number of so many digits is none of ours.
+        // A number with this many digits is returned as text.
         #expect(whole["body"]?.text?.utf8.count == HandlerLimits.responseBytes && whole["truncated"] == nil)
-        let cut = try await run("{\"url\":\"\(server.url)/more\"}")
-        #expect(cut["body"]?.text?.utf8.count == HandlerLimits.responseBytes && cut["truncated"] == .boolean(true))
+        let truncated = try await run("{\"url\":\"\(server.url)/more\"}")
+        #expect(
+            truncated["body"]?.text?.utf8.count == HandlerLimits.responseBytes
+                && truncated["truncated"] == .boolean(true))
         #expect(try await run("{\"url\":\"\(server.url)/binary\"}")["body_base64"] == .string("/wD+"))
         let controls = try await run("{\"url\":\"\(server.url)/controls\"}")
         #expect(controls["body_base64"] != nil && controls.bytes.count <= HandlerLimits.httpResultBytes)
@@ -311,12 +315,12 @@ import Testing
         ("{\"url\":\"http://h\",\"expect\":[7]}", "payload.expect"),
         ("{\"url\":\"http://h\",\"uri\":\"x\"}", "unknown field"),
     ])
-    func whatIsWrongIsNamed(payload: String, message: String) async throws {
+    func invalidPayloadsAreRejected(payload: String, message: String) async throws {
         let error = try await failure(payload)
         #expect(error.type == "invalid_payload" && !error.isRetryable && error.message.contains(message), "\(error)")
     }
 
-    // MARK: Where it may go
+    // MARK: Outbound address policy
 
     @Test(arguments: [
         ("127.0.0.1", true, false), ("10.1.2.3", true, false), ("172.31.0.1", true, false), ("172.32.0.1", true, true),
@@ -328,14 +332,14 @@ import Testing
         ("2001:4860:4860::8888", true, true), ("::ffff:169.254.169.254", false, false),
         ("::ffff:127.0.0.1", true, false), ("64:ff9b::a9fe:a9fe", false, false), ("2002:a9fe:a9fe::1", false, false),
     ])
-    func addresses(address: String, isPrivate: Bool, isPublic: Bool) throws {
+    func outboundPolicyClassifiesAddresses(address: String, isPrivate: Bool, isPublic: Bool) throws {
         let address = try #require(SocketIP(address))
         #expect((OutboundPolicy.private.rejectionReason(of: address) == nil) == isPrivate)
         #expect((OutboundPolicy.public.rejectionReason(of: address) == nil) == isPublic)
         #expect(OutboundPolicy.any.rejectionReason(of: address) == nil)
     }
 
-    @Test func anAddressThatIsNotAllowedIsToldNothing() async throws {
+    @Test func disallowedAddressReceivesNoRequest() async throws {
         let server = try await TestServer { _ in .init(200) }
         let strict = try OutboundHTTP(policy: .public)
         let handler = HTTPHandler(client: strict)

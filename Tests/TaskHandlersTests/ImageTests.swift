@@ -8,14 +8,14 @@ import Testing
 
 @Suite(.timeLimit(.minutes(2))) struct ImageTests {
     let work: Workspace
-    /// One pixel of GIF.
-    static let dot = "R0lGODlhAQABAIAAAP8AAP///yH5BAAAAAAALAAAAAABAAEAAAICRAEAOw=="
+    /// A one-pixel GIF, encoded as Base64.
+    static let onePixelGIF = "R0lGODlhAQABAIAAAP8AAP///yH5BAAAAAAALAAAAAABAAEAAAICRAEAOw=="
 
     init() throws { work = try Workspace() }
 
     @Test(
         arguments: [
-            // asked, may enlarge, source, scaled, cropped
+            // Fit, requested size, may enlarge, source size, scaled size, cropped size.
             ("contain", 100, 100, false, 400, 200, 100, 50, 100, 50),
             ("contain", 100, 100, false, 50, 20, 50, 20, 50, 20),
             ("contain", 100, 100, true, 50, 20, 100, 40, 100, 40),
@@ -26,7 +26,7 @@ import Testing
             ("cover", 100, 100, true, 400, 50, 800, 100, 100, 100), ("fill", 30, 40, false, 400, 200, 30, 40, 30, 40),
             ("fill", 30, 40, false, 20, 200, 20, 40, 20, 40), ("fill", 30, 40, true, 20, 200, 30, 40, 30, 40),
         ] as [(String, Int?, Int?, Bool, Int, Int, Int, Int, Int, Int)])
-    func sizesFollowTheFit(
+    func outputSizeFollowsTheFitMode(
         fit: String, width: Int?, height: Int?, mayEnlarge: Bool, sourceWidth: Int, sourceHeight: Int, scaledWidth: Int,
         scaledHeight: Int, croppedWidth: Int, croppedHeight: Int
     ) throws {
@@ -38,9 +38,9 @@ import Testing
     }
 
     @Test(arguments: ["jpeg", "png", "webp"])
-    func anImageIsConvertedIntoAFileOrIntoTheResult(format: String) async throws {
+    func imageIsWrittenToAFileOrReturnedInline(format: String) async throws {
         let payload =
-            "{\"operation\":\"resize\",\"input\":{\"base64\":\"\(Self.dot)\"},\"width\":8,\"format\":\"\(format)\""
+            "{\"operation\":\"resize\",\"input\":{\"base64\":\"\(Self.onePixelGIF)\"},\"width\":8,\"format\":\"\(format)\""
         let result = try await work.run("image", payload + "}")
         let file = "images/01990000-0000-7000-8000-000000000001.\(format == "jpeg" ? "jpg" : format)"
         #expect(result["file"]?.text == file)
@@ -53,7 +53,7 @@ import Testing
         #expect(inline["base64"]?.text == Data(bytes).base64EncodedString())
         #expect(inline["file"] == nil)
 
-        // What was written is input again, and a rerun replaces it.
+        // The output file is valid input, and a rerun replaces it.
         let next = "{\"operation\":\"convert\",\"format\":\"\(format)\",\"input\":{\"file\":\"\(file)\"}}"
         #expect(try await work.run("image", next, attempt: 2)["width"]?.count == 8)
         #expect(try work.names(in: "images").count == 1)
@@ -112,15 +112,15 @@ import Testing
             "the output would be 8192x8192"
         ),
     ])
-    func badInputIsRefused(payload: String, type: String, message: String) async throws {
-        let error = try await work.failure("image", payload.replacing("DOT", with: Self.dot))
+    func invalidInputIsRejected(payload: String, type: String, message: String) async throws {
+        let error = try await work.failure("image", payload.replacing("DOT", with: Self.onePixelGIF))
         #expect(error.type == type)
         #expect(error.message.contains(message), "\(error.message)")
         #expect(!error.isRetryable)
     }
 
-    /// A vector format: libvips knows it, and its loader is barred.
-    @Test func barredFormatsAreRefused() async throws {
+    /// libvips supports SVG, but the loader is blocked.
+    @Test func blockedFormatsAreRejected() async throws {
         let svg =
             #"<svg xmlns="http://www.w3.org/2000/svg" width="10" height="10"><rect width="5" height="5"/></svg>"#
         let input = Data(svg.utf8).base64EncodedString()
@@ -128,8 +128,8 @@ import Testing
         #expect(error.type == "unsupported_image")
     }
 
-    /// A PNG whose header promises 65,535 x 65,535 pixels is refused before anything of that size is allocated.
-    @Test func aDecompressionBombIsRefusedByItsHeader() async throws {
+    /// A PNG whose header declares 65,535 x 65,535 pixels is rejected before any buffer of that size is allocated.
+    @Test func decompressionBombIsRejectedByItsHeader() async throws {
         func chunk(_ type: String, _ content: [UInt8]) -> [UInt8] {
             let body = Array(type.utf8) + content
             return bigEndian(UInt32(content.count)) + body + bigEndian(Self.crc32(body))
@@ -152,14 +152,14 @@ import Testing
         }
     }
 
-    @Test func anInputFileAboveTheLimitIsRefused() async throws {
+    @Test func oversizedInputFileIsRejected() async throws {
         try work.write([UInt8](repeating: 0, count: HandlerLimits.inputFileBytes + 1), to: "large.png")
         let error = try await work.failure("image", "{\"operation\":\"convert\",\"input\":{\"file\":\"large.png\"}}")
         #expect(error.type == "too_large")
     }
 
     @Test func renderingStopsWhenItIsCancelled() throws {
-        let bytes = Array(try #require(Data(base64Encoded: Self.dot)))
+        let bytes = Array(try #require(Data(base64Encoded: Self.onePixelGIF)))
         var order = images_order(
             width: 4000, height: 4000, crop_width: 4000, crop_height: 4000, format: IMAGES_PNG, quality: 80,
             is_cancelled: { _ in true }, context: nil)
@@ -170,11 +170,11 @@ import Testing
         #expect(output.bytes == nil)
     }
 
-    /// Pillow as the oracle: sizes, and colours within what JPEG and another scaling filter may change.
-    @Test(.enabled(if: Oracle.hasPillow, "Pillow with WebP is required")) func pillowAgreesOnWhatIsSeen() async throws {
-        let made = try Oracle.ask(Self.make, .null)
+    /// Uses Pillow as the oracle for sizes and colors, with a tolerance for JPEG loss and a different scaling filter.
+    @Test(.enabled(if: Oracle.hasPillow, "Pillow with WebP is required")) func outputAgreesWithPillow() async throws {
+        let inputs = try Oracle.evaluate(Self.generateScript, .null)
         var results: [JSONValue] = []
-        for (number, input) in made.elements.enumerated() {
+        for (number, input) in inputs.elements.enumerated() {
             for (index, options) in [
                 "\"operation\":\"thumbnail\",\"width\":64,\"height\":64",
                 "\"operation\":\"convert\",\"format\":\"png\"",
@@ -192,25 +192,26 @@ import Testing
             }
         }
         #expect(results.count >= 48)
-        let faults = try Oracle.ask(Self.compare, .array(results))
+        let faults = try Oracle.evaluate(Self.compareScript, .array(results))
         #expect(faults == .array([]))
     }
 
-    @Test(.enabled(if: Oracle.hasPillow, "Pillow with WebP is required")) func damagedImagesAreRefused() async throws {
-        let made = try Oracle.ask(Self.make, .null)
-        for input in made.elements {
+    @Test(.enabled(if: Oracle.hasPillow, "Pillow with WebP is required")) func truncatedImagesAreRejected() async throws
+    {
+        let inputs = try Oracle.evaluate(Self.generateScript, .null)
+        for input in inputs.elements {
             let base64 = try #require(input["base64"]?.text)
             let bytes = try #require(Data(base64Encoded: base64))
-            let cut = bytes.prefix(bytes.count / 2).base64EncodedString()
+            let truncated = bytes.prefix(bytes.count / 2).base64EncodedString()
             let error = try await work.failure(
-                "image", "{\"operation\":\"convert\",\"format\":\"png\",\"input\":{\"base64\":\"\(cut)\"}}")
+                "image", "{\"operation\":\"convert\",\"format\":\"png\",\"input\":{\"base64\":\"\(truncated)\"}}")
             #expect(error.type == "invalid_image", "\(input["name"]?.text ?? ""): \(error)")
             #expect(!error.isRetryable)
         }
     }
 
-    /// Images of two gradients and a corner of another colour, so that turning and mirroring show.
-    private static let make = """
+    /// Generates images with two gradients and a colored corner, so that rotation and mirroring are detectable.
+    private static let generateScript = """
         import base64, io
         from PIL import Image, ImageCms
         def picture(mode):
@@ -240,7 +241,7 @@ import Testing
         answer(made)
         """
 
-    private static let compare = """
+    private static let compareScript = """
         import base64, io
         from PIL import Image, ImageOps, ImageStat, ImageChops
         faults = []

@@ -4,17 +4,17 @@ import Testing
 @testable import ApusTaskHandlers
 
 @Suite struct JSONParserTests {
-    private static let odd = Array(#"{"url":"u","json":{"a":1,"a":2,"b":[1e400]}}"#.utf8)
+    private static let unrepresentableJSON = Array(#"{"url":"u","json":{"a":1,"a":2,"b":[1e400]}}"#.utf8)
 
-    /// What a client was told is accepted can be sent on, though no reader of ours could hold it.
-    @Test func whatIsHandedOnIsNotRefused() throws {
-        #expect(throws: HandlerError.self) { try JSONParser.parse(Self.odd) }
-        _ = try JSONParser.parse(Self.odd, verbatimMember: "json")
-        let members = try JSONParser.rawMembers(of: Self.odd)
+    /// A payload that the API has accepted must be forwardable, even if `JSONValue` cannot represent it.
+    @Test func passthroughFieldAllowsDuplicateKeysAndHugeNumbers() throws {
+        #expect(throws: HandlerError.self) { try JSONParser.parse(Self.unrepresentableJSON) }
+        _ = try JSONParser.parse(Self.unrepresentableJSON, verbatimMember: "json")
+        let members = try JSONParser.rawMembers(of: Self.unrepresentableJSON)
         #expect(members["json"].map { String(decoding: $0, as: UTF8.self) } == #"{"a":1,"a":2,"b":[1e400]}"#)
     }
 
-    @Test func itIsJSONAllTheSame() {
+    @Test func passthroughFieldMustStillBeValidJSON() {
         for text in [#"{"json":{"a":01}}"#, #"{"json":[1,]}"#, #"{"json":1,"json":2}"#, #"{"url":1e400,"json":1}"#] {
             #expect(throws: HandlerError.self) { try JSONParser.parse(Array(text.utf8), verbatimMember: "json") }
         }
@@ -45,8 +45,8 @@ import Testing
         #expect(error?.message == #"invalid JSON: expected "{" (at byte 0)"#)
     }
 
-    /// To a client these are two names.
-    @Test func namesAreTheirBytes() throws {
+    /// The names are canonically equivalent in Unicode, but clients treat them as distinct.
+    @Test func fieldNamesAreComparedBytewise() throws {
         let value = try JSONParser.parse(Array(#"{"\#u{E9}":1,"e\#u{301}":2}"#.utf8))
         guard case .object(let members) = value else { return }
         #expect(members.count == 2)
@@ -55,7 +55,7 @@ import Testing
     @Test(arguments: [
         ("\u{FEFF} [1, 2]\r\n", "[1, 2]"), (#"{"a":1,"b":1e999}"#, #"{"a":1,"b":1e999}"#), ("1 2", #""1 2""#),
     ])
-    func anAnswerBecomesAResultThatFitsIntoADocument(answer: String, result: String) {
-        #expect(JSONParser.taskResult(from: Array(answer.utf8)) == Array(result.utf8))
+    func responseBodyIsConvertedToAValidJSONResult(response: String, result: String) {
+        #expect(JSONParser.taskResult(from: Array(response.utf8)) == Array(result.utf8))
     }
 }

@@ -13,7 +13,7 @@ import Testing
         ("\"\\u00e9\\ud83d\\ude00\\/\\b\\f\\n\\r\\t\\\"\\\\\"", "\"é😀/\\b\\f\\n\\r\\t\\\"\\\\\""),
         ("\"\\u001f\u{7f}\"", "\"\\u001f\u{7f}\""),
     ])
-    func documentsAreReadAndWrittenBack(text: String, written: String) throws {
+    func documentsRoundTrip(text: String, written: String) throws {
         let value = try JSONParser.parse(Array(text.utf8))
         #expect(value.rendered == written)
         #expect(try JSONParser.parse(value.bytes) == value)
@@ -26,19 +26,19 @@ import Testing
         "\"\n\"",
         "[", "{", "[\"a\"", "/**/1", "NaN", "Infinity", "'a'", "1\u{FEFF}",
     ])
-    func whatIsNotJSONIsRefused(text: String) {
+    func invalidJSONIsRejected(text: String) {
         let error = #expect(throws: HandlerError.self) { try JSONParser.parse(Array(text.utf8)) }
         #expect(error?.type == "invalid_payload")
         #expect(error?.isRetryable == false)
     }
 
-    /// Else a result of 12 MB becomes one of 37 MB on its way through a handler.
-    @Test func whatWasShortStaysShort() throws {
+    /// Expanding the escapes would grow a 12 MB result to 37 MB as it passes through a handler.
+    @Test func shortEscapesArePreserved() throws {
         let text = Array(#""\b\f\n\r\t\u0001""#.utf8)
         #expect(try JSONParser.parse(text).bytes == text)
     }
 
-    /// By their digits: doubles would take some of them for equal.
+    /// Numbers are compared by their digits, because some distinct values are equal as `Double`.
     @Test(arguments: [
         ("0.0e-9223372036854775808", "0", 0), ("0.0e9223372036854775807", "-0.0", 0),
         ("0e99999999999999999999", "0", 0),
@@ -46,16 +46,16 @@ import Testing
         ("-1e-99999999999999999999", "-1e-400", 1), ("100e9223372036854775807", "1e400", 1), ("1e2", "100", 0),
         ("1.10", "1.1", 0), ("12e-1", "1.3", -1), ("1e+2", "99", 1),
     ])
-    func numbersCompareWhateverTheirExponent(a: String, b: String, sign: Int) {
+    func numbersCompareCorrectlyWithAnyExponent(a: String, b: String, sign: Int) {
         #expect(Numeral.compare(a, b) == sign && Numeral.compare(b, a) == -sign)
     }
 
-    @Test func bytesThatAreNotUTF8AreRefused() {
+    @Test func invalidUTF8IsRejected() {
         #expect(throws: HandlerError.self) { try JSONParser.parse([0x22, 0xC3, 0x28, 0x22]) }
         #expect(throws: HandlerError.self) { try JSONParser.parse([0x22, 0xED, 0xA0, 0x80, 0x22]) }
     }
 
-    @Test func nestingMeetsItsLimit() throws {
+    @Test func nestingDepthIsLimited() throws {
         func nested(_ depth: Int) -> [UInt8] {
             Array((String(repeating: "[", count: depth) + String(repeating: "]", count: depth)).utf8)
         }
@@ -71,7 +71,7 @@ import Testing
         #expect(nearestName(to: text, among: ["width", "height", "quality"]) == expected)
     }
 
-    @Test func unknownMembersAreNamedWithTheNearestKnownOne() throws {
+    @Test func unknownFieldErrorSuggestsTheNearestName() throws {
         let value = try JSONParser.parse(Array("{\"secnods\": 1}".utf8))
         let error = #expect(throws: HandlerError.self) { try Fields(value, at: "payload", known: ["seconds"]) }
         #expect(error?.message == "payload has an unknown field \"secnods\"; did you mean \"seconds\"?")

@@ -5,7 +5,7 @@ import Testing
 
 @testable import ApusTaskHandlers
 
-/// `email` by a mail server: aiosmtpd, with a certificate of its own.
+/// Tests the `email` handler against a real mail server: aiosmtpd with a self-signed certificate.
 @Suite(.timeLimit(.minutes(1))) struct MailServerTests {
     let work: Workspace
 
@@ -17,7 +17,7 @@ import Testing
         ("smtp://[::1]:2525?ca=/etc/own.pem", "smtp://[::1]:2525", false),
         ("smtp://mail.example/app.example.org", "smtp://mail.example:587/app.example.org", false),
     ])
-    func anAddressIsUnderstood(text: String, url: String, hasPassword: Bool) throws {
+    func validServerURLsAreParsed(text: String, url: String, hasPassword: Bool) throws {
         let server = try MailServer(text)
         #expect(server.description == url && server.hasPassword == hasPassword)
         #expect(!"\(server) \(String(reflecting: server))".contains("cret"))
@@ -27,7 +27,9 @@ import Testing
         "mail.example", "http://mail.example", "smtp://", "smtp://a/b/c", "smtp://a/b%0D%0Ac", "smtp://ann:12/cret@a",
         "smtp://a?x=1", "smtp://a?ca",
     ])
-    func whatIsNoneIsRefused(text: String) { #expect(throws: MailServer.Invalid.self) { try MailServer(text) } }
+    func invalidServerURLsAreRejected(text: String) {
+        #expect(throws: MailServer.Invalid.self) { try MailServer(text) }
+    }
 
     private static let script = """
         import asyncio, json, os, socket, ssl, subprocess, sys
@@ -77,16 +79,18 @@ import Testing
         return try JSONParser.parse(try await handler.run(try work.attempt(Array(payload.utf8))))
     }
 
-    @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func aMailIsGivenToItsServer() async throws {
-        let server = try Oracle.Conversation(Self.script, work.path)
-        defer { server.end() }
-        let port = try #require(try await server.answer()["port"]?.count)
+    @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func mailIsDeliveredAndServerErrorsAreReported()
+        async throws
+    {
+        let server = try Oracle.RunningScript(Self.script, work.path)
+        defer { server.stop() }
+        let port = try #require(try await server.readJSONLine()["port"]?.count)
         let address = "smtp://ann:secret@localhost:\(port)?ca=\(work.path)/ca.pem"
         let payload =
             #"{"to":"Ann <ann@example.com>","bcc":["bob@example.com"],"from":"shop@example.org","text":"one\n.\ntwo"}"#
         let result = try await send(address, payload)
         #expect(result["recipients"]?.count == 2)
-        let mail = try await server.answer()
+        let mail = try await server.readJSONLine()
         #expect(mail["tls"] == .boolean(true))
         #expect(mail["from"]?.text == "shop@example.org")
         #expect(mail["to"] == .array([.string("ann@example.com"), .string("bob@example.com")]))
@@ -97,7 +101,7 @@ import Testing
         #expect(!text.contains("bob"))
         #expect(try !work.names().contains("outbox"))
 
-        for (wrong, recipient, isRetryable, words) in [
+        for (serverURL, recipient, isRetryable, expectedText) in [
             (address, "nobody@example.com", false, "550 5.1.1 There is 5.1.1 no such user (nobody@example.com)"),
             (address, "later@example.com", true, "451 try again later"),
             ("smtp://ann:wrong@localhost:\(port)?ca=\(work.path)/ca.pem", "ann@example.com", true, "535"),
@@ -108,60 +112,65 @@ import Testing
                 "550 go away"
             ),
             ("smtp://localhost:\(port)/no-tls?ca=\(work.path)/ca.pem", "ann@example.com", true, "STARTTLS"),
-            // Nothing is told to a server that cannot prove who it is.
+            // Credentials are never sent to a server whose certificate cannot be verified.
             ("smtp://ann:secret@localhost:\(port)", "ann@example.com", true, "?ca=FILE"),
             ("smtp://localhost:1", "ann@example.com", true, "connect"),
         ] {
             let error = await #expect(throws: HandlerError.self) {
-                try await send(wrong, #"{"to":["ann@example.com","\#(recipient)"]}"#)
+                try await send(serverURL, #"{"to":["ann@example.com","\#(recipient)"]}"#)
             }
             #expect(
                 error?.type == "mail_server" && error?.isRetryable == isRetryable
-                    && error?.message.contains(words) == true,
+                    && error?.message.contains(expectedText) == true,
                 "\(recipient): \(error?.message ?? "")")
         }
     }
 
     @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func thePathIsTheEHLOName() async throws {
-        let server = try Oracle.Conversation(Self.script, work.path)
-        defer { server.end() }
-        let port = try #require(try await server.answer()["port"]?.count)
+        let server = try Oracle.RunningScript(Self.script, work.path)
+        defer { server.stop() }
+        let port = try #require(try await server.readJSONLine()["port"]?.count)
         _ = try await send("smtp://localhost:\(port)/app.example.org", #"{"to":"strict@example.com"}"#)
-        #expect(try await server.answer()["to"] == .array([.string("strict@example.com")]))
+        #expect(try await server.readJSONLine()["to"] == .array([.string("strict@example.com")]))
     }
 
-    /// Who has no login tells no secret: an encryption with anybody is better than none.
-    @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func anUnknownCertificateDoesWithoutALogin()
+    /// Without credentials there is no secret to protect, and unverified TLS is better than plaintext.
+    @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing"))
+    func untrustedCertificateIsAcceptedWithoutCredentials()
         async throws
     {
-        let server = try Oracle.Conversation(Self.script, work.path)
-        defer { server.end() }
-        let port = try #require(try await server.answer()["port"]?.count)
+        let server = try Oracle.RunningScript(Self.script, work.path)
+        defer { server.stop() }
+        let port = try #require(try await server.readJSONLine()["port"]?.count)
         _ = try await send("smtp://localhost:\(port)", #"{"to":"ann@example.com"}"#)
-        #expect(try await server.answer()["tls"] == .boolean(true))
+        #expect(try await server.readJSONLine()["tls"] == .boolean(true))
     }
 
-    /// It is told by a file when it may say that it takes the mail.
-    @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func aSlowServerHoldsUpNobodyElse() async throws {
-        let server = try Oracle.Conversation(Self.script, work.path)
-        defer { server.end() }
-        let port = try #require(try await server.answer()["port"]?.count)
+    /// The server delays accepting the slow mail until the test creates the file `go`.
+    @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func slowServerDoesNotBlockOtherTasks()
+        async throws
+    {
+        let server = try Oracle.RunningScript(Self.script, work.path)
+        defer { server.stop() }
+        let port = try #require(try await server.readJSONLine()["port"]?.count)
         async let slow = send("smtp://localhost:\(port)", #"{"to":"ann@example.com","text":"slow"}"#)
-        _ = try await server.answer()
+        _ = try await server.readJSONLine()
         let web = try await TestServer { _ in .init() }
         #expect(try await work.run("http", #"{"url":"\#(web.url)"}"#)["status"]?.count == 200)
         _ = try await send("smtp://localhost:\(port)", #"{"to":"bob@example.com"}"#)
-        #expect(try await server.answer()["to"] == .array([.string("bob@example.com")]))
+        #expect(try await server.readJSONLine()["to"] == .array([.string("bob@example.com")]))
         try work.write([], to: "go")
         _ = try await slow
         await web.stop()
     }
 
-    /// The next mail has a connection of its own, and so answers of its own.
-    @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func whatIsGivenUpConfusesNobody() async throws {
-        let server = try Oracle.Conversation(Self.script, work.path)
-        defer { server.end() }
-        let port = try #require(try await server.answer()["port"]?.count)
+    /// Each mail uses its own connection, so it cannot receive the replies to an earlier mail.
+    @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func abandonedTransferDoesNotAffectLaterMail()
+        async throws
+    {
+        let server = try Oracle.RunningScript(Self.script, work.path)
+        defer { server.stop() }
+        let port = try #require(try await server.readJSONLine()["port"]?.count)
         func mail(_ text: String, endLimit: Duration) -> Mail {
             Mail(
                 Array("\r\n\(text)".utf8), from: "a@example.com", to: ["b@example.com"], by: "smtp://localhost:\(port)",
@@ -173,7 +182,7 @@ import Testing
         #expect(try await MailClient.send(mail("quick", endLimit: .seconds(50))) == .accepted)
         let unwanted = mail("slow", endLimit: .seconds(50))
         let cancelled = Task { try await MailClient.send(unwanted) }
-        for _ in 0..<3 { _ = try await server.answer() }
+        for _ in 0..<3 { _ = try await server.readJSONLine() }
         cancelled.cancel()
         await #expect(throws: TransferError.cancelled) { try await cancelled.value }
     }

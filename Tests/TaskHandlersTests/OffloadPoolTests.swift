@@ -6,14 +6,14 @@ import Testing
 @testable import ApusTaskHandlers
 
 @Suite(.timeLimit(.minutes(1))) struct OffloadPoolTests {
-    /// Occupies one thread of a pool until it is opened, or cancelled by the end of the test.
+    /// Blocks one pool thread until the gate is opened or the job is cancelled.
     final class Gate: Sendable {
         private let opened = Atomic(false)
         private let entered = Atomic(false)
 
         func open() { opened.store(true, ordering: .releasing) }
 
-        func hold(_ flag: CancellationFlag) throws {
+        func blockUntilOpened(_ flag: CancellationFlag) throws {
             entered.store(true, ordering: .releasing)
             while !opened.load(ordering: .acquiring) {
                 try flag.throwIfCancelled()
@@ -21,25 +21,25 @@ import Testing
             }
         }
 
-        func whenEntered() async {
+        func waitUntilEntered() async {
             while !entered.load(ordering: .acquiring) { await Task.yield() }
         }
     }
 
-    @Test func aRunningJobSeesThatItIsCancelled() async {
+    @Test func runningJobObservesCancellation() async {
         let pool = OffloadPool(width: 1)
         let gate = Gate()
-        let task = Task { try await pool.run { try gate.hold($0) } }
-        await gate.whenEntered()
+        let task = Task { try await pool.run { try gate.blockUntilOpened($0) } }
+        await gate.waitUntilEntered()
         task.cancel()
         await #expect(throws: CancellationError.self) { try await task.value }
     }
 
-    @Test func aCancelledJobThatWaitsDoesNotStart() async throws {
+    @Test func cancelledQueuedJobDoesNotStart() async throws {
         let pool = OffloadPool(width: 1)
         let gate = Gate()
-        async let first: Void = pool.run { try gate.hold($0) }
-        await gate.whenEntered()
+        async let first: Void = pool.run { try gate.blockUntilOpened($0) }
+        await gate.waitUntilEntered()
         let second = Task { try await pool.run { _ in Issue.record("it started") } }
         second.cancel()
         gate.open()
@@ -47,30 +47,30 @@ import Testing
         try await first
     }
 
-    @Test func aJobBeyondTheLimitIsRefusedAndMayBeTriedAgain() async throws {
+    @Test func jobOverTheLimitIsRejectedAsRetryable() async throws {
         let pool = OffloadPool(width: 1)
         let gate = Gate()
         let jobs = HandlerLimits.offloadedJobs + 10
-        let refused = await withTaskGroup(of: HandlerError?.self) { group in
+        let rejected = await withTaskGroup(of: HandlerError?.self) { group in
             for _ in 0..<jobs {
                 group.addTask {
                     do {
-                        try await pool.run { try gate.hold($0) }
+                        try await pool.run { try gate.blockUntilOpened($0) }
                         return nil
                     } catch {
                         return error as? HandlerError
                     }
                 }
             }
-            // The pool holds as many as it may: those beyond are the first to end.
-            var refused: [HandlerError] = []
+            // The pool is full, so the rejected jobs finish first.
+            var rejected: [HandlerError] = []
             for await outcome in group {
-                if let outcome { refused.append(outcome) }
-                if refused.count == 10 { gate.open() }
+                if let outcome { rejected.append(outcome) }
+                if rejected.count == 10 { gate.open() }
             }
-            return refused
+            return rejected
         }
-        #expect(refused.count == 10)
-        #expect(refused.allSatisfy { $0.type == "busy" && $0.isRetryable })
+        #expect(rejected.count == 10)
+        #expect(rejected.allSatisfy { $0.type == "busy" && $0.isRetryable })
     }
 }

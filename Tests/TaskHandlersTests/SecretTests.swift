@@ -7,7 +7,7 @@ import Testing
 
 @testable import ApusTaskHandlers
 
-/// Secrets by name, with real files, servers and programs. `ProcessTests.Secrets` looks for them in a whole cluster.
+/// Tests named secrets with real files, servers and programs. The process tests check a whole cluster for leaks.
 @Suite(.timeLimit(.minutes(2))) struct SecretTests {
     private static let secret = "s3cr/et\"é-0123456789"
     private let work: Workspace
@@ -17,12 +17,12 @@ import Testing
         work = try Workspace()
         vault = try Workspace()
         try vault.write("\(Self.secret)\r\n".utf8, to: "key")
-        try allow("")
+        try writeAllowRules("")
     }
 
-    private func allow(_ rules: String) throws { try vault.write(rules.utf8, to: "allow") }
+    private func writeAllowRules(_ rules: String) throws { try vault.write(rules.utf8, to: "allow") }
 
-    private func add(_ name: String, _ script: String) throws {
+    private func installProgram(_ name: String, _ script: String) throws {
         try work.write("#!/bin/sh\n\(script)".utf8, to: name)
         try FileManager.default.setAttributes([.posixPermissions: 0o755], ofItemAtPath: work.path + "/" + name)
     }
@@ -51,7 +51,7 @@ import Testing
 
     // MARK: http
 
-    @Test func aServerGetsItAndItsAnswerIsMasked() async throws {
+    @Test func secretIsSentInHeaderAndMaskedInResponse() async throws {
         try vault.write("token-0123456789\n".utf8, to: "key")
         let server = try await TestServer { request in
             let key = request.headers["x-key"] ?? ""
@@ -61,11 +61,11 @@ import Testing
             default: .init(401, [:], String(repeating: "x", count: HandlerLimits.quotedResponseBytes - 9) + key)
             }
         }
-        try allow("key = http \(server.url)")
+        try writeAllowRules("key = http \(server.url)")
         let result = try await run("http", request(server.url + "/json", #"{"secret":"key","prefix":"Bearer "}"#))
         #expect(server.requests.last?.headers["x-key"] == "Bearer token-0123456789")
         #expect(result["body"]?["seen"] == .string("Bearer ***") && result["headers"]?["x-seen"]?.text == "Bearer ***")
-        // No beginning of it is left where the answer is cut.
+        // No prefix of the secret may remain where the response is truncated.
         #expect(try await run("http", request(server.url + "/long"))["body"]?.text?.hasSuffix("x***") == true)
         try vault.write("another-0123456789".utf8, to: "key")
         #expect(try await failure("http", request(server.url)).message.hasSuffix("x***"))
@@ -73,12 +73,12 @@ import Testing
         await server.stop()
     }
 
-    @Test func aRedirectToAnotherOriginLosesIt() async throws {
+    @Test func crossOriginRedirectDropsTheSecret() async throws {
         let other = try await TestServer { _ in .init() }
         let server = try await TestServer { [url = other.url] in
             .init(307, ["Location": $0.target == "/" ? "/on" : url])
         }
-        try allow("key = http \(server.url)")
+        try writeAllowRules("key = http \(server.url)")
         _ = try await run("http", request(server.url))
         #expect(server.requests.map { $0.headers["x-key"] != nil } == [true, true])
         #expect(other.requests.map { $0.headers["x-key"] != nil } == [false])
@@ -86,7 +86,7 @@ import Testing
         await other.stop()
     }
 
-    @Test func itGoesNowhereElse() async throws {
+    @Test func secretIsSentOnlyToAllowedOrigins() async throws {
         let server = try await TestServer { _ in .init() }
         let port = server.port
         for rules in [
@@ -94,12 +94,12 @@ import Testing
             "key = http http://localhost:\(port)",
             "key = http http://127.0.0.1", "key = email\nkey = exec http", "# key = http \(server.url)",
         ] {
-            try allow(rules)
+            try writeAllowRules(rules)
             let error = try await failure("http", request(server.url + "/a?b"))
             #expect(error.type == "secret_not_allowed" && !error.isRetryable, "\(rules)")
             #expect(error.message.contains("`key = http \(server.url)`"), "\(error)")
         }
-        try allow("key = http \(server.url)")
+        try writeAllowRules("key = http \(server.url)")
         for reference in [
             #"{"secret":"allow"}"#, #"{"secret":"../key"}"#, #"{"secret":"..data"}"#, #"{"secret":""}"#, "{}",
             #"{"secret":"key","prefix":"a\r\nb: "}"#, #"{"secrets":"key"}"#,
@@ -112,7 +112,7 @@ import Testing
         await server.stop()
     }
 
-    @Test func whatANodeLacksIsTriedAgainAndNamesTheNode() async throws {
+    @Test func missingOrUnreadableSecretIsRetryableAndNamesTheNode() async throws {
         let payload = request("http://127.0.0.1:1", #"{"secret":"lost"}"#)
         var errors = [try await work.failure("http", payload), try await failure("http", payload)]
         #expect(errors.map(\.type) == ["unknown_secret", "unknown_secret"])
@@ -121,20 +121,20 @@ import Testing
             errors.append(try await failure("http", payload))
         }
         let (started, attempt) = (try handler("http"), try work.attempt(Array(request("http://127.0.0.1:1").utf8)))
-        try allow("hunter2")
+        try writeAllowRules("hunter2")
         errors.append(try #require(await #expect(throws: HandlerError.self) { try await started.run(attempt) }))
         #expect(errors.dropFirst(2).allSatisfy { $0.type == "secret_unreadable" }, "\(errors)")
         #expect(
             errors.allSatisfy { $0.isRetryable && $0.message.contains("node-1") && !$0.message.contains("hunter2") })
     }
 
-    @Test func limitsOfFilesNamesAndHeaders() async throws {
+    @Test func secretNameAndSizeLimitsAreEnforced() async throws {
         let server = try await TestServer { _ in .init() }
         let name = String(repeating: "n", count: HandlerLimits.secretNameBytes)
         #expect(SecretRules.isValidName(name) && !SecretRules.isValidName(name + "n"))
-        try allow("key = http \(server.url)\nkey = exec count")
-        try add("count", #"printf %s "${#KEY}""#)
-        for (type, payload, limit, refusal) in [
+        try writeAllowRules("key = http \(server.url)\nkey = exec count")
+        try installProgram("count", #"printf %s "${#KEY}""#)
+        for (type, payload, limit, rejection) in [
             ("http", request(server.url), HandlerLimits.secretHeaderBytes, "invalid_payload"),
             ("exec", program("count"), HandlerLimits.secretBytes, "secret_unreadable"),
         ] {
@@ -142,28 +142,29 @@ import Testing
             let result = try await run(type, payload)
             #expect(result.count ?? server.requests.last?.headers["x-key"]?.utf8.count == limit)
             try vault.write(repeatElement(0x51, count: limit + 1), to: "key")
-            #expect(try await failure(type, payload).type == refusal)
+            #expect(try await failure(type, payload).type == rejection)
         }
         await server.stop()
     }
 
     // MARK: exec
 
-    @Test func aProgramGetsItAndAllThatItSaysIsMasked() async throws {
-        try allow("key = exec tell KEY\nkey = exec complain")
-        try add("tell", #"printf %s "$KEY" > seen; printf 'it is %s.' "$KEY""#)
+    @Test func secretIsPassedToProgramAndMaskedInOutput() async throws {
+        try writeAllowRules("key = exec tell KEY\nkey = exec complain")
+        try installProgram("tell", #"printf %s "$KEY" > seen; printf 'it is %s.' "$KEY""#)
         #expect(try await run("exec", program("tell")) == .string("it is ***."))
         #expect(try work.contents(of: "seen") == Array(Self.secret.utf8))
-        // The end of what it writes is kept, and that would begin inside the secret.
-        try add("complain", #"head -c 9000 /dev/zero | tr '\0' x >&2; printf '%s%4080s.' "$KEY" '' >&2; exit 1"#)
+        // Only the tail of standard error is kept, and here the tail would start inside the secret.
+        try installProgram(
+            "complain", #"head -c 9000 /dev/zero | tr '\0' x >&2; printf '%s%4080s.' "$KEY" '' >&2; exit 1"#)
         let error = try await failure("exec", program("complain"))
         #expect(error.message.contains("x*** ") && !error.message.contains("789"))
         #expect(try await failure("exec", program("tell", #""OTHER":{"secret":"key"}"#)).type == "secret_not_allowed")
     }
 
-    @Test func aProgramGetsNothingElseIntoItsEnvironment() async throws {
-        try allow("key = exec silent")
-        try add("silent", "exit 0")
+    @Test func environmentAcceptsOnlySecretsWithSafeNames() async throws {
+        try writeAllowRules("key = exec silent")
+        try installProgram("silent", "exit 0")
         func many(_ count: Int) -> String { (0..<count).map { #""K\#($0)":{"secret":"key"}"# }.joined(separator: ",") }
         _ = try await run("exec", program("silent", many(HandlerLimits.programVariables)))
         let names = ["PATH", "LD_PRELOAD", "TASK_ID", "A=B", "1A", ""].map { #""\#($0)":{"secret":"key"}"# }
@@ -176,14 +177,14 @@ import Testing
 
     // MARK: email
 
-    @Test func theOutboxGetsNone() async throws {
-        try allow("key = email")
+    @Test func secretsAreNotWrittenToTheOutbox() async throws {
+        try writeAllowRules("key = email")
         let error = try await failure("email", #"{"to":"a@example.com","headers":{"X-Key":{"secret":"key"}}}"#)
         #expect(error.type == "no_mail_server" && error.isRetryable)
         #expect(try work.names().isEmpty)
     }
 
-    /// It refuses each mail, and quotes the header.
+    /// A mail server that rejects every mail and quotes the secret header in its reply.
     private static let mailServer = """
         import email, json, socket, sys
         from aiosmtpd.controller import Controller
@@ -200,23 +201,25 @@ import Testing
         controller.stop()
         """
 
-    @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func aMailServerGetsIt() async throws {
-        let server = try Oracle.Conversation(Self.mailServer, "")
-        defer { server.end() }
-        let port = try #require(try await server.answer().count)
+    @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func secretIsSentToMailServerAndMaskedInErrors()
+        async throws
+    {
+        let server = try Oracle.RunningScript(Self.mailServer, "")
+        defer { server.stop() }
+        let port = try #require(try await server.readJSONLine().count)
         try vault.write("token-0123456789".utf8, to: "key")
         let handler = EmailHandler(
             server: try MailServer("smtp://127.0.0.1:\(port)"), secrets: try SecretDirectory(vault.path))
         let attempt = try work.attempt(Array(#"{"to":"a@example.com","headers":{"X-Key":{"secret":"key"}}}"#.utf8))
-        let refusal = await #expect(throws: HandlerError.self) { try await handler.run(attempt) }
-        #expect(refusal?.type == "secret_not_allowed")
-        try allow("key = email")
+        let rejection = await #expect(throws: HandlerError.self) { try await handler.run(attempt) }
+        #expect(rejection?.type == "secret_not_allowed")
+        try writeAllowRules("key = email")
         let error = try #require(await #expect(throws: HandlerError.self) { try await handler.run(attempt) })
         try #require(error.message.contains("554 *** is wrong"), "\(error)")
-        #expect(try await server.answer() == .string("token-0123456789"))
+        #expect(try await server.readJSONLine() == .string("token-0123456789"))
     }
 
-    // MARK: The mask and the rules
+    // MARK: Masking and rules
 
     @Test(arguments: [
         ("12345678", "a12345678b12345678", "a***b***"), ("1234567", "a1234567b", "a1234567b"),
@@ -224,13 +227,13 @@ import Testing
         ("a b/c=d%e", "?k=a+b%2Fc%3dd%25e&", "?k=***&"), (#"two\\slashes"#, #"two\\slashes two\\\\slashes"#, "*** ***"),
         ("Bearer 12345678", "Bearer 12345678, 12345678", "***, ***"), ("aaaaaaab", "aaaaaaaab", "a***"),
     ])
-    func aSecretIsFoundAsItIsSpelled(secret: String, text: String, masked: String) {
+    func escapedFormsOfASecretAreMasked(secret: String, text: String, masked: String) {
         var mask = SecretMask()
         mask.add(secret)
         #expect(mask.applied(to: text) == masked)
     }
 
-    @Test func fuzzedTextsKeepNoSecret() async {
+    @Test func maskedFuzzedTextContainsNoSecret() async {
         var mask = SecretMask()
         mask.add(Self.secret)
         var mutator = Mutator(
@@ -244,7 +247,7 @@ import Testing
         #expect(masked > 300)
     }
 
-    @Test func fuzzedRulesPrintAndReadBackAsThemselves() async {
+    @Test func fuzzedRulesRoundTrip() async {
         var mutator = Mutator(
             texts: ["# all\ngithub = http https://api.github.com:8443/\n", "db=exec backup PASSWORD\r\nrelay = email"],
             words: ["=", " ", "\n", "#", "/", "http", "exec", "email", "allow"])
@@ -260,7 +263,7 @@ import Testing
         "key", "key =", "= email", "a b = email", "key = mail", "key = email x", "key = http", "key = http example.com",
         "key = http https://example.com/path", "key = exec", "key = exec bin/x", "key = exec x 1", "allow = email",
     ])
-    func aWrongRuleIsRefusedWithItsLine(line: String) {
+    func invalidRuleIsRejectedWithItsLineNumber(line: String) {
         let error = #expect(throws: SecretDirectory.Invalid.self) { try SecretRules("# first\n\n\(line)") }
         #expect(error?.description.hasPrefix("line 3: expected ") == true)
     }

@@ -4,7 +4,7 @@ import ApusWebServer
 import HTTPTypes
 import Synchronization
 
-/// A web server on loopback that answers as a test says, and remembers what it was asked.
+/// An HTTP server on loopback that records requests and sends the responses that a test specifies.
 final class TestServer: Sendable {
     struct Request: Sendable {
         var method: String
@@ -13,12 +13,12 @@ final class TestServer: Sendable {
         var body: [UInt8]
     }
 
-    struct Answer: Sendable {
+    struct StubResponse: Sendable {
         var status = 200
         var headers: HTTPFields = [:]
         var body: [UInt8] = []
-        /// No answer at all.
-        var isSilent = false
+        /// Whether the server withholds the response until the client disconnects.
+        var neverResponds = false
 
         init(_ status: Int = 200, _ headers: KeyValuePairs<String, String> = [:], _ text: String = "") {
             self.status = status
@@ -28,10 +28,10 @@ final class TestServer: Sendable {
             body = Array(text.utf8)
         }
 
-        static var silence: Answer {
-            var answer = Answer()
-            answer.isSilent = true
-            return answer
+        static var noResponse: StubResponse {
+            var stub = StubResponse()
+            stub.neverResponds = true
+            return stub
         }
     }
 
@@ -53,7 +53,7 @@ final class TestServer: Sendable {
         }
     }
 
-    init(_ answer: @escaping @Sendable (Request) -> Answer) async throws {
+    init(_ stub: @escaping @Sendable (Request) -> StubResponse) async throws {
         let received = Received()
         self.received = received
         loop = try EventLoop(name: "test-server")
@@ -61,18 +61,19 @@ final class TestServer: Sendable {
         server = HTTPServer(
             on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: ServerSettings(),
             runsInline: { _ in false }, faultResponse: { _ in Response(status: .badRequest) },
-            handler: { polled in
+            handler: { inbound in
                 let request = Request(
-                    method: polled.method.rawValue, target: polled.head.target, headers: polled.headers,
-                    body: polled.body)
+                    method: inbound.method.rawValue, target: inbound.head.target, headers: inbound.headers,
+                    body: inbound.body)
                 received.add(request)
-                let answer = answer(request)
-                if answer.isSilent {
-                    await withCheckedContinuation { continuation in polled.client.onDisconnect { continuation.resume() }
+                let stub = stub(request)
+                if stub.neverResponds {
+                    await withCheckedContinuation { continuation in
+                        inbound.client.onDisconnect { continuation.resume() }
                     }
                     received.all.withLock { $0.left += 1 }
                 }
-                return Response(status: .init(code: answer.status), headers: answer.headers, body: answer.body)
+                return Response(status: .init(code: stub.status), headers: stub.headers, body: stub.body)
             })
         port = Int(try await server.start(at: Address(host: "127.0.0.1", port: 0), onFailure: { _ in }).port)
     }
@@ -84,17 +85,17 @@ final class TestServer: Sendable {
 
     var url: String { "http://127.0.0.1:\(port)" }
     var requests: [Request] { received.all.withLock { $0.requests } }
-    /// Clients that did not wait for their answer.
-    var left: Int { received.all.withLock { $0.left } }
+    /// The number of clients that disconnected before they received a response.
+    var disconnectedClientCount: Int { received.all.withLock { $0.left } }
 
     /// Waits for the first request.
     func firstRequest() async -> Request? {
         await withCheckedContinuation { continuation in
-            let isThere = received.all.withLock { state in
+            let hasRequest = received.all.withLock { state in
                 if state.requests.isEmpty { state.waiters.append(continuation) }
                 return !state.requests.isEmpty
             }
-            if isThere { continuation.resume() }
+            if hasRequest { continuation.resume() }
         }
         return requests.first
     }

@@ -4,7 +4,7 @@ import Testing
 
 @testable import ApusTraces
 
-/// What the ledger has recorded of a task, as spans.
+/// Tests the conversion of a task's ledger record into trace spans.
 @Suite struct TaskSpansTests {
     static let trace = "4bf92f3577b34da6a3ce929d0e0e4736"
     private static let owner = name("node-1")
@@ -21,7 +21,7 @@ import Testing
         FencingToken(run: run, term: Term(1), attempt: attempt)
     }
 
-    /// Accepted at 0, and completed at 900 by its second attempt.
+    /// Returns a task that was accepted at 0 ms and completed at 900 ms by its second attempt.
     static func task(
         _ number: UInt64 = 1, context: String? = "00-\(trace)-00f067aa0ba902b7-01", status: TaskStatus = .completed
     ) -> TaskRecord {
@@ -46,7 +46,7 @@ import Testing
         TaskSpans.spans(of: record, owner: owner, TraceSampler(ratio: ratio))
     }
 
-    private static func told(_ spans: [Span]) -> [String] {
+    private static func summaries(_ spans: [Span]) -> [String] {
         spans.map { span in
             let node = span.attributes.first { $0.name == "apus.node" }.map { "\($0.value)" } ?? ""
             let times = [span.start, span.end].map { String($0.milliseconds - at(0).milliseconds) }
@@ -54,10 +54,10 @@ import Testing
         }
     }
 
-    @Test func anAttemptThatWasCutOffIsThere() throws {
+    @Test func interruptedAttemptHasItsOwnSpan() throws {
         let spans = Self.spans(of: Self.task())
         #expect(
-            Self.told(spans) == [
+            Self.summaries(spans) == [
                 "submit echo 0-0 ", "wait echo 0-110 ",
                 "process echo 110-500 text(\"node-2\") node-2 failed or released the task", "wait echo 500-610 ",
                 "process echo 610-900 text(\"node-3\")",
@@ -70,7 +70,7 @@ import Testing
         #expect(spans.map(\.kind) == [.producer, .internalOperation, .consumer, .internalOperation, .consumer])
     }
 
-    @Test func whoMakesThemAgainMakesTheSame() {
+    @Test func spanIDsAreDeterministic() {
         let first = Self.spans(of: Self.task())
         let other = TaskSpans.spans(of: Self.task().summaryWithHistory, owner: Self.name("node-2"))
         #expect(first.map(\.id) == other.map(\.id))
@@ -78,8 +78,8 @@ import Testing
         #expect(Set(first.map(\.id)).isDisjoint(with: another.map(\.id)))
     }
 
-    /// What a run before has done was told at its end.
-    @Test func aNewRunHasSpansOfItsOwn() {
+    /// The spans of the previous run were already exported when that run finished.
+    @Test func newRunHasItsOwnSpans() {
         var record = Self.task()
         let before = Self.spans(of: record)
         record.run = 2
@@ -95,32 +95,32 @@ import Testing
         record.startedAt = Self.at(2100)
         record.finishedAt = Self.at(2500)
         let spans = Self.spans(of: record)
-        #expect(Self.told(spans) == ["wait echo 2000-2100 ", "process echo 2100-2500 text(\"node-3\")"])
+        #expect(Self.summaries(spans) == ["wait echo 2000-2100 ", "process echo 2100-2500 text(\"node-3\")"])
         #expect(Set(spans.map(\.id)).isDisjoint(with: before.map(\.id)))
         #expect(spans.allSatisfy { $0.parent == before.first?.id })
     }
 
-    @Test func whatNeverBeganHasWaited() {
+    @Test func taskThatNeverStartedHasNoProcessSpan() {
         var record = Self.task(status: .expired)
         record.history = TaskHistory(steps: [
-            // It was given back by a node that drains.
+            // A draining node released the lease before the attempt started.
             .init(
                 kind: .interrupted(isBlamed: false), at: Self.at(200), run: 1, token: Self.token(1),
                 node: Self.name("node-2"), leasedAt: Self.at(100))
         ])
         record.finalToken = nil
-        #expect(Self.told(Self.spans(of: record)) == ["submit echo 0-0 ", "wait echo 0-900  expired"])
+        #expect(Self.summaries(Self.spans(of: record)) == ["submit echo 0-0 ", "wait echo 0-900  expired"])
     }
 
-    /// It was given up for lost, and the result came all the same: one attempt, and not two of one name.
-    @Test func anAttemptThatComesBackIsOne() {
+    /// The attempt was presumed lost, but its result still arrived. It must produce one span, not two with the same ID.
+    @Test func interruptedAttemptThatCompletesHasOneSpan() {
         var record = Self.task()
         record.finalToken = Self.token(1)
         record.worker = Self.name("node-2")
         record.leasedAt = nil
         let spans = Self.spans(of: record)
         #expect(
-            Self.told(spans) == ["submit echo 0-0 ", "wait echo 0-110 ", "process echo 110-900 text(\"node-2\")"])
+            Self.summaries(spans) == ["submit echo 0-0 ", "wait echo 0-110 ", "process echo 110-900 text(\"node-2\")"])
     }
 
     @Test(arguments: [
@@ -128,11 +128,11 @@ import Testing
         ("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-03", 5),
         ("00-00000000000000000000000000000000-00f067aa0ba902b7-01", 5),
     ])
-    func whatIsNotSampledIsNotTold(context: String?, count: Int) {
+    func unsampledTraceProducesNoSpans(context: String?, count: Int) {
         #expect(Self.spans(of: Self.task(context: context)).count == count)
     }
 
-    @Test func aTaskWithoutATraceBeginsOne() throws {
+    @Test func taskWithoutATraceStartsANewOne() throws {
         let record = Self.task(context: nil)
         let first = try #require(Self.spans(of: record).first)
         #expect(first.parent == nil)

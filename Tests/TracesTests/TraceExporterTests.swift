@@ -10,37 +10,37 @@ import Testing
 @testable import ApusTraces
 @testable import ApusWebClient
 
-/// What is sent, when, and how often.
+/// Tests the content, batching and retries of trace exports.
 @Suite struct TraceExporterTests {
-    /// A receiver that answers as it is told, and then well.
+    /// A fake collector that returns the given responses in order, and status 200 after that.
     private final class Receiver: Sendable {
-        let state: Mutex<(questions: [OutboundRequest], answers: [Result<OutboundResponse, TransferError>])>
+        let state: Mutex<(requests: [OutboundRequest], responses: [Result<OutboundResponse, TransferError>])>
 
         /// The exporter's pauses between attempts.
         let delays = Mutex<[Duration]>([])
 
-        init(_ answers: [Result<OutboundResponse, TransferError>] = []) { state = Mutex(([], answers)) }
+        init(_ responses: [Result<OutboundResponse, TransferError>] = []) { state = Mutex(([], responses)) }
 
-        func ask(_ question: OutboundRequest) throws(TransferError) -> OutboundResponse {
-            let answer = state.withLock { state in
-                state.questions.append(question)
-                return state.answers.isEmpty ? .success(responded(200)) : state.answers.removeFirst()
+        func respond(_ request: OutboundRequest) throws(TransferError) -> OutboundResponse {
+            let response = state.withLock { state in
+                state.requests.append(request)
+                return state.responses.isEmpty ? .success(makeResponse(200)) : state.responses.removeFirst()
             }
-            return try answer.get()
+            return try response.get()
         }
 
-        var questions: [OutboundRequest] { state.withLock { $0.questions } }
+        var requests: [OutboundRequest] { state.withLock { $0.requests } }
 
-        /// Of each request. Thousands take long to decode.
+        /// The number of spans in each request, counted by text search because decoding thousands of spans is slow.
         var spanCounts: [Int] {
-            questions.map { question in
-                String(decoding: question.body ?? [], as: UTF8.self).components(separatedBy: #""traceId":"#).count - 1
+            requests.map { request in
+                String(decoding: request.body ?? [], as: UTF8.self).components(separatedBy: #""traceId":"#).count - 1
             }
         }
 
         func spans() throws -> [[JSONValue]] {
-            try questions.map { question in
-                let body = try JSONDecoder().decode(JSONValue.self, from: Data(question.body ?? []))
+            try requests.map { request in
+                let body = try JSONDecoder().decode(JSONValue.self, from: Data(request.body ?? []))
                 guard case .array(let resources) = body["resourceSpans"],
                     case .array(let scopes) = resources.first?["scopeSpans"],
                     case .array(let spans) = scopes.first?["spans"]
@@ -50,21 +50,23 @@ import Testing
         }
     }
 
-    private static func exporter(_ receiver: Receiver, _ log: Log = Log(), environment: [String: String] = [:]) throws
+    private static func exporter(
+        _ receiver: Receiver, _ log: RecordingLogHandler = RecordingLogHandler(), environment: [String: String] = [:]
+    ) throws
         -> TraceExporter
     {
         var warnings: [String] = []
-        let said = TraceSettings(
+        let parsed = TraceSettings(
             [
                 "OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318", "OTEL_SERVICE_NAME": "shop",
                 "OTEL_EXPORTER_OTLP_HEADERS": "x-key=a%20b",
             ].merging(environment) { $1 }, warnings: &warnings)
         #expect(warnings == [])
-        let settings = try #require(said)
+        let settings = try #require(parsed)
         let logger = Logger(label: "test") { _ in log }
         return TraceExporter(settings, node: TaskSpansTests.name("node-1"), logger: logger) {
-            question throws(TransferError) in
-            try receiver.ask(question)
+            request throws(TransferError) in
+            try receiver.respond(request)
         } sleep: { delay in
             receiver.delays.withLock { $0.append(delay) }
         }
@@ -72,7 +74,10 @@ import Testing
 
     private static let now = Timestamp(milliseconds: 1_800_000_001_000)
 
-    private static func send(_ tasks: [TaskRecord], to receiver: Receiver, at time: Timestamp = now, _ log: Log = Log())
+    private static func send(
+        _ tasks: [TaskRecord], to receiver: Receiver, at time: Timestamp = now,
+        _ log: RecordingLogHandler = RecordingLogHandler()
+    )
         async throws
     {
         let exporter = try exporter(receiver, log)
@@ -81,15 +86,15 @@ import Testing
         await exporter.finish(within: .seconds(20))
     }
 
-    @Test func aRequestIsAsTheProtocolWants() async throws {
+    @Test func requestFollowsOTLP() async throws {
         let receiver = Receiver()
         try await Self.send([TaskSpansTests.task()], to: receiver)
-        let question = try #require(receiver.questions.first)
-        #expect(question.url == "http://127.0.0.1:4318/v1/traces")
-        #expect(question.method == .post)
-        #expect(question.headers[.contentType] == "application/json")
-        #expect(HTTPField.Name("x-key").flatMap { question.headers[$0] } == "a b")
-        let body = String(decoding: question.body ?? [], as: UTF8.self)
+        let request = try #require(receiver.requests.first)
+        #expect(request.url == "http://127.0.0.1:4318/v1/traces")
+        #expect(request.method == .post)
+        #expect(request.headers[.contentType] == "application/json")
+        #expect(HTTPField.Name("x-key").flatMap { request.headers[$0] } == "a b")
+        let body = String(decoding: request.body ?? [], as: UTF8.self)
         #expect(
             body.hasPrefix(
                 #"{"resourceSpans":[{"resource":{"attributes":[{"key":"service.name","value":{"stringValue":"shop"}},"#
@@ -105,7 +110,7 @@ import Testing
         #expect(body.contains(#"{"key":"apus.attempt","value":{"intValue":"1"}}"#))
     }
 
-    @Test func manyGoInSeveralRequests() async throws {
+    @Test func spansAreSplitIntoBatches() async throws {
         let receiver = Receiver()
         try await Self.send((1...400).map { TaskSpansTests.task($0) }, to: receiver)
         let counts = receiver.spanCounts
@@ -114,23 +119,23 @@ import Testing
     }
 
     @Test(arguments: [
-        [Result<OutboundResponse, TransferError>.success(responded(503, retryAfter: "0"))],
-        [.success(responded(429, retryAfter: "0"))],
+        [Result<OutboundResponse, TransferError>.success(makeResponse(503, retryAfter: "0"))],
+        [.success(makeResponse(429, retryAfter: "0"))],
         [.failure(.timedOut(sent: true))],
-        [.success(responded(502, retryAfter: "0")), .success(responded(504, retryAfter: "0"))],
+        [.success(makeResponse(502, retryAfter: "0")), .success(makeResponse(504, retryAfter: "0"))],
     ])
-    func whatMayHelpIsRepeatedAsItWas(answers: [Result<OutboundResponse, TransferError>]) async throws {
-        let receiver = Receiver(answers)
+    func transientFailuresAreRetriedWithTheSameBody(responses: [Result<OutboundResponse, TransferError>]) async throws {
+        let receiver = Receiver(responses)
         try await Self.send([TaskSpansTests.task()], to: receiver)
-        let bodies = receiver.questions.map(\.body)
-        #expect(bodies.count == answers.count + 1)
+        let bodies = receiver.requests.map(\.body)
+        #expect(bodies.count == responses.count + 1)
         #expect(Set(bodies).count == 1)
     }
 
     @Test func retryAfterOnlyLengthensTheBackoff() async throws {
         let inAMinute = (RetryAfter.now + .seconds(60)).httpDate
         let headers = ["0", "0", "10", "soon", "100000", inAMinute]
-        let receiver = Receiver(headers.map { .success(responded(503, retryAfter: $0)) })
+        let receiver = Receiver(headers.map { .success(makeResponse(503, retryAfter: $0)) })
         try await Self.send([TaskSpansTests.task()], to: receiver)
         let seconds = receiver.delays.withLock { $0.map(\.components.seconds) }
         #expect(seconds.dropLast() == [1, 2, 10, 8, 300])
@@ -151,51 +156,51 @@ import Testing
         await exporter.finish(within: .seconds(20))
         let attributes = [("service.name", service), ("service.instance.id", "node-1"), ("team", "a,b")]
             .map { #"{"key":"\#($0)","value":{"stringValue":"\#($1)"}}"# }.joined(separator: ",")
-        let body = String(decoding: receiver.questions.first?.body ?? [], as: UTF8.self)
+        let body = String(decoding: receiver.requests.first?.body ?? [], as: UTF8.self)
         #expect(body.contains("[\(attributes)]"))
     }
 
     @Test(arguments: [
-        responded(400), responded(401), responded(500),
-        responded(200, #"{"partialSuccess":{"rejectedSpans":"2","errorMessage":"too old"}}"#),
+        makeResponse(400), makeResponse(401), makeResponse(500),
+        makeResponse(200, #"{"partialSuccess":{"rejectedSpans":"2","errorMessage":"too old"}}"#),
     ])
-    func whatWasRefusedOrTakenInPartIsNotRepeated(answer: OutboundResponse) async throws {
-        let receiver = Receiver([.success(answer)])
+    func rejectedOrPartiallyAcceptedBatchIsNotRetried(response: OutboundResponse) async throws {
+        let receiver = Receiver([.success(response)])
         try await Self.send([TaskSpansTests.task()], to: receiver)
-        #expect(receiver.questions.count == 1)
+        #expect(receiver.requests.count == 1)
     }
 
-    @Test func anEndIsToldOnceAndNotLongAfter() async throws {
+    @Test func duplicateAndStaleOutcomesAreNotExported() async throws {
         let receiver = Receiver()
         try await Self.send([TaskSpansTests.task(), TaskSpansTests.task()], to: receiver)
         #expect(try receiver.spans().map(\.count) == [5])
         let late = Receiver()
         try await Self.send(
             [TaskSpansTests.task()], to: late, at: Timestamp(milliseconds: Self.now.milliseconds + 60_000))
-        #expect(late.questions.isEmpty)
+        #expect(late.requests.isEmpty)
     }
 
-    /// A receiver that is away takes no memory from the node.
-    @Test func whatThereIsNoRoomForIsDropped() async throws {
+    /// An unreachable collector must not make the node's memory grow.
+    @Test func spansOverTheQueueLimitAreDropped() async throws {
         let receiver = Receiver()
         try await Self.send((1...4000).map { TaskSpansTests.task($0) }, to: receiver)
         let count = receiver.spanCounts.reduce(0, +)
         #expect(count == 8190)
     }
 
-    /// One that refuses everything must not fill the log.
-    @Test func whatIsLostIsToldOnceAMinuteAndAtTheEnd() async throws {
-        let receiver = Receiver(Array(repeating: .success(responded(400)), count: 100))
-        let log = Log()
+    /// A collector that rejects every request must not flood the log.
+    @Test func droppedTracesAreLoggedOncePerMinuteAndAtShutdown() async throws {
+        let receiver = Receiver(Array(repeating: .success(makeResponse(400)), count: 100))
+        let log = RecordingLogHandler()
         try await Self.send((1...4000).map { TaskSpansTests.task($0) }, to: receiver, log)
-        #expect(receiver.questions.count > 10)
+        #expect(receiver.requests.count > 10)
         #expect(log.lines.withLock { $0.map(\.message) } == ["dropped traces", "dropped traces"])
         #expect(log.lines.withLock { $0.reduce(0) { $0 + $1.tasks } } == 4000)
     }
 
     // MARK: Settings
 
-    @Test func withoutAnEndpointThereIsNothing() {
+    @Test func tracingIsDisabledWithoutAnEndpoint() {
         var warnings: [String] = []
         for environment in [["OTEL_SERVICE_NAME": "shop"], ["OTEL_EXPORTER_OTLP_ENDPOINT": ""]] {
             let settings = TraceSettings(environment, warnings: &warnings)
@@ -204,7 +209,7 @@ import Testing
         #expect(warnings == [])
     }
 
-    @Test func theUsualNamesAreKnown() {
+    @Test func standardEnvironmentVariablesAreRead() {
         var warnings: [String] = []
         let plain = TraceSettings(["OTEL_EXPORTER_OTLP_ENDPOINT": "http://h:4318/"], warnings: &warnings)
         #expect(plain?.url == "http://h:4318/v1/traces")
@@ -220,20 +225,21 @@ import Testing
         #expect(warnings == [])
     }
 
-    /// Blanks belong to a value; those around it do not.
+    /// Spaces inside a value are preserved, and spaces around it are trimmed.
     @Test(arguments: [
         ("OTEL_EXPORTER_OTLP_HEADERS", "x-other=1, Authorization = Basic dXNlcjpwYXNz ", "Basic dXNlcjpwYXNz"),
         ("OTEL_EXPORTER_OTLP_HEADERS", "authorization=Bearer%20a%2Cb==", "Bearer a,b=="),
         ("OTEL_EXPORTER_OTLP_TRACES_HEADERS", "authorization=Api-Key  two words", "Api-Key  two words"),
     ])
-    func aHeaderArrivesAsItWasMeant(name: String, list: String, value: String) {
+    func headerValuesAreTrimmedAndDecoded(name: String, list: String, value: String) {
         var warnings: [String] = []
         let settings = TraceSettings(["OTEL_EXPORTER_OTLP_ENDPOINT": "http://h", name: list], warnings: &warnings)
         #expect(settings?.headers[.authorization] == value)
         #expect(warnings == [])
     }
 
-    /// What is sent of tasks without a trace, of those in one that is kept, and of those in one that is not.
+    /// Each case lists whether spans are sent for a task without a trace, in a sampled trace, and in an unsampled
+    /// trace. Nil means that tracing is disabled.
     @Test(
         arguments: [
             ("always_on", "0", [true, true, true]), ("always_off", "1", nil),
@@ -242,7 +248,7 @@ import Testing
             ("parentbased_always_off", "1", [false, true, false]),
             ("parentbased_traceidratio", "0", [false, true, false]),
         ] as [(String, String, [Bool]?)])
-    func theSamplerIsObeyed(name: String, argument: String, sent: [Bool]?) {
+    func samplerSettingIsHonored(name: String, argument: String, sent: [Bool]?) {
         var warnings: [String] = []
         let settings = TraceSettings(
             [
@@ -256,7 +262,7 @@ import Testing
     }
 
     @Test(arguments: [("OTEL_SDK_DISABLED", "true"), ("OTEL_TRACES_EXPORTER", "none")])
-    func whoWantsNoTracesGetsNone(name: String, value: String) {
+    func tracingCanBeDisabled(name: String, value: String) {
         var warnings: [String] = []
         #expect(TraceSettings(["OTEL_EXPORTER_OTLP_ENDPOINT": "http://h", name: value], warnings: &warnings) == nil)
         #expect(warnings == [])
@@ -267,7 +273,7 @@ import Testing
         ("OTEL_TRACES_SAMPLER_ARG", "some", true), ("OTEL_EXPORTER_OTLP_HEADERS", "x", true),
         ("OTEL_TRACES_SAMPLER", "always", true), ("OTEL_RESOURCE_ATTRIBUTES", "team", true),
     ])
-    func whatIsWrongIsSaidAndLeftOut(name: String, value: String, isOn: Bool) throws {
+    func invalidSettingIsIgnoredWithAWarning(name: String, value: String, isOn: Bool) throws {
         var warnings: [String] = []
         let environment = ["OTEL_EXPORTER_OTLP_ENDPOINT": "http://h"].merging([name: value]) { $1 }
         let settings = TraceSettings(environment, warnings: &warnings)
@@ -277,8 +283,8 @@ import Testing
     }
 }
 
-/// Keeps what is logged.
-private final class Log: LogHandler {
+/// Records log messages with their task counts.
+private final class RecordingLogHandler: LogHandler {
     let lines = Mutex<[(message: String, tasks: Int)]>([])
 
     var logLevel: Logger.Level {
@@ -301,10 +307,10 @@ private final class Log: LogHandler {
     }
 }
 
-private func responded(_ status: Int, retryAfter: String? = nil, _ body: String = "{}") -> OutboundResponse {
-    var answer = OutboundResponse()
-    answer.status = status
-    answer.headers[.retryAfter] = retryAfter
-    answer.body = Array(body.utf8)
-    return answer
+private func makeResponse(_ status: Int, retryAfter: String? = nil, _ body: String = "{}") -> OutboundResponse {
+    var response = OutboundResponse()
+    response.status = status
+    response.headers[.retryAfter] = retryAfter
+    response.body = Array(body.utf8)
+    return response
 }

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusViews
 import Testing
 
-/// What is refused from peers and disks, and as a successor.
+/// Tests the rejection of malformed views from peers or disks, and of illegal view transitions.
 @Suite struct ViewValidationTests {
     struct Case: CustomTestStringConvertible {
         let title: String
@@ -55,7 +55,7 @@ import Testing
         },
     ]
 
-    @Test(arguments: malformed) func brokenInvariantIsRefused(example: Case) throws {
+    @Test(arguments: malformed) func malformedViewIsRejected(example: Case) throws {
         var view = Example.view
         try view.validate()
         example.change(&view)
@@ -104,8 +104,8 @@ import Testing
 
     static let before = makeView("abcd", voters: "abc", ledgers: [ledger(1, "a", "b", term: 3), ledger(3, "b", "c")])
 
-    @Test(arguments: illegal) func illegalChangeIsRefused(example: Case) throws {
-        var view = Example.following(Self.before) { _ in }
+    @Test(arguments: illegal) func illegalViewTransitionIsRejected(example: Case) throws {
+        var view = Example.viewFollowing(Self.before) { _ in }
         try view.validate(after: Self.before)
         example.change(&view)
         try view.validate()

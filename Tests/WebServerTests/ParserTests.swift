@@ -4,55 +4,56 @@ import Testing
 
 @testable import ApusWebServer
 
-/// What a connection makes of a stream of bytes: every request, or the fault that ends it.
+/// Parses a byte stream as a server connection does: collects every request, and throws the fault that ends the stream.
 struct RequestReader {
-    var heads: HeadParser
+    var headParser: HeadParser
     var limits = ServerLimits()
     var input: ArraySlice<UInt8> = []
-    var open: (RequestHead, BodyParser)?
+    var currentRequest: (RequestHead, BodyParser)?
     var requests: [(RequestHead, [UInt8])] = []
 
-    init() { heads = HeadParser(limits) }
+    init() { headParser = HeadParser(limits) }
 
-    mutating func take(_ bytes: some Sequence<UInt8>) throws(RequestFault) {
+    mutating func feed(_ bytes: some Sequence<UInt8>) throws(RequestFault) {
         input.append(contentsOf: bytes)
         while true {
-            if open == nil {
-                guard let (head, length) = try heads.parse(input) else { return }
+            if currentRequest == nil {
+                guard let (head, length) = try headParser.parse(input) else { return }
                 input = input.dropFirst(length)
-                open = (head, try BodyParser(head, limit: limits.bodyBytes))
+                currentRequest = (head, try BodyParser(head, limit: limits.bodyBytes))
             }
-            guard let (head, begun) = open else { return }
-            var body = begun
+            guard let (head, partialBody) = currentRequest else { return }
+            var body = partialBody
             try body.parse(&input)
-            open = (head, body)
+            currentRequest = (head, body)
             guard body.isDone else { return }
             requests.append((head, body.body))
-            open = nil
+            currentRequest = nil
         }
     }
 }
 
 @Suite struct ParserTests {
-    private static func read(_ text: String) throws(RequestFault) -> [(RequestHead, [UInt8])] {
+    private static func parse(_ text: String) throws(RequestFault) -> [(RequestHead, [UInt8])] {
         var reader = RequestReader()
-        try reader.take(text.utf8)
+        try reader.feed(text.utf8)
         return reader.requests
     }
 
     private static func fault(_ text: String) -> RequestFault? {
         do throws(RequestFault) {
-            _ = try read(text)
+            _ = try parse(text)
             return nil
         } catch {
             return error
         }
     }
 
-    /// Two programs could take different ones (RFC 9112, 3.2). None at all is taken, as ever.
-    @Test func aRequestHasOneHostAtMost() throws {
-        #expect(try Self.read("GET / HTTP/1.1\r\n\r\n").count == 1)
-        #expect(try Self.read("GET / HTTP/1.1\r\nHost: a\r\n\r\n").count == 1)
+    /// Two programs could choose different Host headers (RFC 9112, section 3.2). A request without a Host header is
+    /// accepted.
+    @Test func duplicateHostHeaderIsRejected() throws {
+        #expect(try Self.parse("GET / HTTP/1.1\r\n\r\n").count == 1)
+        #expect(try Self.parse("GET / HTTP/1.1\r\nHost: a\r\n\r\n").count == 1)
         for second in ["Host: b", "Host: a", "host:"] {
             #expect(
                 Self.fault("GET / HTTP/1.1\r\nHost: a\r\n\(second)\r\n\r\n")
@@ -60,8 +61,8 @@ struct RequestReader {
         }
     }
 
-    @Test func aRequestIsReadAsItWasSent() throws {
-        let read = try Self.read(
+    @Test func requestIsParsedIntoHeadAndBody() throws {
+        let read = try Self.parse(
             "POST /a%20b/?x=1&y#z HTTP/1.1\r\nHost: h:1\r\nX-A:  1 \t\r\nx-a: 2\r\nContent-Length: 3\r\n\r\nabcGET / HTTP/1.1\r\n\r\n"
         )
         #expect(read.count == 2)
@@ -75,19 +76,20 @@ struct RequestReader {
     @Test(arguments: [
         ("http://h/a?b", "/a?b"), ("http://h", "/"), ("https://h:1?b", "/?b"), ("*", "*"), ("/a://b", "/a://b"),
     ])
-    func hostsInTheTargetAreLeftOut(target: String, path: String) throws {
-        #expect(try Self.read("GET \(target) HTTP/1.1\r\n\r\n").first?.0.target == path)
+    func absoluteTargetIsReducedToPathAndQuery(target: String, path: String) throws {
+        #expect(try Self.parse("GET \(target) HTTP/1.1\r\n\r\n").first?.0.target == path)
     }
 
-    /// Clients of proxies name the host twice, and mean the first one (RFC 9112, section 3.2.2).
+    /// A request in proxy form names the host twice, and the host in the target takes precedence (RFC 9112, section
+    /// 3.2.2).
     @Test(arguments: [
         ("http://h:1/a", "h:1"), ("https://h?b", "h"), ("http://[::1]:8000/", "[::1]:8000"), ("/http://h/", "other"),
     ])
-    func theHostInTheTargetCounts(target: String, host: String) throws {
-        #expect(try Self.read("GET \(target) HTTP/1.1\r\nHost: other\r\n\r\n").first?.0.host == host)
+    func hostInTargetOverridesHostHeader(target: String, host: String) throws {
+        #expect(try Self.parse("GET \(target) HTTP/1.1\r\nHost: other\r\n\r\n").first?.0.host == host)
     }
 
-    @Test(arguments: ["a, b", "a b", "a/b", "u@a", "a?", "a#b", "\\a", "<a>"]) func aHostThatIsNoneIsRefused(
+    @Test(arguments: ["a, b", "a b", "a/b", "u@a", "a?", "a#b", "\\a", "<a>"]) func invalidHostIsRejected(
         host: String
     ) {
         guard case .malformed(let reason)? = Self.fault("GET / HTTP/1.1\r\nHost: \(host)\r\n\r\n") else {
@@ -98,14 +100,15 @@ struct RequestReader {
     }
 
     @Test(arguments: ["", "a", "a_b.local:80", "[fe80::1%25eth0]:8000", "xn--bcher-kva.example", "b\u{FC}cher.example"])
-    func aHostIsTakenAsItIs(host: String) throws {
-        #expect(try Self.read("GET / HTTP/1.1\r\nHost: \(host)\r\n\r\n").first?.0.host == host)
+    func validHostIsKeptVerbatim(host: String) throws {
+        #expect(try Self.parse("GET / HTTP/1.1\r\nHost: \(host)\r\n\r\n").first?.0.host == host)
     }
 
-    /// HTTP/1.0 has none, so a program on the way may have read them otherwise (RFC 9112, section 6.1).
-    @Test func chunksOfAnOldClientAreTheLastOfTheirConnection() throws {
+    /// HTTP/1.0 has no chunked encoding, so an intermediary may have framed the request differently (RFC 9112, section
+    /// 6.1).
+    @Test func chunkedHTTP10RequestDisablesKeepAlive() throws {
         let fields = "Connection: keep-alive\r\nTransfer-Encoding: chunked\r\n"
-        let (head, body) = try #require(try Self.read("POST / HTTP/1.0\r\n\(fields)\r\n1\r\na\r\n0\r\n\r\n").first)
+        let (head, body) = try #require(try Self.parse("POST / HTTP/1.0\r\n\(fields)\r\n1\r\na\r\n0\r\n\r\n").first)
         #expect(head.isHTTP10 && !head.isKeepAlive && body == [UInt8(ascii: "a")])
     }
 
@@ -114,8 +117,8 @@ struct RequestReader {
         ("1.1", "Connection: TE, Close\r\n", false), ("1.0", "Connection: Keep-Alive\r\n", true),
         ("1.1", "Connection: TE\r\nConnection: close\r\n", false), ("1.1", "Connection: closed\r\n", true),
     ])
-    func connectionsStayOpenAsTheClientExpects(version: String, field: String, isKept: Bool) throws {
-        #expect(try Self.read("GET / HTTP/\(version)\r\n\(field)\r\n").first?.0.isKeepAlive == isKept)
+    func keepAliveFollowsVersionAndConnectionHeader(version: String, field: String, isKept: Bool) throws {
+        #expect(try Self.parse("GET / HTTP/\(version)\r\n\(field)\r\n").first?.0.isKeepAlive == isKept)
     }
 
     @Test(arguments: [
@@ -132,14 +135,14 @@ struct RequestReader {
         "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\na\r\n0\r\n\r\n",
         "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n111111111\r\n",
     ])
-    func whatCouldBeReadInTwoWaysIsRefused(text: String) {
+    func ambiguousRequestIsRejected(text: String) {
         guard case .malformed? = Self.fault(text) else {
             Issue.record("\(text.debugDescription): \(String(describing: Self.fault(text)))")
             return
         }
     }
 
-    @Test func whatIsTooLongIsRefusedBeforeItIsWhole() {
+    @Test func oversizedRequestIsRejectedBeforeItIsComplete() {
         let limits = ServerLimits()
         let long = String(repeating: "x", count: limits.targetBytes + 100)
         #expect(Self.fault("GET /\(long)") == .targetTooLong)
@@ -150,8 +153,7 @@ struct RequestReader {
             Self.fault("POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\nfffffff\r\n") == .bodyTooLarge)
     }
 
-    /// However the network cuts the stream, the same requests come out of it.
-    @Test(arguments: 0..<100 as Range<UInt64>) func cutsMakeNoDifference(seed: UInt64) throws {
+    @Test(arguments: 0..<100 as Range<UInt64>) func parsingIsIndependentOfChunking(seed: UInt64) throws {
         var random = SeededGenerator(seed: seed)
         var stream: [UInt8] = []
         var bodies: [[UInt8]] = []
@@ -166,28 +168,28 @@ struct RequestReader {
                 continue
             }
             stream += "Transfer-Encoding: chunked\r\n\r\n".utf8
-            var rest = body[...]
-            while !rest.isEmpty {
-                let part = rest.prefix(Int.random(in: 1...100, using: &random))
+            var remaining = body[...]
+            while !remaining.isEmpty {
+                let part = remaining.prefix(Int.random(in: 1...100, using: &random))
                 stream += "\(String(part.count, radix: 16));x=y\r\n".utf8 + part + "\r\n".utf8
-                rest = rest.dropFirst(part.count)
+                remaining = remaining.dropFirst(part.count)
             }
             stream += (Bool.random(using: &random) ? "0\r\n\r\n" : "00\r\nTrailer: t\r\n\r\n").utf8
         }
         var reader = RequestReader()
-        var rest = stream[...]
-        while !rest.isEmpty {
+        var remaining = stream[...]
+        while !remaining.isEmpty {
             let count = Int.random(in: 1...(seed < 30 ? 3 : 400), using: &random)
-            try reader.take(rest.prefix(count))
-            rest = rest.dropFirst(count)
+            try reader.feed(remaining.prefix(count))
+            remaining = remaining.dropFirst(count)
         }
         #expect(reader.requests.map(\.1) == bodies)
         #expect(reader.requests.map(\.0.target) == bodies.indices.map { "/\($0)" })
         #expect(reader.input.isEmpty)
     }
 
-    /// Neither traps nor keeps more than it may.
-    @Test(arguments: 0..<200 as Range<UInt64>) func garbageIsReadOrRefused(seed: UInt64) {
+    /// The parser must not trap, or find more requests than the stream had.
+    @Test(arguments: 0..<200 as Range<UInt64>) func mutatedRequestIsParsedOrRejected(seed: UInt64) {
         var random = SeededGenerator(seed: seed)
         var stream = Array(
             "POST /a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\nGET / HTTP/1.0\r\n\r\n"
@@ -202,7 +204,7 @@ struct RequestReader {
         }
         var reader = RequestReader()
         do throws(RequestFault) {
-            for byte in stream { try reader.take([byte]) }
+            for byte in stream { try reader.feed([byte]) }
         } catch {
             #expect(reader.requests.count <= 2)
         }

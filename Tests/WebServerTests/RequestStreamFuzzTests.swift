@@ -17,28 +17,28 @@ import Testing
     private struct Outcome: Equatable {
         var heads: [RequestHead]
         var bodies: [[UInt8]]
-        var isRefused: Bool
+        var isRejected: Bool
     }
 
-    private static func read(_ pieces: [[UInt8]]) -> Outcome {
+    private static func parse(_ pieces: [[UInt8]]) -> Outcome {
         var reader = RequestReader()
-        let isRefused = (try? pieces.forEach { try reader.take($0) }) == nil
-        return Outcome(heads: reader.requests.map(\.0), bodies: reader.requests.map(\.1), isRefused: isRefused)
+        let isRejected = (try? pieces.forEach { try reader.feed($0) }) == nil
+        return Outcome(heads: reader.requests.map(\.0), bodies: reader.requests.map(\.1), isRejected: isRejected)
     }
 
-    @Test func theResultIsTheSameHoweverTheStreamIsCut() async {
+    @Test func fuzzedParsingIsIndependentOfChunking() async {
         var mutator = Mutator(texts: Self.streams, words: Self.words)
-        var cutter = mutator
+        var chunker = mutator
         let accepted = await mutator.run(1500) { bytes in
-            let whole = Self.read([bytes])
+            let whole = Self.parse([bytes])
             let text = String(decoding: bytes, as: UTF8.self)
-            #expect(Self.read(cutter.pieces(of: bytes)) == whole, "\(text.debugDescription)")
-            return !whole.isRefused && !whole.heads.isEmpty
+            #expect(Self.parse(chunker.randomChunks(of: bytes)) == whole, "\(text.debugDescription)")
+            return !whole.isRejected && !whole.heads.isEmpty
         }
         #expect((100..<Mutator.rounds(1500)).contains(accepted))
     }
 
-    @Test func aBodyThatLooksLikeRequestsIsNone() {
+    @Test func requestsInsideBodyAreNotParsed() {
         var mutator = Mutator(texts: Self.streams, words: Self.words)
         for round in 0..<Mutator.rounds(600) {
             let body = mutator.next()
@@ -47,12 +47,12 @@ import Testing
                 stream += Array("Content-Length: \(body.count)\r\n\r\n".utf8) + body
             } else {
                 stream += "Transfer-Encoding: chunked\r\n\r\n".utf8
-                for chunk in mutator.pieces(of: body) + [[]] {
+                for chunk in mutator.randomChunks(of: body) + [[]] {
                     stream += Array("\(String(chunk.count, radix: 16))\r\n".utf8) + chunk + [13, 10]
                 }
             }
-            let outcome = Self.read(mutator.pieces(of: stream))
-            #expect(outcome.bodies == [body] && !outcome.isRefused, "round \(round)")
+            let outcome = Self.parse(mutator.randomChunks(of: stream))
+            #expect(outcome.bodies == [body] && !outcome.isRejected, "round \(round)")
         }
     }
 }

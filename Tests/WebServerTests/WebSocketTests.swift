@@ -3,9 +3,9 @@ import Testing
 
 @testable import ApusWebServer
 
-/// Frames of a WebSocket, whole, in parts, and wrong.
+/// Tests complete, fragmented and invalid WebSocket frames.
 @Suite struct WebSocketTests {
-    private static func frame(
+    private static func makeFrame(
         _ first: UInt8, _ payload: [UInt8], mask: [UInt8] = [1, 2, 3, 4], isMasked: Bool = true
     ) -> [UInt8] {
         let length: [UInt8] =
@@ -17,7 +17,7 @@ import Testing
         return bytes + mask + payload.enumerated().map { $1 ^ mask[$0 % 4] }
     }
 
-    private static func violation(_ bytes: [UInt8]) -> UInt16? {
+    private static func violationCode(_ bytes: [UInt8]) -> UInt16? {
         var parser = WebSocketParser()
         do throws(WebSocketParser.Violation) {
             _ = try parser.parse(bytes)
@@ -27,8 +27,8 @@ import Testing
         }
     }
 
-    /// However the system cuts them.
-    @Test(arguments: 0..<50 as Range<UInt64>) func messagesComeWhole(seed: UInt64) throws {
+    /// The parser receives the bytes in chunks of random size.
+    @Test(arguments: 0..<50 as Range<UInt64>) func fragmentedMessagesAreReassembled(seed: UInt64) throws {
         var random = SeededGenerator(seed: seed)
         var expected: [WebSocketParser.Message] = []
         var bytes: [UInt8] = []
@@ -39,13 +39,13 @@ import Testing
             let mask = (0..<4).map { _ in UInt8.random(in: 0...255, using: &random) }
             if Bool.random(using: &random) {
                 expected.append(.text(text))
-                bytes += Self.frame(0x81, text, mask: mask)
+                bytes += Self.makeFrame(0x81, text, mask: mask)
             } else {
-                // A ping may come between two parts of a text.
+                // A ping may arrive between two fragments of a text message.
                 let half = text.count / 2
                 expected += [.ping([7]), .text(text)]
-                bytes += Self.frame(0x01, Array(text[..<half]), mask: mask) + Self.frame(0x89, [7])
-                bytes += Self.frame(0x80, Array(text[half...]), mask: mask)
+                bytes += Self.makeFrame(0x01, Array(text[..<half]), mask: mask) + Self.makeFrame(0x89, [7])
+                bytes += Self.makeFrame(0x80, Array(text[half...]), mask: mask)
             }
         }
         var parser = WebSocketParser()
@@ -58,28 +58,29 @@ import Testing
         #expect(found == expected)
     }
 
-    @Test func theEndHasACode() throws {
+    @Test func closeFrameCarriesOptionalCode() throws {
         var parser = WebSocketParser()
-        #expect(try parser.parse(Self.frame(0x88, [3, 0xE9])) == [.close(1001)])
-        #expect(try parser.parse(Self.frame(0x88, [])) == [.close(nil)])
-        #expect(try parser.parse(Self.frame(0x8A, [1])) == [], "an answer to a ping")
+        #expect(try parser.parse(Self.makeFrame(0x88, [3, 0xE9])) == [.close(1001)])
+        #expect(try parser.parse(Self.makeFrame(0x88, [])) == [.close(nil)])
+        #expect(try parser.parse(Self.makeFrame(0x8A, [1])) == [], "an answer to a ping")
     }
 
-    @Test func whatBreaksTheProtocolEndsIt() {
-        #expect(Self.violation(Self.frame(0x81, [65], isMasked: false)) == 1002)
-        #expect(Self.violation(Self.frame(0xC1, [65])) == 1002, "an extension that was not agreed on")
-        #expect(Self.violation(Self.frame(0x80, [65])) == 1002, "a part of nothing")
-        #expect(Self.violation(Self.frame(0x09, [65])) == 1002, "half a ping")
-        #expect(Self.violation(Self.frame(0x88, [65])) == 1002, "half a code")
-        #expect(Self.violation(Self.frame(0x83, [65])) == 1002)
-        #expect(Self.violation(Self.frame(0x82, [65])) == 1003)
-        #expect(Self.violation(Self.frame(0x81, [0xFF])) == 1007)
-        #expect(Self.violation(Self.frame(0x81, [UInt8](repeating: 65, count: WebSocketParser.limit + 1))) == 1009)
-        let half = Self.frame(0x01, [UInt8](repeating: 65, count: WebSocketParser.limit))
-        #expect(Self.violation(half + Self.frame(0x80, [65])) == 1009)
+    @Test func protocolViolationsProduceCloseCodes() {
+        #expect(Self.violationCode(Self.makeFrame(0x81, [65], isMasked: false)) == 1002)
+        #expect(Self.violationCode(Self.makeFrame(0xC1, [65])) == 1002, "an extension that was not agreed on")
+        #expect(Self.violationCode(Self.makeFrame(0x80, [65])) == 1002, "a part of nothing")
+        #expect(Self.violationCode(Self.makeFrame(0x09, [65])) == 1002, "half a ping")
+        #expect(Self.violationCode(Self.makeFrame(0x88, [65])) == 1002, "half a code")
+        #expect(Self.violationCode(Self.makeFrame(0x83, [65])) == 1002)
+        #expect(Self.violationCode(Self.makeFrame(0x82, [65])) == 1003)
+        #expect(Self.violationCode(Self.makeFrame(0x81, [0xFF])) == 1007)
+        #expect(
+            Self.violationCode(Self.makeFrame(0x81, [UInt8](repeating: 65, count: WebSocketParser.limit + 1))) == 1009)
+        let half = Self.makeFrame(0x01, [UInt8](repeating: 65, count: WebSocketParser.limit))
+        #expect(Self.violationCode(half + Self.makeFrame(0x80, [65])) == 1009)
     }
 
-    @Test func whatIsSentHasItsLengthBeforeIt() {
+    @Test func outgoingFramesEncodePayloadLength() {
         #expect(WebSocketFrame.text([65]) == [0x81, 1, 65])
         #expect(WebSocketFrame.text([UInt8](repeating: 65, count: 300)).prefix(4) == [0x81, 126, 1, 44])
         #expect(

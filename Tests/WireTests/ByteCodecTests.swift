@@ -2,16 +2,16 @@ import ApusPrimitives
 import ApusWire
 import Testing
 
-/// The alphabet of all codecs: fixed-width integers, counts, strings, ages.
+/// Tests the building blocks of all codecs: fixed-width integers, counts, strings and ages.
 @Suite struct ByteCodecTests {
-    static func written(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
+    static func encode(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
         var writer = ByteWriter()
         write(&writer)
         return writer.bytes
     }
 
-    @Test func integersGoInNetworkByteOrder() {
-        let bytes = Self.written {
+    @Test func integersUseNetworkByteOrder() {
+        let bytes = Self.encode {
             $0.writeUInt8(1)
             $0.writeUInt16(0x0203)
             $0.writeUInt32(0x0405_0607)
@@ -27,25 +27,25 @@ import Testing
             (.max, Array(repeating: 0xFF, count: 9) + [1]),
         ] as [(UInt64, [UInt8])])
     func varintSurvivesRoundTrip(value: UInt64, bytes: [UInt8]) throws {
-        #expect(Self.written { $0.writeVarint(value) } == bytes)
+        #expect(Self.encode { $0.writeVarint(value) } == bytes)
         var reader = ByteReader(bytes)
         #expect(try reader.readVarint() == value)
         try reader.finish()
     }
 
-    /// Longer than needed, over 64 bits, without an end.
+    /// The cases are non-minimal, wider than 64 bits, or unterminated.
     @Test(
         arguments: [
             [0x80, 0], [0xFF, 0x80, 0], Array(repeating: 0xFF, count: 9) + [2],
             Array(repeating: 0x80, count: 9) + [0x81, 0],
             [0x80], [],
         ] as [[UInt8]])
-    func malformedVarintIsRefused(bytes: [UInt8]) {
+    func malformedVarintIsRejected(bytes: [UInt8]) {
         var reader = ByteReader(bytes)
         #expect(throws: WireError.self) { try reader.readVarint() }
     }
 
-    @Test func fixedWidthNeedsAllItsBytes() {
+    @Test func truncatedFixedWidthIntegerIsRejected() {
         for length in 0..<8 {
             let bytes = Array(repeating: UInt8(1), count: length)
             #expect(throws: WireError.truncated) {
@@ -62,8 +62,8 @@ import Testing
         #expect(throws: WireError.invalid("bool")) { try reader.readBool() }
     }
 
-    @Test func lengthsAreHeldToLimitsAndToTheBytesThatAreThere() {
-        let bytes = Self.written { $0.writeByteString([1, 2, 3]) }
+    @Test func lengthIsCheckedAgainstLimitAndRemainingBytes() {
+        let bytes = Self.encode { $0.writeByteString([1, 2, 3]) }
         func read(_ bytes: [UInt8], _ limit: Int) throws(WireError) -> [UInt8] {
             var reader = ByteReader(bytes)
             return try reader.readByteString(upTo: limit, "field")
@@ -71,11 +71,11 @@ import Testing
         #expect(throws: Never.self) { try read(bytes, 3) }
         #expect(throws: WireError.tooLarge("field")) { try read(bytes, 2) }
         #expect(throws: WireError.truncated) { try read(Array(bytes.dropLast()), 3) }
-        #expect(throws: WireError.tooLarge("field")) { try read(Self.written { $0.writeVarint(.max) }, 3) }
+        #expect(throws: WireError.tooLarge("field")) { try read(Self.encode { $0.writeVarint(.max) }, 3) }
     }
 
-    @Test func stringIsUTF8() throws {
-        var reader = ByteReader(Self.written { $0.writeString("雨燕") })
+    @Test func stringMustBeValidUTF8() throws {
+        var reader = ByteReader(Self.encode { $0.writeString("雨燕") })
         #expect(try reader.readString(upTo: 6, "s") == "雨燕")
         for bytes in [[2, 0xC3, 0x28], [1, 0x80], [3, 0xED, 0xA0, 0x80]] as [[UInt8]] {
             #expect(throws: WireError.invalid("s")) {
@@ -85,8 +85,8 @@ import Testing
         }
     }
 
-    @Test func optionalsAndArrays() throws {
-        let bytes = Self.written {
+    @Test func optionalsAndArraysRoundTrip() throws {
+        let bytes = Self.encode {
             $0.writeOptional(UInt8?.none) { $0.writeUInt8($1) }
             $0.writeOptional(UInt8?.some(7)) { $0.writeUInt8($1) }
             $0.writeArray([1, 2] as [UInt8]) { $0.writeUInt8($1) }
@@ -106,12 +106,12 @@ import Testing
         for (age, now, expected) in [
             (100, 1000, 900), (-100, 1000, 1100), (.max, -10, .min), (.min, 10, .max),
         ] as [(Int64, Int64, Int64)] {
-            var reader = ByteReader(Self.written { $0.writeInt64(age) }, now: Instant(nanoseconds: now))
+            var reader = ByteReader(Self.encode { $0.writeInt64(age) }, now: Instant(nanoseconds: now))
             #expect(try reader.readInstant() == Instant(nanoseconds: expected))
         }
     }
 
-    @Test func readerOfASliceStaysInsideIt() throws {
+    @Test func readerStaysWithinItsSlice() throws {
         let bytes: [UInt8] = [9, 0, 2, 9]
         var reader = ByteReader(bytes[1..<3], now: .zero)
         #expect(try reader.readUInt16() == 0x0002)
@@ -121,7 +121,7 @@ import Testing
     }
 
     @Test func patchOverwritesInPlace() {
-        let bytes = Self.written {
+        let bytes = Self.encode {
             $0.writeUInt8(1)
             $0.writeUInt32(0)
             $0.writeUInt8(2)
@@ -131,11 +131,11 @@ import Testing
     }
 }
 
-/// Names, identities and the load digest.
+/// Tests the encoding of names, IDs and the load digest.
 @Suite struct PrimitivesCodecTests {
-    @Test func goldenBytes() throws {
+    @Test func primitivesMatchGoldenBytes() throws {
         let name = try #require(NodeName("ab"))
-        let bytes = ByteCodecTests.written {
+        let bytes = ByteCodecTests.encode {
             $0.writeNodeID(NodeID(name: name, generation: Generation(5)))
             $0.writeAddress(Address(host: "::1", port: 258))
             $0.writeClusterID(ClusterID(high: 1, low: 2))
@@ -164,7 +164,7 @@ import Testing
             slots: 3)
         let load = LoadDigest(
             ready: 1, unfinished: .max, headPriority: 10, isDraining: true, freeSlots: 5, oldestAge: 6)
-        let bytes = ByteCodecTests.written {
+        let bytes = ByteCodecTests.encode {
             $0.writeLoadDigest(load)
             $0.writeMemberProfile(profile)
         }
@@ -177,16 +177,16 @@ import Testing
     }
 
     @Test(arguments: ["", "A", "-a", "a b", String(repeating: "a", count: 64)])
-    func nameThatIsNoneIsRefused(text: String) {
-        let bytes = ByteCodecTests.written { $0.writeString(text) }
+    func invalidNodeNameIsRejected(text: String) {
+        let bytes = ByteCodecTests.encode { $0.writeString(text) }
         #expect(throws: WireError.self) {
             var reader = ByteReader(bytes)
             return try reader.readNodeName()
         }
     }
 
-    @Test func numbersOver32BitsAreRefused() {
-        let bytes = ByteCodecTests.written { $0.writeVarint(1 << 32) }
+    @Test func numbersOver32BitsAreRejected() {
+        let bytes = ByteCodecTests.encode { $0.writeVarint(1 << 32) }
         #expect(throws: WireError.invalid("n")) {
             var reader = ByteReader(bytes)
             return try reader.readVarint32("n")

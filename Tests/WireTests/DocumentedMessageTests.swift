@@ -3,8 +3,8 @@ import Foundation
 import Testing
 
 /// The protocol specification refers to the comments of `MessageTag` as the list of messages between nodes.
-@Suite struct DocumentedMessages {
-    @Test func everyTagNamesItsSenderAndPurpose() throws {
+@Suite struct DocumentedMessageTests {
+    @Test func everyTagDocumentsItsSenderAndPurpose() throws {
         let project = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "../..").standardized
         let source = try String(
             contentsOf: project.appending(path: "Sources/Core/Wire/MessageTag.swift"), encoding: .utf8)

@@ -3,22 +3,23 @@ import ApusPrimitives
 import ApusWire
 import Testing
 
-/// Everything that journals, the file `view` and links carry.
+/// Fuzzes the decoders of all values in journals, in the `view` file and on peer links.
 @Suite struct FormatFuzzTests {
-    /// The first bytes need not come again: a field that is not known, or has its default, is not written.
-    @Test func whatIsAcceptedIsWrittenAndReadAgain() async {
+    /// The first re-encoding may differ from the input, because unknown fields and fields with default values are not
+    /// written.
+    @Test func acceptedBytesReencodeToStableForm() async {
         var accepted = 0
         for sample in GoldenSamples.all {
-            func rewritten(_ bytes: [UInt8]) -> [UInt8]? {
+            func reencoded(_ bytes: [UInt8]) -> [UInt8]? {
                 var reader = ByteReader(bytes)
-                return try? sample.rewrite(&reader)
+                return try? sample.reencode(&reader)
             }
             var writer = ByteWriter()
             sample.write(&writer)
             var mutator = Mutator([writer.bytes])
             accepted += await mutator.run(100) { bytes in
-                guard let again = rewritten(bytes) else { return false }
-                #expect(rewritten(again) == again, "\(sample.name) \(GoldenSamples.hex(bytes))")
+                guard let again = reencoded(bytes) else { return false }
+                #expect(reencoded(again) == again, "\(sample.name) \(GoldenSamples.hex(bytes))")
                 return true
             }
         }

@@ -3,18 +3,19 @@ import ApusWire
 import Foundation
 import Testing
 
-/// The bytes of each version, as they were recorded when it came: `Formats/VERSION.txt`, a name and hexadecimal digits a line.
+/// Compares encodings with the bytes recorded for each format version in `Formats/VERSION.txt`. Each line has a sample
+/// name and hexadecimal digits.
 ///
-/// `APUS_RECORD_FORMAT=1` adds those samples of the current version that have no line yet. It never changes one: what is
-/// stored or sent in other bytes is another version.
+/// `APUS_RECORD_FORMAT=1` appends the samples of the current version that have no line yet. It never changes a line,
+/// because different bytes on disk or on the wire require a new format version.
 @Suite struct FormatTests {
-    private static let folder = URL(fileURLWithPath: #filePath).deletingLastPathComponent().appendingPathComponent(
+    private static let directory = URL(fileURLWithPath: #filePath).deletingLastPathComponent().appendingPathComponent(
         "Formats")
-    /// When they were written; ages are counted from there.
+    /// The time at which the samples were encoded. Ages are relative to this time.
     private static let now = Instant(nanoseconds: 1)
 
-    private static func recorded(_ format: UInt16) throws -> [String: [UInt8]] {
-        let text = try String(contentsOf: folder.appendingPathComponent("\(format).txt"), encoding: .utf8)
+    private static func loadRecordedBytes(_ format: UInt16) throws -> [String: [UInt8]] {
+        let text = try String(contentsOf: directory.appendingPathComponent("\(format).txt"), encoding: .utf8)
         var all: [String: [UInt8]] = [:]
         for line in text.split(separator: "\n") {
             let parts = line.split(separator: " ")
@@ -26,17 +27,17 @@ import Testing
         return all
     }
 
-    private static func bytes(_ sample: GoldenSample) -> [UInt8] {
+    private static func encode(_ sample: GoldenSample) -> [UInt8] {
         var writer = ByteWriter(now: now)
         sample.write(&writer)
         return writer.bytes
     }
 
-    @Test func what_is_written_is_what_this_version_has_always_written() throws {
-        let recorded = try Self.recorded(Format.current)
+    @Test func encodingMatchesRecordedBytes() throws {
+        let recorded = try Self.loadRecordedBytes(Format.current)
         var missing: [String] = []
         for sample in GoldenSamples.all {
-            let bytes = Self.bytes(sample)
+            let bytes = Self.encode(sample)
             guard let known = recorded[sample.name] else {
                 missing.append("\(sample.name) \(GoldenSamples.hex(bytes))\n")
                 continue
@@ -49,7 +50,7 @@ import Testing
                 """)
         }
         if ProcessInfo.processInfo.environment["APUS_RECORD_FORMAT"] == "1", !missing.isEmpty {
-            let file = try FileHandle(forUpdating: Self.folder.appendingPathComponent("\(Format.current).txt"))
+            let file = try FileHandle(forUpdating: Self.directory.appendingPathComponent("\(Format.current).txt"))
             try file.seekToEnd()
             try file.write(contentsOf: Data(missing.joined().utf8))
             try file.close()
@@ -60,29 +61,29 @@ import Testing
             Set(recorded.keys).isSubset(of: GoldenSamples.all.map(\.name)), "a sample is gone: it is still on disks")
     }
 
-    @Test(arguments: Format.first...Format.current) func what_any_version_wrote_is_read(format: UInt16) throws {
-        let recorded = try Self.recorded(format)
+    @Test(arguments: Format.first...Format.current) func recordedBytesOfEveryFormatDecode(format: UInt16) throws {
+        let recorded = try Self.loadRecordedBytes(format)
         for sample in GoldenSamples.all {
             guard let bytes = recorded[sample.name] else { continue }
             var reader = ByteReader(bytes[...], now: Self.now, format: format)
-            #expect(try sample.isRead(&reader), "\(sample.name) of format \(format)")
+            #expect(try sample.decodesToValue(&reader), "\(sample.name) of format \(format)")
         }
         #expect(recorded.count > 60)
     }
 
-    /// Messages and records end where they should: nothing of one that is cut off is taken for the whole.
-    @Test func whatIsCutAnywhereIsRefused() throws {
+    /// A truncated message or record must never be mistaken for a complete one.
+    @Test func truncatedOrOverlongEncodingIsRejected() throws {
         for sample in GoldenSamples.all {
-            let bytes = Self.bytes(sample)
+            let bytes = Self.encode(sample)
             for length in bytes.indices {
                 #expect(throws: WireError.self, "\(sample.name), \(length) bytes") {
                     var reader = ByteReader(bytes[..<length], now: Self.now)
-                    _ = try sample.isRead(&reader)
+                    _ = try sample.decodesToValue(&reader)
                 }
             }
             #expect(throws: WireError.trailingBytes(1), "\(sample.name)") {
                 var reader = ByteReader((bytes + [0])[...], now: Self.now)
-                _ = try sample.isRead(&reader)
+                _ = try sample.decodesToValue(&reader)
             }
         }
     }

@@ -4,15 +4,15 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// A value with its name in the files `Formats/*.txt`.
+/// A sample value with its codec, and its name in the files `Formats/*.txt`.
 struct GoldenSample {
     let name: String
     let write: (inout ByteWriter) -> Void
-    /// Whether the bytes are read as this value.
-    let isRead: (inout ByteReader) throws(WireError) -> Bool
-    /// Whatever the bytes are read as is written again.
-    let rewrite: (inout ByteReader) throws(WireError) -> [UInt8]
-    /// Whatever value the bytes are.
+    /// Returns whether the bytes decode to this sample's value.
+    let decodesToValue: (inout ByteReader) throws(WireError) -> Bool
+    /// Decodes any value of the sample's type, and encodes it again.
+    let reencode: (inout ByteReader) throws(WireError) -> [UInt8]
+    /// Decodes any value of the sample's type.
     let read: (inout ByteReader) throws(WireError) -> Any
 
     init<Value: Equatable>(
@@ -26,12 +26,12 @@ struct GoldenSample {
             try reader.finish()
             return value
         }
-        isRead = { (reader) throws(WireError) in
+        decodesToValue = { (reader) throws(WireError) in
             let read = try read(&reader)
             try reader.finish()
             return read == value
         }
-        rewrite = { (reader) throws(WireError) in
+        reencode = { (reader) throws(WireError) in
             let value = try read(&reader)
             try reader.finish()
             var writer = ByteWriter(now: reader.now)
@@ -41,8 +41,8 @@ struct GoldenSample {
     }
 }
 
-/// One value at least of everything that journals, the file `view` and links carry. A sample is never changed, only added:
-/// its bytes are recorded.
+/// At least one sample of every value in journals, in the `view` file and on peer links. Samples may be added but never
+/// changed, because their bytes are recorded.
 enum GoldenSamples {
     static let id = TaskID(high: 0x0102, low: 0x0304)
     static let other = TaskID(high: 5, low: 6)
@@ -51,7 +51,7 @@ enum GoldenSamples {
     static let failure = TaskFailure(type: "e", message: "m", isRetryable: true, retryAfter: 300)
     static let node = NodeID(name: name("n"), generation: Generation(7))
     static let holder = StoreHolder(name: name("h"), store: StoreID(9))
-    static let place = LogPosition(term: Term(2), sequence: 5)
+    static let position = LogPosition(term: Term(2), sequence: 5)
     static let followUp = FollowUp(
         type: "u", payload: [0x31], queue: "q", priority: .high, retry: RetryPolicy(maxRetries: 1), timeout: 300)
     static let outcome = ParentOutcome(end: .failed, result: [0x31], resultBytes: 200, failure: failure)
@@ -59,25 +59,25 @@ enum GoldenSamples {
         name: KeyName(key: "k", orderingKey: "o"), body: BodyDigest(high: 1, low: 2), task: id,
         expiresAt: Instant(nanoseconds: 3))
 
-    static let pulse: NodeLiveStats = {
-        var pulse = NodeLiveStats(node: node, slots: 4)
-        pulse.load = LoadDigest(
+    static let liveStats: NodeLiveStats = {
+        var liveStats = NodeLiveStats(node: node, slots: 4)
+        liveStats.load = LoadDigest(
             ready: 1, unfinished: 2, headPriority: 3, isDraining: true, freeSlots: 4, oldestAge: 5)
-        pulse.running = [NodeLiveStats.OwnerCount(owner: name("n"), count: 3)]
-        pulse.stolen = [NodeLiveStats.OwnerCount(owner: name("h"), count: 300)]
-        (pulse.accepted, pulse.completed, pulse.failed, pulse.deadLetters) = (6, 7, 8, 9)
-        pulse.queues = [
+        liveStats.running = [NodeLiveStats.OwnerCount(owner: name("n"), count: 3)]
+        liveStats.stolen = [NodeLiveStats.OwnerCount(owner: name("h"), count: 300)]
+        (liveStats.accepted, liveStats.completed, liveStats.failed, liveStats.deadLetters) = (6, 7, 8, 9)
+        liveStats.queues = [
             NodeLiveStats.Queue(name: "q", ready: 1, running: 2, oldestAge: .seconds(3)),
             NodeLiveStats.Queue(name: "r", ready: 0, running: 4, oldestAge: nil),
         ]
-        pulse.ledgers = [NodeLiveStats.Ledger(id: LedgerID(3), unfinished: 300)]
-        pulse.failovers = [
+        liveStats.ledgers = [NodeLiveStats.Ledger(id: LedgerID(3), unfinished: 300)]
+        liveStats.failovers = [
             Failover(
                 ledger: LedgerID(3), term: Term(2), from: name("h"), to: name("n"), at: at, recovered: 10,
                 progress: Failover.Progress(
                     lastContact: at, detectedAt: at, interrupted: 1, firstStart: at, remaining: 2))
         ]
-        return pulse
+        return liveStats
     }()
 
     static func name(_ text: String) -> NodeName {
@@ -85,7 +85,7 @@ enum GoldenSamples {
         return name
     }
 
-    /// With a value of its own for every field.
+    /// A task specification with non-default field values.
     static let spec: TaskSpec = {
         var spec = TaskSpec(
             type: "t", payload: [0x7B, 0x7D], priority: .high, queue: "q",
@@ -114,22 +114,22 @@ enum GoldenSamples {
     static let compensation = spec(in: WorkflowPart(workflow: id, ref: "a", role: .compensation(other)))
     static let callback = spec(in: WorkflowPart(workflow: id, ref: "a", role: .callback(.always)))
 
-    static let signed: TaskSpec = {
+    static let specWithSubmitter: TaskSpec = {
         var spec = TaskSpec(type: "t")
         spec.submittedBy = "s"
         return spec
     }()
 
-    private static func accepted(_ spec: TaskSpec, due: Instant? = nil, expires: Instant? = nil) -> Acceptance {
+    private static func makeAcceptance(_ spec: TaskSpec, due: Instant? = nil, expires: Instant? = nil) -> Acceptance {
         Acceptance(id: id, spec: spec, enqueuedAt: .zero, due: due, expires: expires)
     }
 
     // MARK: Ledgers
 
-    /// Some samples carry all of these: what is new stands in `journal`.
+    /// Some samples contain this whole list, so it must not grow. Add new events to `journal`.
     static let events: [(String, LedgerEvent)] = [
-        ("accepted", .accepted(accepted(spec, due: Instant(nanoseconds: 4), expires: Instant(nanoseconds: 2)))),
-        ("accepted-plain", .accepted(accepted(TaskSpec(type: "noop")))),
+        ("accepted", .accepted(makeAcceptance(spec, due: Instant(nanoseconds: 4), expires: Instant(nanoseconds: 2)))),
+        ("accepted-plain", .accepted(makeAcceptance(TaskSpec(type: "noop")))),
         ("leased", .leased(id, Lease(token: token, holder: node, at: at, isStarted: true))),
         ("started", .started(id, token, at: at)),
         ("completed", .completed(id, token, result: [0x31], by: node.name, at: at)),
@@ -149,19 +149,19 @@ enum GoldenSamples {
         ("changed-priority", .changed(id, .high, due: nil, at: at)), ("bound", .keysBound([binding])),
         ("retried", .retried(id, run: 2, enqueuedAt: .zero, at: at)),
         ("dependency-ended", .dependencyEnded(id, other, outcome, at: at)),
-        ("accepted-together", .acceptedTogether([accepted(root), accepted(step)])),
-        ("accepted-compensation", .accepted(accepted(compensation))),
-        ("accepted-callback", .accepted(accepted(callback))),
+        ("accepted-together", .acceptedTogether([makeAcceptance(root), makeAcceptance(step)])),
+        ("accepted-compensation", .accepted(makeAcceptance(compensation))),
+        ("accepted-callback", .accepted(makeAcceptance(callback))),
         ("workflow-failing", .workflowFailing(id, by: other, at: at)),
         ("workflow-ended", .workflowEnded(id, .failed, failure, at: at)),
         ("result-moved", .resultMoved(id, token, to: [holder])),
-        ("called-back", .callbackCreated(other, accepted(spec))),
+        ("called-back", .callbackCreated(other, makeAcceptance(spec))),
     ]
 
-    /// What is written once the vocabulary is raised, but for the first.
+    /// Events that are written only after the feature level is raised, except for the first one.
     private static let laterEvents: [(String, LedgerEvent)] = [
         ("workflow-ended-with-steps", .workflowEnded(id, .failed, failure, at: at, steps: 300)),
-        ("accepted-novelties", .accepted(accepted(novel))), ("released", .released(id, at: at)),
+        ("accepted-novelties", .accepted(makeAcceptance(specWithExtendedFields))), ("released", .released(id, at: at)),
         (
             "amended",
             .amended(
@@ -187,18 +187,18 @@ enum GoldenSamples {
         waiting.isRestartingSteps = true
         waiting.stepCount = 300
         waiting.groups = [GroupCounts(name: "g")]
-        waiting.history = TaskHistory(steps: [step(.suspended(isBlocked: true))])
+        waiting.history = TaskHistory(steps: [historyStep(.suspended(isBlocked: true))])
         return [("copy-records-seldom", .copyRecords(LedgerID(1), .snapshot, [waiting]))]
             + laterEvents.map { name, event in
                 (
                     "entry-\(name)",
-                    .entries(LedgerID(300), .held, [LedgerEntry(position: place, event: event)], committed: 128)
+                    .entries(LedgerID(300), .held, [LedgerEntry(position: position, event: event)], committed: 128)
                 )
             }
     }
 
-    /// No task has all of these at once.
-    private static let novel: TaskSpec = {
+    /// A specification with the extended fields set. No real task has all of them at once.
+    private static let specWithExtendedFields: TaskSpec = {
         var plan = WorkflowPlan(stopsOnFailure: false)
         plan.pausesOnFailure = true
         var spec = TaskSpec(type: "t")
@@ -230,8 +230,10 @@ enum GoldenSamples {
         record.isBlockedByOrderingKey = true
         record.history = TaskHistory(
             steps: [
-                step(.attemptFailed(failure)), step(.interrupted(isBlamed: true)), step(.ended(.failed, failure)),
-                step(.retried), step(.changed(.low, from: .high)), step(.cancelRequested), step(.released),
+                historyStep(.attemptFailed(failure)), historyStep(.interrupted(isBlamed: true)),
+                historyStep(.ended(.failed, failure)),
+                historyStep(.retried), historyStep(.changed(.low, from: .high)), historyStep(.cancelRequested),
+                historyStep(.released),
             ], truncatedCount: 2)
         return record
     }()
@@ -242,7 +244,7 @@ enum GoldenSamples {
         return record
     }()
 
-    private static func step(_ kind: TaskHistory.Step.Kind) -> TaskHistory.Step {
+    private static func historyStep(_ kind: TaskHistory.Step.Kind) -> TaskHistory.Step {
         TaskHistory.Step(
             kind: kind, at: at, run: 1, token: token, node: node.name, leasedAt: at, startedAt: at,
             due: Instant(nanoseconds: 3))
@@ -275,7 +277,7 @@ enum GoldenSamples {
     static let journal: [(String, JournalRecord)] =
         zip(events, entries).map { ("entry-\($0.0)", .entries(LedgerID(300), .held, [$1], committed: 128)) } + [
             ("entries", .entries(LedgerID(1), .incoming, entries, committed: 0)), ("seen", .seen(LedgerID(1), Term(7))),
-            ("copy-begins", .copyBegins(LedgerID(1), .incoming, position: place, seen: Term(3))),
+            ("copy-begins", .copyBegins(LedgerID(1), .incoming, position: position, seen: Term(3))),
             ("copy-tail", .copyTail(LedgerID(1), .snapshot, entries)),
             ("copy-records", .copyRecords(LedgerID(1), .snapshot, [processing, completed, scheduled])),
             ("copy-ends", .copyEnds(LedgerID(1), .incoming, committed: 5, evictedUpTo: id)),
@@ -285,19 +287,20 @@ enum GoldenSamples {
             (
                 "entry-accepted-signed",
                 .entries(
-                    LedgerID(300), .held, [LedgerEntry(position: place, event: .accepted(accepted(signed)))],
+                    LedgerID(300), .held,
+                    [LedgerEntry(position: position, event: .accepted(makeAcceptance(specWithSubmitter)))],
                     committed: 128)
             ),
             (
                 "entry-saved",
                 .entries(
                     LedgerID(300), .held,
-                    [LedgerEntry(position: place, event: .checkpointSaved(id, token, Array("[7]".utf8)))],
+                    [LedgerEntry(position: position, event: .checkpointSaved(id, token, Array("[7]".utf8)))],
                     committed: 128)
             ), ("copy-records-saved", .copyRecords(LedgerID(1), .snapshot, [saved])),
         ]
 
-    // MARK: What nodes say to each other
+    // MARK: Messages between nodes
 
     private static let attempt = AttemptID(ledger: LedgerID(1), id: id, token: token)
     private static let assignment = Assignment(
@@ -316,17 +319,19 @@ enum GoldenSamples {
             GoldenSample(
                 "append",
                 AppendRequest(
-                    ledger: LedgerID(1), term: Term(2), previous: place, entries: entries, committed: 128, offerAfter: 6
+                    ledger: LedgerID(1), term: Term(2), previous: position, entries: entries, committed: 128,
+                    offerAfter: 6
                 ),
                 { $0.writeAppendRequest($1) }, { reader throws(WireError) in try reader.readAppendRequest() }),
             GoldenSample(
                 "copy",
                 CopyRequest(
-                    ledger: LedgerID(300), term: Term(2), number: 129, isFirst: true, isLast: false, position: place,
+                    ledger: LedgerID(300), term: Term(2), number: 129, isFirst: true, isLast: false, position: position,
                     records: [processing, completed], keys: [binding], committed: 3, evictedUpTo: id),
                 { $0.writeCopyRequest($1) }, { reader throws(WireError) in try reader.readCopyRequest() }),
-            reply("held", .held(place)), reply("copying", .copying), reply("sealed", .sealed(Term(7))),
-            reply("mismatch", .mismatch(last: place, tail: entries, isComplete: true)),
+            replicaReplySample("held", .held(position)), replicaReplySample("copying", .copying),
+            replicaReplySample("sealed", .sealed(Term(7))),
+            replicaReplySample("mismatch", .mismatch(last: position, tail: entries, isComplete: true)),
             GoldenSample(
                 "offer", OfferRequest(ledger: LedgerID(1), tail: entries), { $0.writeOfferRequest($1) },
                 { reader throws(WireError) in try reader.readOfferRequest() }),
@@ -334,12 +339,14 @@ enum GoldenSamples {
                 "assignment", assignment, { $0.writeAssignment($1) },
                 { reader throws(WireError) in try reader.readAssignment() }
             ),
-            report("completed", .completed([0x31])), report("failed", .failed(failure)), report("stopped", .stopped),
-            report("released", .released),
+            attemptReportSample("completed", .completed([0x31])), attemptReportSample("failed", .failed(failure)),
+            attemptReportSample("stopped", .stopped),
+            attemptReportSample("released", .released),
             GoldenSample(
                 "steal", StealRequest(wanted: 300, minimumPriority: .low), { $0.writeStealRequest($1) },
                 { reader throws(WireError) in try reader.readStealRequest() }),
-            parent("ended", .ended(outcome)), parent("open", .unfinished), parent("unknown", .unknown),
+            parentReplySample("ended", .ended(outcome)), parentReplySample("open", .unfinished),
+            parentReplySample("unknown", .unknown),
             GoldenSample(
                 "parent-news", ParentUpdate(parent: id, outcome: outcome), { $0.writeParentUpdate($1) },
                 { reader throws(WireError) in try reader.readParentUpdate() }),
@@ -354,40 +361,42 @@ enum GoldenSamples {
                 "shipment", KeyShipment(from: LedgerID(3), view: 300, to: LedgerID(4), bindings: [binding]),
                 { $0.writeKeyShipment($1) }, { reader throws(WireError) in try reader.readKeyShipment() }),
             GoldenSample(
-                "letter-groups", DeadLetterGroups([group("e", "no *"), group(nil, nil)], searched: 300),
+                "letter-groups",
+                DeadLetterGroups([deadLetterGroup("e", "no *"), deadLetterGroup(nil, nil)], searched: 300),
                 { $0.writeDeadLetterGroups($1) }, { reader throws(WireError) in try reader.readDeadLetterGroups() }),
-            order("drain", .drain), order("leave", .leave), order("log", .log("info", for: .nanoseconds(258))),
-            order("dismiss", .dismiss(node)),
+            adminRequestSample("drain", .drain), adminRequestSample("leave", .leave),
+            adminRequestSample("log", .log("info", for: .nanoseconds(258))),
+            adminRequestSample("dismiss", .dismiss(node)),
         ]
     }
 
-    private static func group(_ error: String?, _ message: String?) -> DeadLetterGroup {
+    private static func deadLetterGroup(_ error: String?, _ message: String?) -> DeadLetterGroup {
         DeadLetterGroup(
             .init(error: error, message: message), count: 2, queues: ["p", "q"], taskTypes: ["t"], newest: at,
             oldest: Timestamp(milliseconds: 4), sample: id)
     }
 
-    private static func order(_ name: String, _ order: NodeAdminRequest) -> GoldenSample {
+    private static func adminRequestSample(_ name: String, _ order: NodeAdminRequest) -> GoldenSample {
         GoldenSample(
             "order-\(name)", order, { $0.writeNodeAdminRequest($1) },
             { reader throws(WireError) in try reader.readNodeAdminRequest() })
     }
 
-    private static func reply(_ name: String, _ reply: ReplicaReply) -> GoldenSample {
+    private static func replicaReplySample(_ name: String, _ reply: ReplicaReply) -> GoldenSample {
         GoldenSample(
             "reply-\(name)", reply, { $0.writeReplicaReply($1) },
             { reader throws(WireError) in try reader.readReplicaReply() })
     }
 
-    private static func report(_ name: String, _ outcome: AttemptOutcome) -> GoldenSample {
+    private static func attemptReportSample(_ name: String, _ outcome: AttemptOutcome) -> GoldenSample {
         GoldenSample(
             "report-\(name)", AttemptReport(attempt: attempt, outcome: outcome), { $0.writeAttemptReport($1) },
             { reader throws(WireError) in try reader.readAttemptReport() })
     }
 
-    private static func parent(_ name: String, _ answer: ParentReply) -> GoldenSample {
+    private static func parentReplySample(_ name: String, _ reply: ParentReply) -> GoldenSample {
         GoldenSample(
-            "parent-\(name)", answer, { $0.writeParentReply($1) },
+            "parent-\(name)", reply, { $0.writeParentReply($1) },
             { reader throws(WireError) in try reader.readParentReply() }
         )
     }
@@ -410,23 +419,23 @@ enum GoldenSamples {
             GoldenSample(
                 "journal-\(name)", record, { $0.writeJournalRecord($1) },
                 { reader throws(WireError) in try reader.readJournalRecord() })
-        } + messages + views + watching
+        } + messages + views + monitoringSamples
     }
 
-    private static var watching: [GoldenSample] {
-        let moment = NodeStatsSample(
+    private static var monitoringSamples: [GoldenSample] {
+        let sample = NodeStatsSample(
             second: 1, accepted: 2, completed: 300, failed: 4, ready: 5, running: 6, oldestAge: 7)
         return [
             GoldenSample(
-                "pulse", pulse, { $0.writeNodeLiveStats($1) },
+                "pulse", liveStats, { $0.writeNodeLiveStats($1) },
                 { reader throws(WireError) in try reader.readNodeLiveStats() }),
             GoldenSample(
-                "moment", moment, { $0.writeNodeStatsSample($1) },
+                "moment", sample, { $0.writeNodeStatsSample($1) },
                 { reader throws(WireError) in try reader.readNodeStatsSample() }),
         ]
     }
 
-    /// Written one nanosecond after time zero.
+    /// Returns the hexadecimal encoding of a value, written one nanosecond after time zero.
     static func hex(_ write: (inout ByteWriter) -> Void) -> String {
         var writer = ByteWriter(now: Instant(nanoseconds: 1))
         write(&writer)

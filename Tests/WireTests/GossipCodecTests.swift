@@ -18,9 +18,9 @@ import Testing
 
     static let a = id("a", 0x0102)
     static let b = id("b", 3)
-    static let place = Address(host: "::1", port: 7000)
+    static let address = Address(host: "::1", port: 7000)
     static let profile = MemberProfile(
-        gossip: place, peer: Address(host: "::1", port: 7001), http: Address(host: "::1", port: 7002),
+        gossip: address, peer: Address(host: "::1", port: 7001), http: Address(host: "::1", port: 7002),
         disk: StoreID(0xD1), store: StoreID(0xD2), slots: 4)
 
     static func message(_ body: GossipMessage.Body, _ rumors: [Rumor] = []) -> GossipMessage {
@@ -31,7 +31,7 @@ import Testing
     }
 
     static let bodies: [GossipMessage.Body] = [
-        .ping(sequence: 0xA1B2_C3D4, target: b), .pingRequest(sequence: 5, target: b, address: place),
+        .ping(sequence: 0xA1B2_C3D4, target: b), .pingRequest(sequence: 5, target: b, address: address),
         .ack(sequence: 6, of: b), .nack(sequence: 7), .join, .welcome, .gossip,
     ]
 
@@ -46,7 +46,7 @@ import Testing
         bytes.map { ($0 < 16 ? "0" : "") + String($0, radix: 16) }.joined()
     }
 
-    // "AG", version, FNV-1a of "apus"; a@258; load; view 300.
+    // "AG", version, FNV-1a of "apus"; sender a@258; load; view number 300.
     static let header = "414702bba45a0001610000000000000102" + "00000001000000020a01000300000004" + "ac02"
     static let bGolden = "01620000000000000003"
 
@@ -55,7 +55,7 @@ import Testing
         "07",
     ]
 
-    @Test func theClusterIsAFieldAtTheEnd() throws {
+    @Test func clusterIDIsEncodedAsTrailingField() throws {
         var message = Self.message(.join, Self.rumors)
         message.cluster = 0x0102_0304_0506_0708
         let codec = GossipCodec(cluster: "apus")
@@ -66,7 +66,7 @@ import Testing
     }
 
     @Test(arguments: zip(0..<7, bodyGoldens))
-    func everyKindOfMessageHasItsBytes(_ kind: Int, _ golden: String) throws {
+    func everyMessageKindMatchesGoldenBytes(_ kind: Int, _ golden: String) throws {
         let message = Self.message(Self.bodies[kind])
         let bytes = Self.codec.encode(message)
         #expect(Self.hexadecimal(bytes) == Self.header + golden + "00")
@@ -80,14 +80,14 @@ import Testing
     ]
 
     @Test(arguments: zip(0..<6, rumorGoldens))
-    func everyKindOfRumorHasItsBytes(_ kind: Int, _ golden: String) throws {
+    func everyRumorKindMatchesGoldenBytes(_ kind: Int, _ golden: String) throws {
         let message = Self.message(.gossip, [Self.rumors[kind]])
         let bytes = Self.codec.encode(message)
         #expect(Self.hexadecimal(bytes) == Self.header + "07" + "01" + golden)
         #expect(try Self.codec.decode(bytes[...]) == message)
     }
 
-    @Test func theMachineKnowsEverySize() {
+    @Test func predictedSizeMatchesEncodedSize() {
         for body in Self.bodies {
             for count in 0...Self.rumors.count {
                 for view in [0, 127, 128, 16_383, 16_384, UInt64(UInt32.max), .max] as [UInt64] {
@@ -99,7 +99,7 @@ import Testing
         }
     }
 
-    @Test func theLongestAddressesAreCountedRight() {
+    @Test func predictedSizeIsCorrectForLongestAddress() {
         let longest = Address(host: String(repeating: "h", count: Limits.hostBytes), port: 1)
         var profile = Self.profile
         profile.peer = longest
@@ -108,8 +108,8 @@ import Testing
         #expect(Self.codec.encode(message).count == message.encodedBytes)
     }
 
-    /// With names of the greatest length and the longest numeric addresses.
-    @Test func anIntroductionFitsIntoADatagramInTheWorstCase() {
+    /// Uses names of the maximum length and the longest numeric addresses.
+    @Test func worstCaseIntroductionFitsInOneDatagram() {
         let longName = String(repeating: "n", count: Limits.nameBytes)
         let longest = Address(host: "ffff:ffff:ffff:ffff:ffff:ffff:255.255.255.255", port: .max)
         var profile = Self.profile
@@ -123,7 +123,7 @@ import Testing
         #expect(GossipMessage.maximumBytes + GossipMessage.encryptionOverheadBytes == Limits.datagramBytes)
     }
 
-    @Test func whatTheMachineSendsNeverExceedsTheBudget() {
+    @Test func sentMessagesNeverExceedBudget() {
         var machine = GossipProtocol(myself: Self.a, profile: Self.profile, seed: 1)
         var effects: [GossipProtocol.Effect] = []
         var now = Instant.zero
@@ -132,61 +132,61 @@ import Testing
             let message = GossipMessage(
                 sender: id, load: LoadDigest(), viewNumber: 0, body: .join,
                 rumors: [.alive(id, Incarnation(0), Self.profile)])
-            machine.handle(.received(message, from: Self.place), at: now, into: &effects)
+            machine.handle(.received(message, from: Self.address), at: now, into: &effects)
         }
         for _ in 0..<200 {
             now = machine.nextDeadline
             machine.handle(.tick, at: now, into: &effects)
         }
-        var greatest = 0
+        var largest = 0
         for case .send(let message, _) in effects {
             let size = Self.codec.encode(message).count
             #expect(size == message.encodedBytes)
-            greatest = max(greatest, size)
+            largest = max(largest, size)
         }
-        #expect(greatest <= GossipMessage.maximumBytes)
-        #expect(greatest > GossipMessage.maximumBytes - 150)
+        #expect(largest <= GossipMessage.maximumBytes)
+        #expect(largest > GossipMessage.maximumBytes - 150)
     }
 
-    // MARK: Refusals
+    // MARK: Invalid datagrams
 
     static let full = codec.encode(message(bodies[1], rumors))
 
-    @Test func aTruncatedDatagramIsRefusedWhereverItEnds() {
+    @Test func truncatedDatagramIsRejected() {
         for length in 0..<Self.full.count {
             #expect(throws: GossipDecodingError.self) { try Self.codec.decode(Self.full[..<length]) }
         }
     }
 
-    @Test func trailingBytesAreRefused() {
+    @Test func trailingBytesAreRejected() {
         #expect(throws: GossipDecodingError.malformed(.trailingBytes(1))) {
             try Self.codec.decode((Self.full + [0])[...])
         }
     }
 
-    @Test func whatIsNoGossipIsRefused() {
+    @Test func nonGossipDatagramIsRejected() {
         #expect(throws: GossipDecodingError.notGossip) { try Self.codec.decode([]) }
         #expect(throws: GossipDecodingError.notGossip) { try Self.codec.decode(Array("GET / HTTP/1.1".utf8)[...]) }
     }
 
-    @Test func anotherVersionIsRefused() {
+    @Test func anotherVersionIsRejected() {
         var bytes = Self.full
         bytes[2] = 1
         #expect(throws: GossipDecodingError.version(1)) { try Self.codec.decode(bytes[...]) }
     }
 
-    @Test func anotherClusterIsRefused() {
+    @Test func anotherClusterIsRejected() {
         for name in ["apus2", "", "Apus", "apu"] {
             #expect(throws: GossipDecodingError.otherCluster) { try GossipCodec(cluster: name).decode(Self.full[...]) }
         }
     }
 
-    @Test func aDatagramOverTheLimitIsRefused() {
+    @Test func oversizedDatagramIsRejected() {
         let bytes = Self.full + [UInt8](repeating: 0, count: Limits.datagramBytes + 1 - Self.full.count)
         #expect(throws: GossipDecodingError.tooLong(Limits.datagramBytes + 1)) { try Self.codec.decode(bytes[...]) }
     }
 
-    @Test func moreRumorsThanFitAreRefused() {
+    @Test func tooManyRumorsAreRejected() {
         let rumors = (0..<GossipMessage.maximumRumors + 1).map { _ in
             Rumor.left(Self.id("b", 3), Incarnation(0))
         }
@@ -197,34 +197,33 @@ import Testing
         #expect(throws: Never.self) { try Self.codec.decode(Self.codec.encode(fitting)[...]) }
     }
 
-    /// A mutated datagram is refused, or it is some message that survives a round trip.
     @Test(arguments: 0..<4)
-    func mutationsAreRefusedOrWellFormed(_ seed: UInt64) throws {
+    func mutatedDatagramIsRejectedOrRoundTrips(_ seed: UInt64) throws {
         var random = SeededGenerator(seed: seed)
-        var refused = 0
+        var rejected = 0
         for _ in 0..<20_000 {
             var bytes = Self.full
             for _ in 0..<Int.random(in: 1...3, using: &random) {
-                let place = Int.random(in: 0..<bytes.count, using: &random)
+                let index = Int.random(in: 0..<bytes.count, using: &random)
                 switch Int.random(in: 0..<3, using: &random) {
-                case 0: bytes[place] ^= 1 << UInt8.random(in: 0..<8, using: &random)
-                case 1: bytes[place] = UInt8.random(in: .min ... .max, using: &random)
-                default: bytes.remove(at: place)
+                case 0: bytes[index] ^= 1 << UInt8.random(in: 0..<8, using: &random)
+                case 1: bytes[index] = UInt8.random(in: .min ... .max, using: &random)
+                default: bytes.remove(at: index)
                 }
             }
             do throws(GossipDecodingError) {
                 let message = try Self.codec.decode(bytes[...])
                 #expect((try? Self.codec.decode(Self.codec.encode(message)[...])) == message)
             } catch {
-                refused += 1
+                rejected += 1
             }
         }
-        #expect(refused > 5000)
+        #expect(rejected > 5000)
     }
 
     // MARK: Push-pull
 
-    @Test func aRecordKeepsItsAgesOnTheWay() throws {
+    @Test func memberRecordPreservesAgesAcrossClocks() throws {
         let record = MemberRecord(
             id: Self.b, profile: Self.profile, state: .dead, incarnation: Incarnation(9),
             since: Instant(nanoseconds: 1_000), load: LoadDigest(ready: 5), viewNumber: 7,
@@ -243,27 +242,28 @@ import Testing
         }
     }
 
-    @Test func aRecordHasItsBytes() throws {
+    @Test func memberRecordMatchesGoldenBytes() throws {
         let record = MemberRecord(
             id: Self.b, profile: Self.profile, state: .dead, incarnation: Incarnation(9),
             since: Instant(nanoseconds: 1_000), load: LoadDigest(ready: 5), viewNumber: 7, isExitProven: true)
         var writer = ByteWriter(now: Instant(nanoseconds: 1_500))
         writer.writeMemberRecord(record)
-        // b@3; three addresses, disk, store, slots; dead, incarnation 9, age, load, view 7, heard nothing, proven.
+        // b@3; three addresses, disk, store, slots; dead, incarnation 9, age, load, view 7, no last contact, exit
+        // proven.
         let golden =
             "01620000000000000003" + "033a3a311b58033a3a311b59033a3a311b5a00000000000000d100000000000000d2000400"
             + "02" + "09" + "00000000000001f4" + "00000005000000000000000000000000" + "07" + "00" + "01" + "00"
         #expect(Self.hexadecimal(writer.bytes) == golden)
     }
 
-    @Test func aLivingMembersEndIsNotProven() {
+    @Test func exitProofForLiveMemberIsRejected() {
         var writer = ByteWriter()
         writer.writeMemberRecord(MemberRecord(id: Self.b, profile: Self.profile, since: .zero, isExitProven: true))
         var reader = ByteReader(writer.bytes)
         #expect(throws: WireError.invalid("exit proof for a live member")) { try reader.readMemberRecord() }
     }
 
-    @Test func aRecordOfAnUnknownStateIsRefused() {
+    @Test func unknownMemberStateIsRejected() {
         var writer = ByteWriter()
         writer.writeMemberRecord(MemberRecord(id: Self.b, profile: Self.profile, since: .zero))
         var bytes = writer.bytes

@@ -4,7 +4,7 @@ import Testing
 
 @testable import ApusWire
 
-/// Tasks with keys on their way to the keys' home, and keys on their way to another one.
+/// Tests the messages that carry keyed tasks to their key's home, and that move keys to a new home.
 @Suite struct KeyCodecTests {
     private static let task = TaskID(high: 0x0102, low: 0x0304)
     private static let taskHex = "00000000000001020000000000000304"
@@ -18,13 +18,13 @@ import Testing
         return value
     }
 
-    private static func bytes(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
+    private static func encode(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
         var writer = ByteWriter(now: Instant(nanoseconds: 1))
         write(&writer)
         return writer.bytes
     }
 
-    @Test func repliesHaveTheirGoldenBytes() throws {
+    @Test func repliesMatchGoldenBytes() throws {
         let decisions: [KeyedDecision] = [
             .accepted(Self.task), .repeated(Self.task), .conflict(Self.task), .unknown(Self.task),
             .queueFull(Self.task),
@@ -38,7 +38,7 @@ import Testing
             (.unavailable, "06"),
         ] as [(KeyedReply, String)] {
             #expect(GoldenSamples.hex { $0.writeKeyedReply(reply) } == golden)
-            let bytes = Self.bytes { $0.writeKeyedReply(reply) }
+            let bytes = Self.encode { $0.writeKeyedReply(reply) }
             #expect(try Self.decode(bytes) { reader throws(WireError) in try reader.readKeyedReply() } == reply)
             for length in 0..<bytes.count {
                 #expect(throws: WireError.self) {
@@ -55,27 +55,27 @@ import Testing
         }
     }
 
-    @Test func aNodeIsWarnedOfKeysInTime() {
+    @Test func keyUsageWarningStartsAtEightyPercent() {
         #expect(NodeStatus.Keys(count: 1, bytes: 799, limit: 1000).warningPercent == nil)
         #expect(NodeStatus.Keys(count: 1, bytes: 800, limit: 1000).warningPercent == 80)
     }
 
-    @Test func requestsComeBackAndTheirListsFit() throws {
+    @Test func requestRoundTripsAndUnequalListsAreRejected() throws {
         var spec = TaskSpec(type: "echo", orderingKey: "o")
         spec.idempotency = TaskSpec.Idempotency(key: "k", body: BodyDigest(high: 1, low: 2), window: 1000)
         let request = KeyedRequest(home: LedgerID(7), ids: [Self.task], isResend: [true], specs: [spec])
-        let bytes = Self.bytes { $0.writeKeyedRequest(request) }
+        let bytes = Self.encode { $0.writeKeyedRequest(request) }
         #expect(try Self.decode(bytes) { reader throws(WireError) in try reader.readKeyedRequest() } == request)
         var unequal = request
         unequal.isResend = []
         #expect(throws: WireError.self) {
-            _ = try Self.decode(Self.bytes { $0.writeKeyedRequest(unequal) }) { reader throws(WireError) in
+            _ = try Self.decode(Self.encode { $0.writeKeyedRequest(unequal) }) { reader throws(WireError) in
                 try reader.readKeyedRequest()
             }
         }
     }
 
-    @Test func shipmentsHaveTheirGoldenBytes() throws {
+    @Test func shipmentMatchesGoldenBytes() throws {
         let body = BodyDigest(high: 1, low: 2)
         let shipment = KeyShipment(
             from: LedgerID(3), view: 300, to: LedgerID(4),
@@ -84,7 +84,7 @@ import Testing
                     name: KeyName(key: "k", orderingKey: "o"), body: body, task: Self.task,
                     expiresAt: Instant(nanoseconds: 1))
             ])
-        let bytes = Self.bytes { $0.writeKeyShipment(shipment) }
+        let bytes = Self.encode { $0.writeKeyShipment(shipment) }
         #expect(
             GoldenSamples.hex { $0.writeKeyShipment(shipment) }.hasPrefix(
                 "03" + "ac02" + "04" + "01" + "016b" + "01016f" + "00000000000000010000000000000002" + Self.taskHex))
@@ -92,7 +92,7 @@ import Testing
         var nameless = shipment
         nameless.bindings[0].name = KeyName(key: "", orderingKey: nil)
         #expect(throws: WireError.self) {
-            _ = try Self.decode(Self.bytes { $0.writeKeyShipment(nameless) }) { reader throws(WireError) in
+            _ = try Self.decode(Self.encode { $0.writeKeyShipment(nameless) }) { reader throws(WireError) in
                 try reader.readKeyShipment()
             }
         }

@@ -3,9 +3,9 @@ import ApusTaskLedger
 import ApusWire
 import Testing
 
-/// What a reader of tasks and entries refuses although every byte of it is there.
+/// Tests the complete but invalid tasks and ledger entries that the decoder rejects.
 @Suite struct LedgerCodecLimitTests {
-    static func decoded<Value>(
+    static func roundTrip<Value>(
         _ write: (inout ByteWriter) -> Void, _ read: (inout ByteReader) throws(WireError) -> Value
     ) throws(WireError) -> Value {
         var writer = ByteWriter()
@@ -16,7 +16,8 @@ import Testing
         return value
     }
 
-    /// A change of an ordinary specification, and why it is refused; nil: it is at the limit, and is not.
+    /// A change to a valid task specification, with the expected decoding error. The error is nil if the value is at
+    /// its limit.
     struct SpecCase: Sendable, CustomTestStringConvertible {
         let testDescription: String
         let change: @Sendable (inout TaskSpec) -> Void
@@ -68,13 +69,13 @@ import Testing
 
     private static func ids(_ count: UInt64) -> [TaskID] { (1...count).map { TaskID(high: 1, low: $0) } }
 
-    @Test(arguments: specs) func specificationIsHeldToItsLimits(specCase: SpecCase) throws {
+    @Test(arguments: specs) func taskSpecLimitsAreEnforced(specCase: SpecCase) throws {
         var spec = TaskSpec(type: "t")
         specCase.change(&spec)
         let read: () throws(WireError) -> TaskSpec = { [spec] () throws(WireError) in
-            try Self.decoded({ $0.writeTaskSpec(spec) }, { (r) throws(WireError) in try r.readTaskSpec() })
+            try Self.roundTrip({ $0.writeTaskSpec(spec) }, { (r) throws(WireError) in try r.readTaskSpec() })
         }
-        // Who writes a task asks before; readers say the same.
+        // Writers check `excess` before encoding, and it must agree with the decoder.
         if let error = specCase.error {
             #expect(throws: error) { try read() }
             let field = try #require(spec.limitViolation?.field)
@@ -85,7 +86,8 @@ import Testing
         }
     }
 
-    /// An earlier version accepted these. They lie in journals, so they are read; nobody writes more of them.
+    /// An earlier version accepted these values. They must stay readable from existing journals, but are no longer
+    /// written.
     @Test(arguments: [
         SpecCase("payload of 16 MiB", .tooLarge("payload")) { $0.payload = Array(repeating: 0x20, count: 16 << 20) },
         SpecCase("expiry over a year", .tooLarge("expiry")) { $0.expiry = 31_536_010_000 },
@@ -93,40 +95,41 @@ import Testing
             $0.workflow = WorkflowPart(workflow: GoldenSamples.id, ref: text(68), role: .step)
         },
     ])
-    func whatAnEarlierVersionAcceptedIsRead(specCase: SpecCase) throws {
+    func oversizedSpecFromEarlierVersionIsStillDecoded(specCase: SpecCase) throws {
         var spec = TaskSpec(type: "t")
         specCase.change(&spec)
-        let read = try Self.decoded({ $0.writeTaskSpec(spec) }, { (r) throws(WireError) in try r.readTaskSpec() })
+        let read = try Self.roundTrip({ $0.writeTaskSpec(spec) }, { (r) throws(WireError) in try r.readTaskSpec() })
         #expect(specCase.error == spec.limitViolation.map { .tooLarge($0.field) })
         spec.expiry = spec.expiry.map { min($0, 31_536_000_000) }
         #expect(read == spec)
     }
 
-    /// It waited for the second one for ever: its end was recorded for the first.
-    @Test func aParentThatIsNamedTwiceIsKeptOnceWithItsEnd() throws {
+    /// Otherwise the task would wait forever for the duplicate, since the outcome is recorded only for the first
+    /// occurrence.
+    @Test func duplicateParentIsDecodedOnceWithItsOutcome() throws {
         let (a, b) = (GoldenSamples.id, GoldenSamples.other)
         var acceptance = Acceptance(
             id: TaskID(high: 9, low: 9), spec: TaskSpec(type: "t"), enqueuedAt: .zero, due: nil, expires: nil)
         acceptance.spec.dependencies = TaskDependencies(parents: [a, b, a])
-        let event = try Self.decoded(
+        let event = try Self.roundTrip(
             { $0.writeLedgerEvent(.accepted(acceptance)) }, { (r) throws(WireError) in try r.readLedgerEvent() })
         guard case .accepted(let read) = event else { return #expect(Bool(false)) }
         #expect(read.spec.dependencies.parents == [a, b])
         var record = TaskRecord(id: acceptance.id, spec: acceptance.spec, status: .blocked, enqueuedAt: .zero)
         record.parents = [GoldenSamples.outcome, nil, nil]
-        let again = try Self.decoded(
+        let again = try Self.roundTrip(
             { $0.writeTaskRecord(record) }, { (r) throws(WireError) in try r.readTaskRecord() })
         #expect(again.spec.dependencies.parents == [a, b])
         #expect(again.parents == [GoldenSamples.outcome, nil])
     }
 
-    /// As Apus 1.1 wrote its journals: 256 KiB of the smallest entries, or of short keys.
-    @Test func recordsThatWerePackedByBytesAloneAreRead() throws {
+    /// Apus 1.1 limited journal records only by size, to 256 KiB, which can hold very many small entries or short keys.
+    @Test func oversizedBatchesFromEarlierReleaseAreDecoded() throws {
         let entries = (1...4097 as ClosedRange<UInt64>).map { sequence in
             LedgerEntry(position: LogPosition(term: Term(1), sequence: sequence), event: .evicted(GoldenSamples.id))
         }
         let record = JournalRecord.entries(LedgerID(1), .held, entries, committed: 1)
-        let read = try Self.decoded(
+        let read = try Self.roundTrip(
             { $0.writeJournalRecord(record) }, { (r) throws(WireError) in try r.readJournalRecord() })
         #expect(read == record)
         let keys = (1...4097).map { number in
@@ -136,15 +139,15 @@ import Testing
             )
         }
         let bound = LedgerEvent.keysBound(keys)
-        let readBound = try Self.decoded(
+        let readBound = try Self.roundTrip(
             { $0.writeLedgerEvent(bound) }, { (r) throws(WireError) in try r.readLedgerEvent() })
         #expect(readBound == bound)
     }
 
-    /// Records whose lease, due time or end does not fit their status; numbers that would overflow when they rise.
-    @Test(arguments: TaskStatus.allCases) func recordThatContradictsItselfIsRefused(status: TaskStatus) throws {
+    /// Covers records whose lease, due time or finish time does not match their status.
+    @Test(arguments: TaskStatus.allCases) func inconsistentTaskRecordIsRejected(status: TaskStatus) throws {
         var generator = SeededGenerator(seed: 5)
-        let lease = generator.lease()
+        let lease = generator.randomLease()
         for bits in 0..<8 {
             var record = TaskRecord(
                 id: TaskID(high: 1, low: 2), spec: TaskSpec(type: "t"), status: status, enqueuedAt: .zero)
@@ -152,7 +155,7 @@ import Testing
             record.lease = bits & 2 == 0 ? nil : lease
             record.finishedAt = bits & 4 == 0 ? nil : Timestamp(milliseconds: 1)
             let read: () throws(WireError) -> TaskRecord = { [record] () throws(WireError) in
-                try Self.decoded({ $0.writeTaskRecord(record) }, { (r) throws(WireError) in try r.readTaskRecord() })
+                try Self.roundTrip({ $0.writeTaskRecord(record) }, { (r) throws(WireError) in try r.readTaskRecord() })
             }
             let fits: [TaskStatus: Int] = [.scheduled: 1, .processing: 2, .blocked: 0, .pending: 0]
             if bits == fits[status] ?? 4 || status == .blocked && bits == 1 {
@@ -163,11 +166,11 @@ import Testing
         }
     }
 
-    /// Only what has ended, and is to be told, is called back.
-    @Test func aCallbackOfAnOpenTaskIsRefused() throws {
+    /// Only a finished task with a callback URL can be marked as called back.
+    @Test func callbackFlagOnUnfinishedTaskIsRejected() throws {
         var record = GoldenSamples.completed
         let read: (TaskRecord) throws(WireError) -> TaskRecord = { (record) throws(WireError) in
-            try Self.decoded({ $0.writeTaskRecord(record) }, { (r) throws(WireError) in try r.readTaskRecord() })
+            try Self.roundTrip({ $0.writeTaskRecord(record) }, { (r) throws(WireError) in try r.readTaskRecord() })
         }
         #expect(try read(record).hasCallbackDelivery)
         record = TaskRecord(id: record.id, spec: record.spec, status: .pending, enqueuedAt: .zero)
@@ -175,61 +178,62 @@ import Testing
         #expect(throws: WireError.invalid("task record")) { try read(record) }
     }
 
-    /// The tasks of a workflow come with it, and belong to it.
-    @Test func tasksThatAreNoWorkflowAreRefused() throws {
+    /// Tasks that are accepted together with a workflow, or added to it, must belong to that workflow.
+    @Test func tasksOutsideWorkflowAreRejected() throws {
         let other = Acceptance(
             id: GoldenSamples.id, spec: TaskSpec(type: "t"), enqueuedAt: .zero, due: nil, expires: nil)
         for event in [LedgerEvent.acceptedTogether([]), .acceptedTogether([other])] {
             #expect(throws: WireError.invalid("tasks of a workflow")) {
-                try Self.decoded({ $0.writeLedgerEvent(event) }, { (r) throws(WireError) in try r.readLedgerEvent() })
+                try Self.roundTrip({ $0.writeLedgerEvent(event) }, { (r) throws(WireError) in try r.readLedgerEvent() })
             }
         }
         let read: (WorkflowExtensionRequest) throws(WireError) -> WorkflowExtensionRequest = {
             (request) throws(WireError) in
-            try Self.decoded(
+            try Self.roundTrip(
                 { $0.writeWorkflowExtensionRequest(request) },
                 { (r) throws(WireError) in try r.readWorkflowExtensionRequest() })
         }
-        // Only to wait for what was added before.
-        let nothing = WorkflowExtensionRequest(workflow: GoldenSamples.id, ids: [], specs: [])
-        #expect(try read(nothing) == nothing)
-        let stranger = WorkflowExtensionRequest(
+        // An empty request is valid. It only waits for tasks that were added earlier.
+        let empty = WorkflowExtensionRequest(workflow: GoldenSamples.id, ids: [], specs: [])
+        #expect(try read(empty) == empty)
+        let unrelated = WorkflowExtensionRequest(
             workflow: GoldenSamples.id, ids: [GoldenSamples.other], specs: [TaskSpec(type: "t")])
-        #expect(throws: WireError.invalid("tasks of a workflow")) { try read(stranger) }
+        #expect(throws: WireError.invalid("tasks of a workflow")) { try read(unrelated) }
     }
 
-    @Test func anUnknownKindOfJournalRecordIsRefused() {
+    @Test func unknownJournalRecordKindIsRejected() {
         #expect(throws: WireError.invalid("kind of journal record")) {
             var reader = ByteReader([10])
             _ = try reader.readJournalRecord()
         }
     }
 
-    @Test func numbersThatCouldOverflowAreRefused() {
+    @Test func numbersThatCouldOverflowAreRejected() {
         let id = TaskID(high: 1, low: 2)
         let high = FencingToken(run: 1, term: Term(1), attempt: .max)
         #expect(throws: WireError.tooLarge("token")) {
-            try Self.decoded(
+            try Self.roundTrip(
                 { $0.writeAttemptID(AttemptID(ledger: LedgerID(1), id: id, token: high)) },
                 { (r) throws(WireError) in try r.readAttemptID() })
         }
         for place in [LogPosition(term: Term(.max), sequence: 1), LogPosition(term: Term(1), sequence: .max)] {
             #expect(throws: WireError.self) {
-                try Self.decoded({ $0.writeLogPosition(place) }, { (r) throws(WireError) in try r.readLogPosition() })
+                try Self.roundTrip({ $0.writeLogPosition(place) }, { (r) throws(WireError) in try r.readLogPosition() })
             }
         }
         #expect(throws: WireError.tooLarge("attempts")) {
             var record = TaskRecord(id: id, spec: TaskSpec(type: "t"), status: .pending, enqueuedAt: .zero)
             record.attempts = .max
-            return try Self.decoded({ $0.writeTaskRecord(record) }, { (r) throws(WireError) in try r.readTaskRecord() })
+            return try Self.roundTrip(
+                { $0.writeTaskRecord(record) }, { (r) throws(WireError) in try r.readTaskRecord() })
         }
     }
 
-    @Test func resultsAndMessagesAreHeldToTheirLimits() {
+    @Test func resultAndFailureMessageSizesAreLimited() {
         let attempt = AttemptID(
             ledger: LedgerID(1), id: TaskID(high: 1, low: 2), token: FencingToken(run: 1, term: Term(1), attempt: 1))
         func read(_ outcome: AttemptOutcome) throws(WireError) -> AttemptReport {
-            try Self.decoded(
+            try Self.roundTrip(
                 { $0.writeAttemptReport(AttemptReport(attempt: attempt, outcome: outcome)) },
                 { (r) throws(WireError) in try r.readAttemptReport() })
         }
@@ -241,11 +245,11 @@ import Testing
         }
     }
 
-    /// A count that no bytes pay for costs nothing.
-    @Test func countsWithoutContentsAreRefused() {
+    /// A count that is not backed by input bytes must not cause an allocation.
+    @Test func countWithoutElementsIsRejected() {
         for count in [UInt64(Limits.readablePartCount), UInt64(Limits.readablePartCount) + 1, .max] {
             #expect(throws: WireError.self) {
-                try Self.decoded(
+                try Self.roundTrip(
                     {
                         $0.writeLedgerID(LedgerID(1))
                         $0.writeVarint(count)

@@ -1,22 +1,22 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Random values, small ones more often, for tests of codecs.
+/// Generators of random values for codec tests, biased toward small values.
 extension SeededGenerator {
-    mutating func some<Value>(_ draw: (inout SeededGenerator) -> Value) -> [Value] {
-        (0..<Int.random(in: 0...4, using: &self)).map { _ in draw(&self) }
+    mutating func randomArray<Value>(_ generate: (inout SeededGenerator) -> Value) -> [Value] {
+        (0..<Int.random(in: 0...4, using: &self)).map { _ in generate(&self) }
     }
 
-    mutating func maybe<Value>(_ draw: (inout SeededGenerator) -> Value) -> Value? {
-        Bool.random(using: &self) ? draw(&self) : nil
+    mutating func randomOptional<Value>(_ generate: (inout SeededGenerator) -> Value) -> Value? {
+        Bool.random(using: &self) ? generate(&self) : nil
     }
 
-    mutating func one<Value>(of values: [Value], else other: Value) -> Value {
+    mutating func randomElement<Value>(of values: [Value], else other: Value) -> Value {
         values.randomElement(using: &self) ?? other
     }
 
-    /// Up to `limit`; often near its ends.
-    mutating func number(_ limit: UInt64) -> UInt64 {
+    /// Returns a number in `0...limit`, often near one of the two ends.
+    mutating func randomNumber(upTo limit: UInt64) -> UInt64 {
         switch UInt8.random(in: 0...3, using: &self) {
         case 0: .random(in: 0...min(3, limit), using: &self)
         case 1: limit - .random(in: 0...min(3, limit), using: &self)
@@ -24,228 +24,275 @@ extension SeededGenerator {
         }
     }
 
-    mutating func count() -> UInt32 { UInt32(number(1 << 30)) }
-    mutating func ledger() -> LedgerID { LedgerID(UInt32(number(UInt64(UInt32.max)))) }
-    mutating func term() -> Term { Term(number(1 << 62)) }
-    mutating func place() -> LogPosition { LogPosition(term: term(), sequence: number(1 << 62)) }
-    mutating func task() -> TaskID { TaskID(high: next(), low: next()) }
-    mutating func token() -> FencingToken { FencingToken(run: count(), term: term(), attempt: count()) }
-    mutating func instant() -> Instant {
+    mutating func randomCount() -> UInt32 { UInt32(randomNumber(upTo: 1 << 30)) }
+    mutating func randomLedgerID() -> LedgerID { LedgerID(UInt32(randomNumber(upTo: UInt64(UInt32.max)))) }
+    mutating func randomTerm() -> Term { Term(randomNumber(upTo: 1 << 62)) }
+    mutating func randomLogPosition() -> LogPosition {
+        LogPosition(term: randomTerm(), sequence: randomNumber(upTo: 1 << 62))
+    }
+    mutating func randomTaskID() -> TaskID { TaskID(high: next(), low: next()) }
+    mutating func randomToken() -> FencingToken {
+        FencingToken(run: randomCount(), term: randomTerm(), attempt: randomCount())
+    }
+    mutating func randomInstant() -> Instant {
         Instant(nanoseconds: .random(in: -1_000_000_000_000...1_000_000_000_000, using: &self))
     }
-    mutating func timestamp() -> Timestamp { Timestamp(milliseconds: Int64(number(253_402_300_799_999))) }
-    mutating func bytes() -> [UInt8] { some { .random(in: 0...255, using: &$0) } }
-    mutating func text() -> String { some { $0.one(of: ["a", "ß", "雨燕", " ", "\u{0}"], else: "") }.joined() }
-    mutating func priority() -> Priority { Priority(Int.random(in: 1...10, using: &self)) ?? .normal }
+    mutating func randomTimestamp() -> Timestamp {
+        Timestamp(milliseconds: Int64(randomNumber(upTo: 253_402_300_799_999)))
+    }
+    mutating func randomBytes() -> [UInt8] { randomArray { .random(in: 0...255, using: &$0) } }
+    mutating func randomText() -> String {
+        randomArray { $0.randomElement(of: ["a", "ß", "雨燕", " ", "\u{0}"], else: "") }.joined()
+    }
+    mutating func randomPriority() -> Priority { Priority(Int.random(in: 1...10, using: &self)) ?? .normal }
 
-    mutating func node() -> NodeName {
-        guard let name = NodeName(one(of: ["a", "node-1.example_x", "0"], else: "n")) else { preconditionFailure() }
+    mutating func randomNodeName() -> NodeName {
+        guard let name = NodeName(randomElement(of: ["a", "node-1.example_x", "0"], else: "n")) else {
+            preconditionFailure()
+        }
         return name
     }
 
-    mutating func spec() -> TaskSpec {
+    mutating func randomSpec() -> TaskSpec {
         var spec = TaskSpec(
-            type: "t" + text(), payload: bytes(), priority: priority(), queue: node().rawValue,
+            type: "t" + randomText(), payload: randomBytes(), priority: randomPriority(),
+            queue: randomNodeName().rawValue,
             retry: RetryPolicy(
-                maxRetries: UInt16(number(100)), backoff: one(of: RetryPolicy.Backoff.allCases, else: .none),
-                base: UInt32(number(UInt64(UInt32.max))), maximum: UInt32(number(UInt64(UInt32.max))),
-                jitter: UInt16(number(1000))),
-            timeout: UInt32(number(86_400_000)), delay: number(31_536_000_000),
-            expiry: maybe { $0.number(31_536_000_000) },
-            delivery: one(of: TaskSpec.Delivery.allCases, else: .atLeastOnce), resultTTL: number(31_536_000_000),
-            metadata: some { TaskSpec.Label(key: $0.text(), value: $0.text()) }, dependencies: dependencies())
-        spec.workflow = maybe { $0.part() }
-        spec.fairnessKey = maybe { "f" + $0.text() }
-        spec.submittedBy = maybe { "s" + $0.text() }
+                maxRetries: UInt16(randomNumber(upTo: 100)),
+                backoff: randomElement(of: RetryPolicy.Backoff.allCases, else: .none),
+                base: UInt32(randomNumber(upTo: UInt64(UInt32.max))),
+                maximum: UInt32(randomNumber(upTo: UInt64(UInt32.max))),
+                jitter: UInt16(randomNumber(upTo: 1000))),
+            timeout: UInt32(randomNumber(upTo: 86_400_000)), delay: randomNumber(upTo: 31_536_000_000),
+            expiry: randomOptional { $0.randomNumber(upTo: 31_536_000_000) },
+            delivery: randomElement(of: TaskSpec.Delivery.allCases, else: .atLeastOnce),
+            resultTTL: randomNumber(upTo: 31_536_000_000),
+            metadata: randomArray { TaskSpec.Label(key: $0.randomText(), value: $0.randomText()) },
+            dependencies: randomDependencies())
+        spec.workflow = randomOptional { $0.randomWorkflowPart() }
+        spec.fairnessKey = randomOptional { "f" + $0.randomText() }
+        spec.submittedBy = randomOptional { "s" + $0.randomText() }
         return spec
     }
 
-    mutating func followUp() -> FollowUp {
+    mutating func randomFollowUp() -> FollowUp {
         FollowUp(
-            type: "t" + text(), payload: bytes(), queue: node().rawValue, priority: priority(),
-            timeout: UInt32(number(86_400_000)))
+            type: "t" + randomText(), payload: randomBytes(), queue: randomNodeName().rawValue,
+            priority: randomPriority(),
+            timeout: UInt32(randomNumber(upTo: 86_400_000)))
     }
 
-    mutating func part() -> WorkflowPart {
+    mutating func randomWorkflowPart() -> WorkflowPart {
         let role: WorkflowPart.Role =
             switch Int.random(in: 1...4, using: &self) {
             case 1:
                 .root(
                     WorkflowPlan(
-                        stopsOnFailure: .random(using: &self), callbacks: [WorkflowPlan.Callback(.always, followUp())]))
-            case 2: .compensation(task())
-            case 3: .callback(one(of: WorkflowPlan.Occasion.allCases, else: .always))
+                        stopsOnFailure: .random(using: &self),
+                        callbacks: [WorkflowPlan.Callback(.always, randomFollowUp())]))
+            case 2: .compensation(randomTaskID())
+            case 3: .callback(randomElement(of: WorkflowPlan.Occasion.allCases, else: .always))
             default: .step
             }
-        return WorkflowPart(workflow: task(), ref: text(), role: role, compensation: maybe { $0.followUp() })
+        return WorkflowPart(
+            workflow: randomTaskID(), ref: randomText(), role: role,
+            compensation: randomOptional { $0.randomFollowUp() })
     }
 
-    mutating func dependencies() -> TaskDependencies {
-        let parents = some { $0.task() }
+    mutating func randomDependencies() -> TaskDependencies {
+        let parents = randomArray { $0.randomTaskID() }
         guard !parents.isEmpty else { return .none }
         return TaskDependencies(
-            parents: parents, onFailure: one(of: TaskDependencies.FailurePolicy.allCases, else: .fail),
-            needed: maybe { UInt16($0.number(UInt64(Limits.dependencies))) })
+            parents: parents, onFailure: randomElement(of: TaskDependencies.FailurePolicy.allCases, else: .fail),
+            needed: randomOptional { UInt16($0.randomNumber(upTo: UInt64(Limits.dependencies))) })
     }
 
-    mutating func outcome() -> ParentOutcome {
+    mutating func randomParentOutcome() -> ParentOutcome {
         ParentOutcome(
-            end: one(of: ParentOutcome.End.allCases, else: .lost), result: maybe { $0.bytes() },
-            resultBytes: UInt32(number(UInt64(UInt32.max))), failure: maybe { $0.failure() })
+            end: randomElement(of: ParentOutcome.End.allCases, else: .lost),
+            result: randomOptional { $0.randomBytes() },
+            resultBytes: UInt32(randomNumber(upTo: UInt64(UInt32.max))), failure: randomOptional { $0.randomFailure() })
     }
 
-    mutating func acceptance() -> Acceptance {
+    mutating func randomAcceptance() -> Acceptance {
         Acceptance(
-            id: task(), spec: spec(), enqueuedAt: instant(), due: maybe { $0.instant() },
-            expires: maybe { $0.instant() })
+            id: randomTaskID(), spec: randomSpec(), enqueuedAt: randomInstant(),
+            due: randomOptional { $0.randomInstant() },
+            expires: randomOptional { $0.randomInstant() })
     }
 
-    mutating func lease() -> Lease {
+    mutating func randomLease() -> Lease {
         Lease(
-            token: token(), holder: NodeID(name: node(), generation: Generation(next())), at: timestamp(),
+            token: randomToken(), holder: NodeID(name: randomNodeName(), generation: Generation(next())),
+            at: randomTimestamp(),
             isStarted: .random(using: &self),
             workerLeaseMilliseconds: Bool.random(using: &self) ? UInt32.random(in: 0...UInt32.max, using: &self) : nil)
     }
 
-    mutating func failure() -> TaskFailure {
-        var failure = TaskFailure(type: text(), message: text(), isRetryable: .random(using: &self))
+    mutating func randomFailure() -> TaskFailure {
+        var failure = TaskFailure(type: randomText(), message: randomText(), isRetryable: .random(using: &self))
         if failure.isRetryable {
-            failure.retryAfter = maybe { UInt32.random(in: 0...Limits.retryAfterMilliseconds, using: &$0) }
+            failure.retryAfter = randomOptional { UInt32.random(in: 0...Limits.retryAfterMilliseconds, using: &$0) }
         }
         return failure
     }
 
-    mutating func result() -> TaskResult {
+    mutating func randomResult() -> TaskResult {
         .random(using: &self)
-            ? .inline(bytes())
+            ? .inline(randomBytes())
             : .detached(
-                DetachedResult(byteCount: 70_000, checksum: UInt32(truncatingIfNeeded: next()), holders: holders()))
+                DetachedResult(
+                    byteCount: 70_000, checksum: UInt32(truncatingIfNeeded: next()), holders: randomHolders()))
     }
 
-    private mutating func holders() -> [StoreHolder] {
+    private mutating func randomHolders() -> [StoreHolder] {
         (0...Int.random(in: 0..<Limits.copies, using: &self)).map { _ in
-            StoreHolder(name: node(), store: StoreID(next()))
+            StoreHolder(name: randomNodeName(), store: StoreID(next()))
         }
     }
 
-    private mutating func amendment() -> Amendment {
+    private mutating func randomAmendment() -> Amendment {
         Amendment(
-            payload: maybe { $0.one(of: [true, false], else: true) ? .replaced($0.bytes()) : .appended($0.bytes()) },
-            start: maybe { $0.maybe { $0.instant() }.map { .at($0) } ?? .now },
-            expiry: maybe { Amendment.Expiry(at: $0.instant(), afterSubmission: $0.number(31_536_000_000)) },
-            staleParents: some { $0.task() })
+            payload: randomOptional {
+                $0.randomElement(of: [true, false], else: true)
+                    ? .replaced($0.randomBytes()) : .appended($0.randomBytes())
+            },
+            start: randomOptional { $0.randomOptional { $0.randomInstant() }.map { .at($0) } ?? .now },
+            expiry: randomOptional {
+                Amendment.Expiry(at: $0.randomInstant(), afterSubmission: $0.randomNumber(upTo: 31_536_000_000))
+            },
+            staleParents: randomArray { $0.randomTaskID() })
     }
 
-    private mutating func suspension() -> Suspension {
+    private mutating func randomSuspension() -> Suspension {
         Suspension(
-            delay: maybe { $0.number(31_536_000_000) }, tasks: some { $0.task() }, signals: some { $0.text() },
-            isAny: .random(using: &self), checkpoint: maybe { $0.bytes() })
+            delay: randomOptional { $0.randomNumber(upTo: 31_536_000_000) }, tasks: randomArray { $0.randomTaskID() },
+            signals: randomArray { $0.randomText() },
+            isAny: .random(using: &self), checkpoint: randomOptional { $0.randomBytes() })
     }
 
-    mutating func event() -> LedgerEvent {
+    mutating func randomEvent() -> LedgerEvent {
         switch Int.random(in: 1...23, using: &self) {
-        case 21: .amended(task(), amendment())
-        case 22: .suspended(task(), token(), suspension(), due: instant(), at: timestamp())
-        case 23: .released(task(), at: timestamp())
-        case 18: .resultMoved(task(), token(), to: holders())
-        case 1: .accepted(acceptance())
-        case 2: .leased(task(), lease())
-        case 3: .started(task(), token(), at: timestamp())
-        case 4: .completed(task(), token(), result: result(), by: node(), at: timestamp())
-        case 5: .failed(task(), token(), failure(), by: maybe { $0.node() }, at: timestamp())
-        case 6: .rescheduled(task(), token(), failure(), due: instant(), at: timestamp())
-        case 7: .interrupted(task(), token(), isBlamed: .random(using: &self), at: timestamp())
-        case 8: .cancelRequested(task(), at: timestamp())
-        case 9: .cancelled(task(), at: timestamp())
-        case 10: .expired(task(), at: timestamp())
-        case 11: .duplicateDiscarded(task())
-        case 12: .evicted(task())
-        case 13: .changed(task(), priority(), due: maybe { $0.instant() }, at: timestamp())
-        case 15: .workflowFailing(task(), by: task(), at: timestamp())
+        case 21: .amended(randomTaskID(), randomAmendment())
+        case 22:
+            .suspended(randomTaskID(), randomToken(), randomSuspension(), due: randomInstant(), at: randomTimestamp())
+        case 23: .released(randomTaskID(), at: randomTimestamp())
+        case 18: .resultMoved(randomTaskID(), randomToken(), to: randomHolders())
+        case 1: .accepted(randomAcceptance())
+        case 2: .leased(randomTaskID(), randomLease())
+        case 3: .started(randomTaskID(), randomToken(), at: randomTimestamp())
+        case 4:
+            .completed(
+                randomTaskID(), randomToken(), result: randomResult(), by: randomNodeName(), at: randomTimestamp())
+        case 5:
+            .failed(
+                randomTaskID(), randomToken(), randomFailure(), by: randomOptional { $0.randomNodeName() },
+                at: randomTimestamp())
+        case 6:
+            .rescheduled(randomTaskID(), randomToken(), randomFailure(), due: randomInstant(), at: randomTimestamp())
+        case 7: .interrupted(randomTaskID(), randomToken(), isBlamed: .random(using: &self), at: randomTimestamp())
+        case 8: .cancelRequested(randomTaskID(), at: randomTimestamp())
+        case 9: .cancelled(randomTaskID(), at: randomTimestamp())
+        case 10: .expired(randomTaskID(), at: randomTimestamp())
+        case 11: .duplicateDiscarded(randomTaskID())
+        case 12: .evicted(randomTaskID())
+        case 13:
+            .changed(
+                randomTaskID(), randomPriority(), due: randomOptional { $0.randomInstant() }, at: randomTimestamp())
+        case 15: .workflowFailing(randomTaskID(), by: randomTaskID(), at: randomTimestamp())
         case 16:
             .workflowEnded(
-                task(), one(of: TaskStatus.allCases.filter(\.isFinal), else: .failed), maybe { $0.failure() },
-                at: timestamp())
-        case 20: .checkpointSaved(task(), token(), bytes())
-        case 19: .callbackCreated(task(), acceptance())
-        case 14: .dependencyEnded(task(), task(), outcome(), at: timestamp())
-        default: .retried(task(), run: count(), enqueuedAt: instant(), at: timestamp())
+                randomTaskID(), randomElement(of: TaskStatus.allCases.filter(\.isFinal), else: .failed),
+                randomOptional { $0.randomFailure() },
+                at: randomTimestamp())
+        case 20: .checkpointSaved(randomTaskID(), randomToken(), randomBytes())
+        case 19: .callbackCreated(randomTaskID(), randomAcceptance())
+        case 14: .dependencyEnded(randomTaskID(), randomTaskID(), randomParentOutcome(), at: randomTimestamp())
+        default: .retried(randomTaskID(), run: randomCount(), enqueuedAt: randomInstant(), at: randomTimestamp())
         }
     }
 
-    mutating func entry() -> LedgerEntry { LedgerEntry(position: place(), event: event()) }
+    mutating func randomEntry() -> LedgerEntry { LedgerEntry(position: randomLogPosition(), event: randomEvent()) }
 
-    mutating func record() -> TaskRecord {
-        let status = one(of: TaskStatus.allCases, else: .pending)
-        var record = TaskRecord(id: task(), spec: spec(), status: status, enqueuedAt: instant())
-        record.due = status == .scheduled ? instant() : nil
-        record.expires = maybe { $0.instant() }
-        record.lease = status == .processing ? lease() : nil
-        record.run = count()
-        record.attempts = count()
-        record.unstartedLeases = count()
-        record.failures = count()
-        record.interruptions = count()
-        record.interruptionsBeforeProgress = count()
+    mutating func randomTaskRecord() -> TaskRecord {
+        let status = randomElement(of: TaskStatus.allCases, else: .pending)
+        var record = TaskRecord(id: randomTaskID(), spec: randomSpec(), status: status, enqueuedAt: randomInstant())
+        record.due = status == .scheduled ? randomInstant() : nil
+        record.expires = randomOptional { $0.randomInstant() }
+        record.lease = status == .processing ? randomLease() : nil
+        record.run = randomCount()
+        record.attempts = randomCount()
+        record.unstartedLeases = randomCount()
+        record.failures = randomCount()
+        record.interruptions = randomCount()
+        record.interruptionsBeforeProgress = randomCount()
         record.isCancelRequested = .random(using: &self)
-        record.duplicatesDiscarded = count()
-        record.startedAt = maybe { $0.timestamp() }
-        record.worker = maybe { $0.node() }
-        record.finishedAt = status.isFinal ? timestamp() : nil
-        record.checkpoint = bytes()
-        record.progress = maybe { TaskProgress(0.25, $0.text(), at: $0.timestamp()) }
-        record.result = maybe { $0.result() }
-        record.failure = maybe { $0.failure() }
-        record.finalToken = maybe { $0.token() }
-        record.leasedAt = maybe { $0.timestamp() }
-        record.changes = count()
-        record.parents = record.spec.dependencies.parents.map { _ in maybe { $0.outcome() } }
-        record.failedBy = maybe { $0.task() }
-        record.history = history()
+        record.duplicatesDiscarded = randomCount()
+        record.startedAt = randomOptional { $0.randomTimestamp() }
+        record.worker = randomOptional { $0.randomNodeName() }
+        record.finishedAt = status.isFinal ? randomTimestamp() : nil
+        record.checkpoint = randomBytes()
+        record.progress = randomOptional { TaskProgress(0.25, $0.randomText(), at: $0.randomTimestamp()) }
+        record.result = randomOptional { $0.randomResult() }
+        record.failure = randomOptional { $0.randomFailure() }
+        record.finalToken = randomOptional { $0.randomToken() }
+        record.leasedAt = randomOptional { $0.randomTimestamp() }
+        record.changes = randomCount()
+        record.parents = record.spec.dependencies.parents.map { _ in randomOptional { $0.randomParentOutcome() } }
+        record.failedBy = randomOptional { $0.randomTaskID() }
+        record.history = randomHistory()
         record.hasCallbackDelivery = status.isFinal && record.spec.callbackURL != nil && Bool.random(using: &self)
         return record
     }
 
-    mutating func history() -> TaskHistory { TaskHistory(steps: some { $0.step() }, truncatedCount: count()) }
+    mutating func randomHistory() -> TaskHistory {
+        TaskHistory(steps: randomArray { $0.randomHistoryStep() }, truncatedCount: randomCount())
+    }
 
-    mutating func step() -> TaskHistory.Step {
+    mutating func randomHistoryStep() -> TaskHistory.Step {
         let kind: TaskHistory.Step.Kind =
             switch Int.random(in: 1...7, using: &self) {
-            case 1: .attemptFailed(failure())
+            case 1: .attemptFailed(randomFailure())
             case 2: .interrupted(isBlamed: .random(using: &self))
             case 3:
                 .ended(
-                    one(of: TaskStatus.allCases.filter(\.isFinal), else: .failed),
-                    maybe { $0.failure() })
+                    randomElement(of: TaskStatus.allCases.filter(\.isFinal), else: .failed),
+                    randomOptional { $0.randomFailure() })
             case 4: .retried
-            case 5: .changed(priority(), from: priority())
+            case 5: .changed(randomPriority(), from: randomPriority())
             case 6: .released
             default: .cancelRequested
             }
         return TaskHistory.Step(
-            kind: kind, at: timestamp(), run: count(), token: maybe { $0.token() }, node: maybe { $0.node() },
-            leasedAt: maybe { $0.timestamp() }, startedAt: maybe { $0.timestamp() }, due: maybe { $0.instant() })
+            kind: kind, at: randomTimestamp(), run: randomCount(), token: randomOptional { $0.randomToken() },
+            node: randomOptional { $0.randomNodeName() },
+            leasedAt: randomOptional { $0.randomTimestamp() }, startedAt: randomOptional { $0.randomTimestamp() },
+            due: randomOptional { $0.randomInstant() })
     }
 
-    mutating func reply() -> ReplicaReply {
+    mutating func randomReplicaReply() -> ReplicaReply {
         switch Int.random(in: 1...4, using: &self) {
-        case 1: .held(place())
+        case 1: .held(randomLogPosition())
         case 2: .copying
-        case 3: .sealed(term())
-        default: .mismatch(last: place(), tail: some { $0.entry() }, isComplete: .random(using: &self))
+        case 3: .sealed(randomTerm())
+        default:
+            .mismatch(
+                last: randomLogPosition(), tail: randomArray { $0.randomEntry() }, isComplete: .random(using: &self))
         }
     }
 
-    mutating func attempt() -> AttemptID { AttemptID(ledger: ledger(), id: task(), token: token()) }
+    mutating func randomAttemptID() -> AttemptID {
+        AttemptID(ledger: randomLedgerID(), id: randomTaskID(), token: randomToken())
+    }
 
-    mutating func report() -> AttemptReport {
+    mutating func randomAttemptReport() -> AttemptReport {
         let outcome: AttemptOutcome =
             switch Int.random(in: 1...4, using: &self) {
-            case 1: .completed(result())
-            case 2: .failed(failure())
+            case 1: .completed(randomResult())
+            case 2: .failed(randomFailure())
             case 3: .stopped
             default: .released
             }
-        return AttemptReport(attempt: attempt(), outcome: outcome)
+        return AttemptReport(attempt: randomAttemptID(), outcome: outcome)
     }
 }

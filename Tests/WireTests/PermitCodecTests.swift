@@ -4,9 +4,9 @@ import ApusWire
 import Testing
 
 @Suite struct PermitCodecTests {
-    @Test func golden() throws {
-        let asker = NodeID(name: try #require(NodeName("n")), generation: Generation(7))
-        let request = PermitRequest(requester: asker, view: 300, number: 2)
+    @Test func permitMessagesMatchGoldenBytes() throws {
+        let requester = NodeID(name: try #require(NodeName("n")), generation: Generation(7))
+        let request = PermitRequest(requester: requester, view: 300, number: 2)
         let requestHex = "016e" + "0000000000000007" + "ac02" + "02"
         #expect(GoldenSamples.hex { $0.writePermitRequest(request) } == requestHex)
         var writer = ByteWriter()
@@ -33,8 +33,8 @@ import Testing
         }
     }
 
-    /// Nodes of Apus 1.1 read an answer without the field, and skip it.
-    @Test func aVoterSaysThatItKnowsSuccessions() throws {
+    /// Nodes of Apus 1.1 do not know the field, and skip it when they read a reply.
+    @Test func successionSupportIsOptionalTrailingField() throws {
         let reply = PermitReply(number: 5, disk: StoreID(9), verdict: .granted, supportsSuccession: true)
         #expect(GoldenSamples.hex { $0.writePermitReply(reply) } == "05" + "0000000000000009" + "01" + "0200")
         var writer = ByteWriter()

@@ -4,9 +4,9 @@ import ApusViews
 import ApusWire
 import Testing
 
-/// What nodes ask each other about tasks, themselves and views: tags, golden bytes, round trips, refusals.
+/// Tests the requests and replies about tasks, nodes and views: tags, golden bytes, round trips and invalid input.
 @Suite struct QueryCodecTests {
-    /// The numbers are the protocol: a changed one would break an upgrade node by node.
+    /// The tag numbers are part of the protocol, so changing one would break rolling upgrades.
     @Test func tagsNeverChange() {
         let expected: [MessageTag: UInt16] = [
             .append: 1, .copy: 2, .offer: 3, .grant: 4, .holds: 5, .lookup: 6, .list: 7, .cancel: 8, .status: 9,
@@ -27,7 +27,7 @@ import Testing
         #expect(Set(MessageTag.allCases.map(\.rawValue)).count == MessageTag.allCases.count)
     }
 
-    private func bytes(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
+    private func encode(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
         var writer = ByteWriter()
         write(&writer)
         return writer.bytes
@@ -64,7 +64,7 @@ import Testing
         1, 7, 6, 1, 2, 7, 1, 0xC4, 0x13, 8, 1, 3, 9, 1, 0xAC, 2,
     ]
 
-    @Test func aChangeOfSettingsIsRefusedWhenItIsCutOrChangedIntoNonsense() {
+    @Test func truncatedOrInvalidSettingsChangeIsRejected() {
         for length in 0..<Self.changeBytes.count {
             #expect(throws: WireError.self) {
                 try decode(Array(Self.changeBytes[..<length])) { reader throws(WireError) in
@@ -73,17 +73,17 @@ import Testing
             }
         }
         var bytes = Self.changeBytes
-        bytes[19] = 0x20  // the queue's name
+        bytes[19] = 0x20  // Corrupts the queue name.
         #expect(throws: WireError.self) {
             try decode(bytes) { reader throws(WireError) in try reader.readViewChangeRequest() }
         }
     }
 
-    @Test func evidenceHasItsGoldenBytes() throws {
-        let ask = LearnerPromotion(ledger: LedgerID(300), view: 5, term: Term(2), learner: holder)
+    @Test func viewChangeRequestsMatchGoldenBytes() throws {
+        let promotion = LearnerPromotion(ledger: LedgerID(300), view: 5, term: Term(2), learner: holder)
         let tail: [UInt8] = [0xAC, 2, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 2, 1, 0x62, 0, 0, 0, 0, 0, 0, 0, 7]
         let all: [(ViewChangeRequest, [UInt8])] = [
-            (.promoteLearner(ask), [1] + tail), (.promotionFailed(ask), [2] + tail),
+            (.promoteLearner(promotion), [1] + tail), (.promotionFailed(promotion), [2] + tail),
             (
                 .unreachable(UnreachableBackup(ledger: LedgerID(300), view: 5, term: Term(2), backup: holder)),
                 [3] + tail
@@ -91,86 +91,88 @@ import Testing
             (.drained(DrainedLedger(ledger: LedgerID(300), view: 5, term: Term(2))), [4] + tail.prefix(18)),
             (.change(Self.change), Self.changeBytes),
         ]
-        for (evidence, golden) in all {
-            #expect(bytes { $0.writeViewChangeRequest(evidence) } == golden)
+        for (viewChange, golden) in all {
+            #expect(encode { $0.writeViewChangeRequest(viewChange) } == golden)
             let decoded = try decode(golden) { reader throws(WireError) in try reader.readViewChangeRequest() }
-            #expect(decoded == evidence)
+            #expect(decoded == viewChange)
         }
     }
 
-    @Test func repliesHaveTheirGoldenBytes() throws {
+    @Test func repliesMatchGoldenBytes() throws {
         let id = TaskID(high: 1, low: 2)
         let idBytes: [UInt8] = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2]
-        #expect(bytes { $0.writeLookupReply(.unknown(viewNumber: 9)) } == [2, 0, 0, 0, 0, 0, 0, 0, 9])
-        #expect(bytes { $0.writeLookupReply(.evicted) } == [4])
+        #expect(encode { $0.writeLookupReply(.unknown(viewNumber: 9)) } == [2, 0, 0, 0, 0, 0, 0, 0, 9])
+        #expect(encode { $0.writeLookupReply(.evicted) } == [4])
         for reply in [LookupReply.unknown(viewNumber: 9), .unsettled, .evicted] {
-            let decoded = try decode(bytes { $0.writeLookupReply(reply) }) { reader throws(WireError) in
+            let decoded = try decode(encode { $0.writeLookupReply(reply) }) { reader throws(WireError) in
                 try reader.readLookupReply()
             }
             #expect(decoded == reply)
         }
-        #expect(bytes { $0.writeCancelReply(CancelReply(decision: .finished, record: nil)) } == [3, 0])
+        #expect(encode { $0.writeCancelReply(CancelReply(decision: .finished, record: nil)) } == [3, 0])
         let accepted = ForwardReply.accepted([id], holders: [Self.name("a")])
-        #expect(bytes { $0.writeForwardReply(accepted) } == [1, 1] + idBytes + [1, 1, 0x61])
-        #expect(bytes { $0.writeForwardReply(.full(fitting: 3, retryAfter: 200)) } == [2, 3, 0xC8, 1])
-        #expect(bytes { $0.writeForwardReply(.unavailable) } == [3])
+        #expect(encode { $0.writeForwardReply(accepted) } == [1, 1] + idBytes + [1, 1, 0x61])
+        #expect(encode { $0.writeForwardReply(.full(fitting: 3, retryAfter: 200)) } == [2, 3, 0xC8, 1])
+        #expect(encode { $0.writeForwardReply(.unavailable) } == [3])
         let request = ListRequest(statuses: 6, queue: "q", taskType: nil, before: id, limit: 50)
-        #expect(bytes { $0.writeListRequest(request) } == [6, 1, 1, 0x71, 0, 0, 0, 1] + idBytes + [0, 0, 0, 50, 0, 0])
-        #expect(bytes { $0.writeForwardReply(.queueFull(fitting: 7)) } == [5, 0, 0, 0, 7])
+        #expect(
+            encode { $0.writeListRequest(request) } == [6, 1, 1, 0x71, 0, 0, 0, 1] + idBytes + [0, 0, 0, 50, 0, 0])
+        #expect(encode { $0.writeForwardReply(.queueFull(fitting: 7)) } == [5, 0, 0, 0, 7])
         let full = ForwardReply.diskFull(directory: "/a")
-        #expect(bytes { $0.writeForwardReply(full) } == [4, 2, 0x2F, 0x61])
+        #expect(encode { $0.writeForwardReply(full) } == [4, 2, 0x2F, 0x61])
         for reply in [accepted, .full(fitting: 0, retryAfter: 60), .unavailable, full] {
-            let decoded = try decode(bytes { $0.writeForwardReply(reply) }) { reader throws(WireError) in
+            let decoded = try decode(encode { $0.writeForwardReply(reply) }) { reader throws(WireError) in
                 try reader.readForwardReply()
             }
             #expect(decoded == reply)
         }
-        let decoded = try decode(bytes { $0.writeListRequest(request) }) { reader throws(WireError) in
+        let decoded = try decode(encode { $0.writeListRequest(request) }) { reader throws(WireError) in
             try reader.readListRequest()
         }
         #expect(decoded == request)
     }
 
-    /// A node that knows no filter by metadata or time must not answer as if all fitted it.
-    @Test func searchesGrowByFieldsThatMustBeKnown() throws {
+    /// A node that does not know the metadata or time filter must reject the request, instead of replying as if every
+    /// task matched.
+    @Test func newSearchFiltersAreEssentialFields() throws {
         var request = ListRequest(statuses: 0, queue: nil, taskType: nil, before: nil, limit: 2)
-        let first = bytes { $0.writeListRequest(request) }
+        let first = encode { $0.writeListRequest(request) }
         request.labels = [.init(key: "k", value: "v")]
         request.since = Timestamp(milliseconds: 300)
         request.budget = 7
-        let all = bytes { $0.writeListRequest(request) }
+        let all = encode { $0.writeListRequest(request) }
         #expect(all == first + [3, 5, 1, 1, 0x6B, 1, 0x76, 5, 2, 0xAC, 2, 6, 4, 0, 0, 0, 7])
         #expect(try decode(all) { reader throws(WireError) in try reader.readListRequest() } == request)
         let id = TaskID(high: 1, low: 2)
         let reply = ListReply(tasks: [], stoppedAt: id)
-        let written = bytes { $0.writeListReply(reply) }
-        #expect(written == [0, 2, 16] + bytes { $0.writeTaskID(id) })
+        let written = encode { $0.writeListReply(reply) }
+        #expect(written == [0, 2, 16] + encode { $0.writeTaskID(id) })
         #expect(try decode(written) { reader throws(WireError) in try reader.readListReply() } == reply)
         #expect(try decode([0]) { reader throws(WireError) in try reader.readListReply() } == ListReply(tasks: []))
     }
 
-    /// Which ledgers were looked at is the last field of each answer about many tasks.
-    @Test func coveredLedgersHaveTheirGoldenBytes() throws {
+    /// The set of searched ledgers is the last field of each reply about multiple tasks.
+    @Test func coveredLedgersMatchGoldenBytes() throws {
         let covered: Set = [LedgerID(300), LedgerID(1)]
         let ledgers: [UInt8] = [4, 2, 1, 0xAC, 2]
         let list = ListReply(tasks: [], covered: covered)
-        #expect(bytes { $0.writeListReply(list) } == [0, 4] + ledgers)
+        #expect(encode { $0.writeListReply(list) } == [0, 4] + ledgers)
         #expect(try decode([0, 4] + ledgers) { reader throws(WireError) in try reader.readListReply() } == list)
         let groups = DeadLetterGroupsReply(groups: DeadLetterGroups([], searched: 0), covered: covered)
-        #expect(bytes { $0.writeDeadLetterGroupsReply(groups) } == [0, 0, 2] + ledgers)
+        #expect(encode { $0.writeDeadLetterGroupsReply(groups) } == [0, 0, 2] + ledgers)
         #expect(
             try decode([0, 0, 2] + ledgers) { reader throws(WireError) in try reader.readDeadLetterGroupsReply() }
                 == groups)
-        let sweep = DeadLetterChangeReply(changed: 1, remaining: 2, isCommitted: true, covered: covered)
-        #expect(bytes { $0.writeDeadLetterChangeReply(sweep) } == [1, 2, 1, 2] + ledgers)
+        let bulkChange = DeadLetterChangeReply(changed: 1, remaining: 2, isCommitted: true, covered: covered)
+        #expect(encode { $0.writeDeadLetterChangeReply(bulkChange) } == [1, 2, 1, 2] + ledgers)
         #expect(
             try decode([1, 2, 1, 2] + ledgers) { reader throws(WireError) in try reader.readDeadLetterChangeReply() }
-                == sweep)
-        let recall = CancelAllReply(cancelled: 1, requested: 2, stoppedAt: nil, isCommitted: true, covered: covered)
-        #expect(bytes { $0.writeCancelAllReply(recall) } == [1, 2, 0, 1, 2] + ledgers)
+                == bulkChange)
+        let bulkCancel = CancelAllReply(cancelled: 1, requested: 2, stoppedAt: nil, isCommitted: true, covered: covered)
+        #expect(encode { $0.writeCancelAllReply(bulkCancel) } == [1, 2, 0, 1, 2] + ledgers)
         #expect(
             try decode([1, 2, 0, 1, 2] + ledgers) { reader throws(WireError) in try reader.readCancelAllReply() }
-                == recall)
+                == bulkCancel)
     }
 
     private var statistics: QueueStatistics {
@@ -184,7 +186,7 @@ import Testing
     }
 
     private var status: NodeStatus {
-        var status = firstStatus
+        var status = baseStatus
         status.breakers = [
             NodeStatus.Breaker(taskType: "email", cooldown: .seconds(1), queues: ["default", "mail"]),
             NodeStatus.Breaker(taskType: "sms", cooldown: nil),
@@ -216,7 +218,7 @@ import Testing
         return status
     }
 
-    private var firstStatus: NodeStatus {
+    private var baseStatus: NodeStatus {
         NodeStatus(
             node: NodeID(name: Self.name("a"), generation: Generation(3)), viewNumber: 4, viewDigest: 5,
             load: LoadDigest(ready: 1, unfinished: 2, headPriority: 3, isDraining: true, freeSlots: 4, oldestAge: 5),
@@ -246,39 +248,39 @@ import Testing
             retention: NodeStatus.Retention(outcomes: 4, outcomeBytes: 300, evicted: 5, queuedBytes: 6))
     }
 
-    /// What stands at the end of a status.
-    @Test func theDiskAndTheStandingHaveTheirGoldenBytes() {
+    /// Checks the fields at the end of a node status.
+    @Test func diskAndReadinessMatchGoldenBytes() {
         let golden: [UInt8] =
             [0xAC, 2, 1, 6] + Array("always".utf8) + [1, 0, 0, 0, 0, 0, 0xD5, 0x9F, 0x80, 0, 0, 0, 0, 0, 0, 0x3A, 0x98]
             + [0, 1, 1, 9] + Array("it drains".utf8) + [3, 0xAC, 2, 1, 1, 16]
             + [4, 0xAC, 2, 5, 6]
-        #expect(bytes { $0.writeNodeStatus(firstStatus) }.suffix(golden.count) == golden[...])
+        #expect(encode { $0.writeNodeStatus(baseStatus) }.suffix(golden.count) == golden[...])
     }
 
-    /// A path of a file system may be longer than anybody wants to read.
-    @Test func aLongTextIsCutBetweenTwoCharacters() throws {
-        let folder = "/" + String(repeating: "\u{E9}", count: 2000)
-        let decoded = try decode(bytes { $0.writeForwardReply(.diskFull(directory: folder)) }) {
+    /// A file system path may exceed the length limit for texts in replies.
+    @Test func longTextIsTruncatedAtCharacterBoundary() throws {
+        let directory = "/" + String(repeating: "\u{E9}", count: 2000)
+        let decoded = try decode(encode { $0.writeForwardReply(.diskFull(directory: directory)) }) {
             reader throws(WireError) in
             try reader.readForwardReply()
         }
-        guard case .diskFull(let told) = decoded else {
+        guard case .diskFull(let truncated) = decoded else {
             Issue.record("\(decoded)")
             return
         }
-        #expect(folder.hasPrefix(told) && (1020...1024).contains(told.utf8.count))
+        #expect(directory.hasPrefix(truncated) && (1020...1024).contains(truncated.utf8.count))
     }
 
-    @Test func aStatusSurvives() throws {
-        let decoded = try decode(bytes { $0.writeNodeStatus(status) }) { reader throws(WireError) in
+    @Test func nodeStatusRoundTrips() throws {
+        let decoded = try decode(encode { $0.writeNodeStatus(status) }) { reader throws(WireError) in
             try reader.readNodeStatus()
         }
         #expect(decoded == status)
     }
 
-    /// Every cut is refused, and no changed byte traps; what still decodes survives a round trip.
-    @Test func damagedStatusesAreRefused() {
-        let whole = bytes { $0.writeNodeStatus(firstStatus) }
+    /// Every truncation is rejected, no changed byte causes a trap, and every status that still decodes round-trips.
+    @Test func corruptNodeStatusIsRejectedOrRoundTrips() {
+        let whole = encode { $0.writeNodeStatus(baseStatus) }
         for length in whole.indices {
             #expect(throws: WireError.self) {
                 try decode(Array(whole.prefix(length))) { reader throws(WireError) in try reader.readNodeStatus() }
@@ -292,7 +294,7 @@ import Testing
             do throws(WireError) {
                 decoded = try decode(changed) { reader throws(WireError) in try reader.readNodeStatus() }
             } catch { continue }
-            let again = try? decode(bytes { $0.writeNodeStatus(decoded) }) { reader throws(WireError) in
+            let again = try? decode(encode { $0.writeNodeStatus(decoded) }) { reader throws(WireError) in
                 try reader.readNodeStatus()
             }
             #expect(again == decoded)
@@ -300,7 +302,7 @@ import Testing
     }
 
     @Test(arguments: [[UInt8](), [0], [5], [255, 1, 2, 3]])
-    func unknownTagsAreRefused(bytes: [UInt8]) {
+    func unknownTagsAreRejected(bytes: [UInt8]) {
         #expect(throws: WireError.self) {
             try decode(bytes) { reader throws(WireError) in try reader.readViewChangeRequest() }
         }

@@ -4,7 +4,7 @@ import Testing
 
 @testable import ApusWire
 
-/// Detached results on the wire, and in the journal.
+/// Tests the encoding of detached results on the wire and in the journal.
 struct ResultCodecTests {
     private static let id = ResultID(
         task: TaskID(high: 1, low: 2), token: FencingToken(run: 1, term: Term(2), attempt: 3))
@@ -20,7 +20,7 @@ struct ResultCodecTests {
         .detached(DetachedResult(byteCount: bytes, checksum: 0x0102_0304, holders: try self.holders(holders)))
     }
 
-    @Test func goldenBytes() throws {
+    @Test func resultMessagesMatchGoldenBytes() throws {
         let holderHex = "026e30" + "0000000000000000"
         #expect(Self.hex { $0.writeTaskResult([0x31]) } == "01" + "0131")
         let detached = try Self.detached(1)
@@ -28,8 +28,8 @@ struct ResultCodecTests {
         let holders = try Self.holders(1)
         let moved = LedgerEvent.resultMoved(Self.id.task, Self.id.token, to: holders)
         #expect(Self.hex { $0.writeLedgerEvent(moved) } == "19" + Self.idHex + "01" + holderHex)
-        let keep = StoreResultRequest(id: Self.id, byteCount: 3, offset: 1, part: [7, 8])
-        #expect(Self.hex { $0.writeStoreResultRequest(keep) } == Self.idHex + "03" + "01" + "020708")
+        let store = StoreResultRequest(id: Self.id, byteCount: 3, offset: 1, part: [7, 8])
+        #expect(Self.hex { $0.writeStoreResultRequest(store) } == Self.idHex + "03" + "01" + "020708")
         #expect(
             Self.hex { $0.writeFetchResultRequest(FetchResultRequest(id: Self.id, offset: 300)) } == Self.idHex + "ac02"
         )
@@ -44,7 +44,7 @@ struct ResultCodecTests {
         #expect(CopyState.allCases.map(\.rawValue) == [1, 2, 3])
     }
 
-    private static func reading<Value>(
+    private static func roundTrip<Value>(
         _ write: (inout ByteWriter) -> Void, _ read: (inout ByteReader) throws(WireError) -> Value
     ) throws(WireError) -> Value {
         var writer = ByteWriter(now: .zero)
@@ -55,46 +55,46 @@ struct ResultCodecTests {
         return value
     }
 
-    @Test func whatIsWrittenIsReadAgain() throws {
+    @Test func resultMessagesRoundTrip() throws {
         for result in [TaskResult.inline([]), [1, 2], try Self.detached(1), try Self.detached(Limits.copies)] {
             #expect(
-                try Self.reading({ $0.writeTaskResult(result) }, { (r) throws(WireError) in try r.readTaskResult() })
+                try Self.roundTrip({ $0.writeTaskResult(result) }, { (r) throws(WireError) in try r.readTaskResult() })
                     == result)
         }
-        let keep = StoreResultRequest(id: Self.id, byteCount: 16 << 20, offset: 3, part: [7])
+        let store = StoreResultRequest(id: Self.id, byteCount: 16 << 20, offset: 3, part: [7])
         #expect(
-            try Self.reading(
-                { $0.writeStoreResultRequest(keep) }, { (r) throws(WireError) in try r.readStoreResultRequest() })
-                == keep)
+            try Self.roundTrip(
+                { $0.writeStoreResultRequest(store) }, { (r) throws(WireError) in try r.readStoreResultRequest() })
+                == store)
         let read = FetchResultRequest(id: Self.id, offset: 5)
         #expect(
-            try Self.reading(
+            try Self.roundTrip(
                 { $0.writeFetchResultRequest(read) }, { (r) throws(WireError) in try r.readFetchResultRequest() })
                 == read)
         let scrub = ScrubResultRequest(id: Self.id, byteCount: 16 << 20, checksum: .max)
         #expect(
-            try Self.reading(
+            try Self.roundTrip(
                 { $0.writeScrubResultRequest(scrub) }, { (r) throws(WireError) in try r.readScrubResultRequest() })
                 == scrub)
         for part in [nil, [1, 2]] as [[UInt8]?] {
             #expect(
-                try Self.reading(
+                try Self.roundTrip(
                     { $0.writeOptional(part) { $0.writeByteString($1) } },
                     { (r) throws(WireError) in try r.readResultPart() })
                     == part)
         }
     }
 
-    /// A peer's word is not trusted.
-    @Test func whatMakesNoSenseIsRefused() throws {
+    /// Sizes and counts from a peer must be validated.
+    @Test func invalidResultMessagesAreRejected() throws {
         for result in [try Self.detached(0), try Self.detached(Limits.copies + 1)] {
             #expect(throws: WireError.self) {
-                try Self.reading({ $0.writeTaskResult(result) }, { (r) throws(WireError) in try r.readTaskResult() })
+                try Self.roundTrip({ $0.writeTaskResult(result) }, { (r) throws(WireError) in try r.readTaskResult() })
             }
         }
         let large = try Self.detached(1, bytes: 16 << 20 + 1)
         #expect(throws: WireError.tooLarge("bytes of a result")) {
-            try Self.reading({ $0.writeTaskResult(large) }, { (r) throws(WireError) in try r.readTaskResult() })
+            try Self.roundTrip({ $0.writeTaskResult(large) }, { (r) throws(WireError) in try r.readTaskResult() })
         }
         let parts = [
             StoreResultRequest(id: Self.id, byteCount: 3, offset: 2, part: [7, 8]),
@@ -105,19 +105,19 @@ struct ResultCodecTests {
         ]
         for part in parts {
             #expect(throws: WireError.self) {
-                try Self.reading(
+                try Self.roundTrip(
                     { $0.writeStoreResultRequest(part) }, { (r) throws(WireError) in try r.readStoreResultRequest() })
             }
         }
         #expect(throws: WireError.invalid("result retention state")) {
-            try Self.reading({ $0.writeUInt8(4) }, { (r) throws(WireError) in try r.readResultRetentionState() })
+            try Self.roundTrip({ $0.writeUInt8(4) }, { (r) throws(WireError) in try r.readResultRetentionState() })
         }
         #expect(throws: WireError.invalid("state of a copy")) {
-            try Self.reading({ $0.writeUInt8(0) }, { (r) throws(WireError) in try r.readCopyState() })
+            try Self.roundTrip({ $0.writeUInt8(0) }, { (r) throws(WireError) in try r.readCopyState() })
         }
         let scrub = ScrubResultRequest(id: Self.id, byteCount: 16 << 20 + 1, checksum: 0)
         #expect(throws: WireError.tooLarge("bytes of a result")) {
-            try Self.reading(
+            try Self.roundTrip(
                 { $0.writeScrubResultRequest(scrub) }, { (r) throws(WireError) in try r.readScrubResultRequest() })
         }
     }

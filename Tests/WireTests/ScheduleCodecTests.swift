@@ -5,7 +5,7 @@ import Testing
 
 @testable import ApusWire
 
-/// Schedules between nodes: golden bytes, round trips, refusals.
+/// Tests the wire encoding of schedules: golden bytes, round trips and invalid input.
 @Suite struct ScheduleCodecTests {
     private static let id = TaskID(high: 1, low: 2)
     private static let idBytes: [UInt8] = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2]
@@ -24,7 +24,7 @@ import Testing
         SettingsChange(id: 1, view: 2, operation: operation)
     }
 
-    private func bytes(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
+    private func encode(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
         var writer = ByteWriter()
         write(&writer)
         return writer.bytes
@@ -45,21 +45,21 @@ import Testing
 
     private static let head: [UInt8] = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2]
 
-    @Test func changesHaveTheirGoldenBytes() throws {
+    @Test func scheduleChangesMatchGoldenBytes() throws {
         let task = TaskSpec(type: "t").encoded
         let golden: [UInt8] =
             Self.head + [10, 1, 0x73, 1, 6] + Array("@daily".utf8) + [3] + Array("UTC".utf8)
             + [0xAC, 2, 3, 2, 1, 5, UInt8(task.count)] + task + [9, 3, 2, 0]
-        #expect(bytes { $0.writeSettingsChange(Self.change(.schedule(Self.schedule))) } == golden)
+        #expect(encode { $0.writeSettingsChange(Self.change(.schedule(Self.schedule))) } == golden)
         #expect(try decodeChange(golden) == Self.change(.schedule(Self.schedule)))
         var every = Self.schedule
         every.timing = .interval(30_000)
         let interval: [UInt8] =
             Self.head + [10, 1, 0x73, 2, 0xB0, 0xEA, 1, 0xAC, 2, 3, 2, 1, 5, UInt8(task.count)] + task + [9, 3, 2, 0]
-        #expect(bytes { $0.writeSettingsChange(Self.change(.schedule(every))) } == interval)
+        #expect(encode { $0.writeSettingsChange(Self.change(.schedule(every))) } == interval)
         #expect(try decodeChange(interval) == Self.change(.schedule(every)))
         let deletion: [UInt8] = Self.head + [11, 1, 0x73]
-        #expect(bytes { $0.writeSettingsChange(Self.change(.deleteSchedule("s"))) } == deletion)
+        #expect(encode { $0.writeSettingsChange(Self.change(.deleteSchedule("s"))) } == deletion)
         #expect(try decodeChange(deletion) == Self.change(.deleteSchedule("s")))
         for length in 0..<golden.count {
             #expect(throws: WireError.self) { try decodeChange(Array(golden[..<length])) }
@@ -74,14 +74,14 @@ import Testing
             { $0.timing = .cron("@daily", timeZone: String(repeating: "a", count: 64)) },
             { $0.task = Array(repeating: 0, count: Limits.scheduledTaskBytes + 1) },
         ] as [@Sendable (inout ScheduleSettings) -> Void])
-    func whatIsTooLargeOrNoTaskIsRefused(change: @Sendable (inout ScheduleSettings) -> Void) {
+    func oversizedScheduleOrInvalidTaskIsRejected(change: @Sendable (inout ScheduleSettings) -> Void) {
         var bad = Self.schedule
         change(&bad)
-        let bytes = bytes { $0.writeSettingsChange(Self.change(.schedule(bad))) }
+        let bytes = encode { $0.writeSettingsChange(Self.change(.schedule(bad))) }
         #expect(throws: WireError.self) { try decodeChange(bytes) }
     }
 
-    @Test func statusesHaveTheirGoldenBytes() throws {
+    @Test func statusesMatchGoldenBytes() throws {
         let status = ScheduleStatus(
             name: "s", version: 9,
             recent: [
@@ -89,7 +89,7 @@ import Testing
                 FiringRecord(time: Timestamp(milliseconds: 2), outcome: .skipped(Self.id)),
             ], problem: "p")
         let golden: [UInt8] = [1, 0x73, 9, 2, 1, 1] + Self.idBytes + [2, 2] + Self.idBytes + [1, 1, 0x70]
-        #expect(bytes { $0.writeScheduleStatus(status) } == golden)
+        #expect(encode { $0.writeScheduleStatus(status) } == golden)
         let read: (inout ByteReader) throws(WireError) -> ScheduleStatus = { reader throws(WireError) in
             try reader.readScheduleStatus()
         }
@@ -98,19 +98,20 @@ import Testing
         bad[5] = 7
         #expect(throws: WireError.invalid("outcome of a firing")) { try decode(bad, read) }
         let long = ScheduleStatus(name: "s", version: 1, recent: [], problem: String(repeating: "ä", count: 600))
-        let cut = try decode(bytes { $0.writeScheduleStatus(long) }, read)
-        #expect(cut.problem?.utf8.count == Limits.scheduleProblemBytes)
+        let truncated = try decode(encode { $0.writeScheduleStatus(long) }, read)
+        #expect(truncated.problem?.utf8.count == Limits.scheduleProblemBytes)
     }
 
-    /// Nodes of before know no such outcome: they skip a field behind the others.
-    @Test func missedFiringsAreToldBesideTheOthers() throws {
+    /// Earlier versions do not know the outcome `missed`, so missed firings go into a trailing field that those
+    /// versions skip.
+    @Test func missedFiringsAreEncodedInSkippableField() throws {
         let fired = FiringRecord(time: Timestamp(milliseconds: 2), outcome: .fired(Self.id))
         let missed = [1, 3].map { FiringRecord(time: Timestamp(milliseconds: $0), outcome: .missed) }
         func status(_ recent: [FiringRecord]) -> ScheduleStatus {
             ScheduleStatus(name: "s", version: 9, recent: recent, problem: nil)
         }
         let all = [status([missed[0], fired, missed[1]]), status([fired])]
-        let bytes = bytes { $0.writeScheduleStatuses(all) }
+        let bytes = encode { $0.writeScheduleStatuses(all) }
         let read: (inout ByteReader) throws(WireError) -> [ScheduleStatus] = { reader throws(WireError) in
             try reader.readScheduleStatuses()
         }
@@ -123,14 +124,14 @@ import Testing
             return statuses
         }
         #expect(try decode(bytes, earlier) == [status([fired]), status([fired])])
-        let plain = self.bytes { $0.writeScheduleStatuses([status([fired])]) }
+        let plain = self.encode { $0.writeScheduleStatuses([status([fired])]) }
         #expect(
-            plain == self.bytes { $0.writeArray([status([fired])]) { $0.writeScheduleStatus($1) } },
+            plain == self.encode { $0.writeArray([status([fired])]) { $0.writeScheduleStatus($1) } },
             "nothing new for what is not"
         )
     }
 
-    @Test func aTaskIsReadAsItWasWritten() throws {
+    @Test func scheduledTaskRoundTrips() throws {
         let spec = TaskSpec(
             type: "t", payload: Array("[1]".utf8), priority: .high, queue: "q", expiry: 5,
             metadata: [.init(key: "a", value: "b")], fairnessKey: "f")

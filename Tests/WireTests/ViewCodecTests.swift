@@ -4,13 +4,14 @@ import ApusViews
 import ApusWire
 import Testing
 
-/// Codec of views, of what is said about them, and of the file that holds votes.
+/// Tests the encoding of views and of the Paxos messages about them.
 @Suite struct ViewCodecTests {
     static let sample = makeView()
 
     static func name(_ text: String) throws -> NodeName { try #require(NodeName(text)) }
 
-    /// Two members who vote, three ledgers, one of them away, one member that is gone.
+    /// Returns a view with two voting members, one exited member, and three ledgers, one of which is on the exited
+    /// member.
     static func makeView() -> View {
         guard let a = NodeName("a"), let b = NodeName("b"), let c = NodeName("c") else { preconditionFailure() }
         func member(_ name: NodeName, _ number: UInt64) -> Member {
@@ -106,7 +107,7 @@ import Testing
         #expect(try Self.decoded(Self.encoded(message)) == message)
     }
 
-    @Test(arguments: messages) func messageCutAnywhereIsRefused(message: ViewMessage) {
+    @Test(arguments: messages) func truncatedMessageIsRejected(message: ViewMessage) {
         let bytes = Self.encoded(message)
         for length in 0..<bytes.count {
             #expect(throws: WireError.self) { try Self.decoded(Array(bytes[..<length])) }
@@ -114,21 +115,21 @@ import Testing
         #expect(throws: WireError.trailingBytes(1)) { try Self.decoded(bytes + [0]) }
     }
 
-    /// Whatever comes back from changed bytes is a valid message that survives a round trip, or an error: never a trap.
-    @Test(arguments: messages) func changedBytesAreRefusedOrMeanSomething(message: ViewMessage) throws {
+    /// Mutated bytes must yield an error or a valid message that round-trips, never a trap.
+    @Test(arguments: messages) func mutatedBytesAreRejectedOrRoundTrip(message: ViewMessage) throws {
         let bytes = Self.encoded(message)
         var random = SeededGenerator(seed: 1)
         for index in bytes.indices {
             for _ in 0..<3 {
                 var changed = bytes
                 changed[index] ^= UInt8.random(in: 1...255, using: &random)
-                guard let other = try? Self.decoded(changed) else { continue }  // refused: what is wanted
+                guard let other = try? Self.decoded(changed) else { continue }  // Rejection is fine.
                 #expect(try Self.decoded(Self.encoded(other)) == other)
             }
         }
     }
 
-    @Test func digestIsStableAndSeesEveryField() throws {
+    @Test func digestIsStableAndCoversEveryField() throws {
         let view = Self.sample
         #expect(view.digest == 17_806_175_407_664_450_038)
         let changes: [(inout View) -> Void] = [
@@ -166,7 +167,7 @@ import Testing
         }
     }
 
-    @Test func viewThatBreaksAnInvariantIsRefused() {
+    @Test func invalidViewIsRejected() {
         var view = Self.sample
         view.shards[9] = LedgerID(3)
         var writer = ByteWriter()
@@ -179,22 +180,21 @@ import Testing
         }
     }
 
-    /// Only what is voted on may have a higher number than the instance: a forced view.
-    @Test(arguments: [(2, 8), (3, 8), (6, 8), (6, 6)]) func viewUnderAnotherNumberIsRefused(index: Int, number: UInt64)
-    {
+    /// Only a view that is being voted on, a forced view, may have a higher number than its Paxos instance.
+    @Test(arguments: [(2, 8), (3, 8), (6, 8), (6, 6)]) func mismatchedViewNumberIsRejected(index: Int, number: UInt64) {
         var message = Self.messages[index]
         message.number = number
         #expect(throws: WireError.invalid("view number")) { try Self.decoded(Self.encoded(message)) }
     }
 
-    @Test(arguments: [2, 3]) func forcedViewIsVotedOnUnderTheNumberOfTheNext(index: Int) throws {
+    @Test(arguments: [2, 3]) func forcedViewMayHaveHigherNumberThanInstance(index: Int) throws {
         var message = Self.messages[index]
         message.number = 6
         #expect(try Self.decoded(Self.encoded(message)) == message)
     }
 }
 
-/// The file that holds votes.
+/// Tests the file in which a voter persists its promises and votes.
 @Suite struct VoterRecordFileTests {
     static let records: [VoterRecord] = {
         guard let a = NodeName("a") else { preconditionFailure() }
@@ -213,7 +213,7 @@ import Testing
         #expect(try VoterRecord(fileBytes: record.fileBytes()) == record)
     }
 
-    @Test(arguments: records) func everyChangedByteIsNoticed(record: VoterRecord) {
+    @Test(arguments: records) func everyChangedByteIsDetected(record: VoterRecord) {
         let bytes = record.fileBytes()
         for index in bytes.indices {
             for bit in [0, 3, 7] {
@@ -224,7 +224,7 @@ import Testing
         }
     }
 
-    @Test(arguments: records) func tornFileIsAnErrorAndNeverAnEmptyRecord(record: VoterRecord) {
+    @Test(arguments: records) func tornFileIsNeverReadAsEmptyRecord(record: VoterRecord) {
         let bytes = record.fileBytes()
         for length in 0..<bytes.count {
             #expect(throws: VoterRecordError.self) { try VoterRecord(fileBytes: Array(bytes[..<length])) }
@@ -238,13 +238,13 @@ import Testing
         }
     }
 
-    @Test func laterVersionIsNamed() {
+    @Test func unknownVersionIsReported() {
         var bytes = Self.records[0].fileBytes()
         bytes[8] = UInt8(Format.current) + 1
         #expect(throws: VoterRecordError.unknownVersion(bytes[8])) { try VoterRecord(fileBytes: bytes) }
     }
 
-    @Test func goldenBytesOfTheFile() {
+    @Test func fileMatchesGoldenBytes() {
         let content = "0000000000000001" + "000000"
         let hex = Self.records[0].fileBytes().map { String($0 >> 4, radix: 16) + String($0 & 15, radix: 16) }.joined()
         #expect(hex == "6170757376696577" + "02" + "0000000b" + content + "d1541d7c70732ed9")

@@ -20,7 +20,7 @@ BUILD_TIMEOUT_SECONDS = 3600
 #: Unit test targets that use real sockets, files or timers. The others only compute.
 WAITING_TARGETS = {"EventLoop", "Security", "WebServer", "Journal", "Registry", "Peers", "Node", "HTTPAPI", "TaskHandlers", "Traces", "Command"}
 #: The suites of `Tests/ProcessTests` in the first tier: submit anywhere, steal, kill, restart, status, and the README.
-FIRST_TIER_SUITES = {"AnyNode", "Stealing", "Crash", "Restart", "CommandLineVerbs", "ReadmeCommands", "DocumentedLayout"}
+FIRST_TIER_SUITES = {"AnyNode", "WorkStealing", "Crash", "Restart", "LocalClusterCommands", "ReadmeCommands", "DocumentedLayout"}
 #: The files of `Tests/Python` in the second tier: they need a database server or a web framework, build packages, or mainly test the server.
 SECOND_TIER_PYTHON = {
     "test_outbox", "test_backup", "test_error_causes", "test_large_workflows", "test_packages", "test_history", "test_checkpoint_recovery",
@@ -39,10 +39,10 @@ PORTABLE_PYTHON = (
 )
 PYTEST_OPTIONS = ("-q", "-p", "no:cacheprovider", "--disable-plugin-autoload", "--durations=10")
 #: Suites and files that assert how long something takes.
-TIMED = {"Stealing", "Crash", "CommandLineVerbs", "Partition", "Leave", "Browser", "test_stalled_disk", "test_failover"}
+TIMED = {"WorkStealing", "Crash", "LocalClusterCommands", "Partition", "Leave", "Browser", "test_stalled_disk", "test_failover"}
 #: `apus up --ports auto` takes the first free ports, which may belong to a killed node of another test.
 AUTO_PORTS = {
-    "CommandLineVerbs", "ReadmeCommands", "DocumentedCommands", "ClusterKeys", "test_backup", "test_observability", "test_up_without_redis",
+    "LocalClusterCommands", "ReadmeCommands", "DocumentedCommands", "ClusterKeys", "test_backup", "test_observability", "test_up_without_redis",
     "test_proxies", "Browser",
 }
 #: Prefixes of the names of the steps that take longest.

@@ -66,7 +66,7 @@ public struct MetricsHistoryDocument: JSONWritable, Sendable {
         let version: String? = mark.kind == .deploy ? mark.key : nil
         let types: [String]? = mark.kind == .deploy ? mark.taskTypes : nil
         return OrderedObject([
-            ("at", mark.at), ("kind", "\(mark.kind)"), ("text", mark.text), ("version", version), ("task_types", types),
+            ("at", mark.at), ("kind", mark.kind.name), ("text", mark.text), ("version", version), ("task_types", types),
         ])
     }
 

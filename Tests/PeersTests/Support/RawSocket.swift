@@ -7,8 +7,8 @@ import Synchronization
 
 struct SocketFailure: Error { let call: String; let code: Int32 }
 
-/// A plain blocking socket on loopback, with a time limit on every call: for saying what a transport never would. Its
-/// calls block a thread of their own, not one of the pool on which the tests run.
+/// A blocking loopback socket with a timeout on every call, for sending bytes that the real transport never would.
+/// Calls block a dedicated dispatch queue, not the thread pool that runs the tests.
 final class RawSocket: Sendable {
     private let descriptor: Int32
     private let isClosed = Mutex(false)
@@ -41,27 +41,27 @@ final class RawSocket: Sendable {
     }
 
     static func listen(port: UInt16 = 0) throws -> RawSocket {
-        let socket = try vacant(port: port)
+        let socket = try bindWithoutListening(port: port)
         guard Glibc.listen(socket.descriptor, 16) == 0 else { throw SocketFailure(call: "listen", code: errno) }
         return socket
     }
 
-    /// Has a port and does not listen: everybody is refused there, and nobody else gets it.
-    static func vacant(port: UInt16 = 0) throws -> RawSocket {
+    /// Returns a socket that reserves a port but does not listen, so that connections to the port are refused.
+    static func bindWithoutListening(port: UInt16 = 0) throws -> RawSocket {
         let socket = try make()
         var reuse: Int32 = 1
         setsockopt(socket.descriptor, SOL_SOCKET, SO_REUSEADDR, &reuse, socklen_t(MemoryLayout<Int32>.size))
-        try socket.named("bind", loopback(port), bind)
+        try socket.callWithAddress("bind", loopback(port), bind)
         return socket
     }
 
     static func connect(to address: Address) throws -> RawSocket {
         let socket = try make()
-        try socket.named("connect", loopback(address.port), Glibc.connect)
+        try socket.callWithAddress("connect", loopback(address.port), Glibc.connect)
         return socket
     }
 
-    private func named(
+    private func callWithAddress(
         _ name: String, _ address: sockaddr_in, _ call: (Int32, UnsafePointer<sockaddr>?, socklen_t) -> Int32
     ) throws {
         let result = withUnsafePointer(to: address) {
@@ -72,21 +72,21 @@ final class RawSocket: Sendable {
         guard result == 0 else { throw SocketFailure(call: name, code: errno) }
     }
 
-    private func blocking<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async throws -> Value {
+    private func runBlocking<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async throws -> Value {
         try await withCheckedThrowingContinuation { continuation in
             queue.async { continuation.resume(with: Result(catching: body)) }
         }
     }
 
-    func accept() async throws -> RawSocket { try await blocking { try self.acceptNow() } }
+    func accept() async throws -> RawSocket { try await runBlocking { try self.acceptBlocking() } }
 
-    private func acceptNow() throws -> RawSocket {
+    private func acceptBlocking() throws -> RawSocket {
         let connection = Glibc.accept(descriptor, nil, nil)
         guard connection >= 0 else { throw SocketFailure(call: "accept", code: errno) }
         return try RawSocket(connection)
     }
 
-    /// Where it listens.
+    /// Returns the socket's local address.
     func address() throws -> Address {
         var address = sockaddr_in()
         var size = socklen_t(MemoryLayout<sockaddr_in>.size)
@@ -97,19 +97,19 @@ final class RawSocket: Sendable {
         return Address(host: "127.0.0.1", port: UInt16(bigEndian: address.sin_port))
     }
 
-    func write(_ bytes: [UInt8]) async throws { try await blocking { try self.writeNow(bytes) } }
+    func write(_ bytes: [UInt8]) async throws { try await runBlocking { try self.writeBlocking(bytes) } }
 
-    private func writeNow(_ bytes: [UInt8]) throws {
-        var rest = bytes[...]
-        while !rest.isEmpty {
-            let count = rest.withUnsafeBytes { send(descriptor, $0.baseAddress, $0.count, Int32(MSG_NOSIGNAL)) }
+    private func writeBlocking(_ bytes: [UInt8]) throws {
+        var remaining = bytes[...]
+        while !remaining.isEmpty {
+            let count = remaining.withUnsafeBytes { send(descriptor, $0.baseAddress, $0.count, Int32(MSG_NOSIGNAL)) }
             guard count > 0 else { throw SocketFailure(call: "send", code: errno) }
-            rest = rest.dropFirst(count)
+            remaining = remaining.dropFirst(count)
         }
     }
 
-    /// What has come; empty at the end of the stream or if it was reset.
-    private func readNow(upTo limit: Int = 65_536) throws -> [UInt8] {
+    /// Returns the next received bytes. Empty at the end of the stream or after a reset.
+    private func readBlocking(upTo limit: Int = 65_536) throws -> [UInt8] {
         var bytes = [UInt8](repeating: 0, count: limit)
         let count = recv(descriptor, &bytes, limit, 0)
         if count < 0, errno == ECONNRESET { return [] }
@@ -117,10 +117,10 @@ final class RawSocket: Sendable {
         return Array(bytes.prefix(count))
     }
 
-    /// Whether the other side has closed; reads away what still comes.
-    func isEnded() async throws -> Bool {
-        try await blocking {
-            while try !self.readNow().isEmpty {}
+    /// Discards incoming bytes until the other side closes the connection, and then returns true.
+    func waitForPeerClose() async throws -> Bool {
+        try await runBlocking {
+            while try !self.readBlocking().isEmpty {}
             return true
         }
     }
@@ -133,7 +133,7 @@ final class RawSocket: Sendable {
         if isFirst { Glibc.close(descriptor) }
     }
 
-    /// As the kernel does for a killed process that had unread data: a reset instead of an orderly end.
+    /// Closes the connection with a TCP reset, as the kernel does for a killed process that had unread data.
     func reset() {
         var linger = Glibc.linger(l_onoff: 1, l_linger: 0)
         setsockopt(descriptor, SOL_SOCKET, SO_LINGER, &linger, socklen_t(MemoryLayout<Glibc.linger>.size))
@@ -149,30 +149,30 @@ final class RawSocket: Sendable {
     }
 
     func readEnvelope() async throws -> Envelope {
-        try await blocking {
+        try await runBlocking {
             while true {
                 let next = try self.parser.withLock { parser in
                     parser.limit = Limits.frameBytes
                     return try parser.next()
                 }
                 if let next { return next }
-                let bytes = try self.readNow()
+                let bytes = try self.readBlocking()
                 guard !bytes.isEmpty else { throw SocketFailure(call: "read to the end", code: 0) }
                 self.parser.withLock { $0.append(bytes) }
             }
         }
     }
 
-    /// Takes part in the hellos as `node`, having been dialled.
-    func greet(as node: NodeID) async throws {
+    /// Performs the accepting side of the hello exchange as `node`.
+    func respondToHello(as node: NodeID) async throws {
         let theirs = try Hello(decoding: try await readEnvelope().frame.body)
         let mine = Hello(
             versions: .current, clusterName: theirs.clusterName, cluster: nil, node: node, expected: theirs.node)
         try await write(.hello, Frame(0, mine.encoded()))
     }
 
-    /// Takes part in the hellos as `node`, having dialled.
-    func introduce(as node: NodeID, clusterName: String = "test", expecting peer: NodeID? = nil) async throws {
+    /// Performs the dialing side of the hello exchange as `node`.
+    func initiateHello(as node: NodeID, clusterName: String = "test", expecting peer: NodeID? = nil) async throws {
         let mine = Hello(versions: .current, clusterName: clusterName, cluster: nil, node: node, expected: peer)
         try await write(.hello, Frame(0, mine.encoded()))
         _ = try await readEnvelope()

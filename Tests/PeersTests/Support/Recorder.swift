@@ -2,8 +2,8 @@ import ApusPeers
 import ApusPrimitives
 import Synchronization
 
-/// What a delegate was told.
-enum Told: Hashable, Sendable {
+/// A recorded call of a `PeerDelegate` method.
+enum DelegateCall: Hashable, Sendable {
     case request(Frame, NodeID)
     case message(Frame, NodeID)
     case linkUp(NodeID, UInt16)
@@ -12,15 +12,16 @@ enum Told: Hashable, Sendable {
     case event(PeerEvent)
 }
 
-/// Writes down every call in order, and answers requests as it is told to: with an echo if it is told nothing.
+/// A peer delegate that records every call in order. It responds to requests with the given closure, by default with an
+/// echo.
 final class Recorder: PeerDelegate {
     private struct Waiter {
         let id: Int
-        let condition: @Sendable ([Told]) -> Bool
+        let condition: @Sendable ([DelegateCall]) -> Bool
         let continuation: CheckedContinuation<Bool, Never>
     }
     private struct State {
-        var told: [Told] = []
+        var calls: [DelegateCall] = []
         var waiters: [Waiter] = []
         var lastWaiter = 0
     }
@@ -35,12 +36,12 @@ final class Recorder: PeerDelegate {
         self.respond = respond
     }
 
-    var told: [Told] { state.withLock { $0.told } }
+    var calls: [DelegateCall] { state.withLock { $0.calls } }
 
-    private func note(_ told: Told) {
+    private func record(_ call: DelegateCall) {
         let ready = state.withLock { state in
-            state.told.append(told)
-            let all = state.told
+            state.calls.append(call)
+            let all = state.calls
             let ready = state.waiters.filter { $0.condition(all) }
             state.waiters.removeAll { waiter in ready.contains { $0.id == waiter.id } }
             return ready
@@ -48,42 +49,42 @@ final class Recorder: PeerDelegate {
         for waiter in ready { waiter.continuation.resume(returning: true) }
     }
 
-    /// Waits until what was told fulfils `condition`.
-    /// - Returns: false if that did not happen within `limit`.
-    func sees(
-        within limit: Duration = .seconds(5), _ condition: @escaping @Sendable ([Told]) -> Bool
+    /// Waits until the recorded calls satisfy `condition`.
+    /// - Returns: False if `timeout` passes first.
+    func waitFor(
+        within timeout: Duration = .seconds(5), _ condition: @escaping @Sendable ([DelegateCall]) -> Bool
     ) async -> Bool {
         await withCheckedContinuation { continuation in
             let id = state.withLock { state -> Int? in
-                if condition(state.told) { return nil }
+                if condition(state.calls) { return nil }
                 state.lastWaiter += 1
                 state.waiters.append(Waiter(id: state.lastWaiter, condition: condition, continuation: continuation))
                 return state.lastWaiter
             }
             guard let id else { return continuation.resume(returning: true) }
             Task {
-                try await Task.sleep(for: limit)
-                let late = self.state.withLock { state in
-                    let late = state.waiters.filter { $0.id == id }
+                try await Task.sleep(for: timeout)
+                let timedOut = self.state.withLock { state in
+                    let timedOut = state.waiters.filter { $0.id == id }
                     state.waiters.removeAll { $0.id == id }
-                    return late
+                    return timedOut
                 }
-                for waiter in late { waiter.continuation.resume(returning: false) }
+                for waiter in timedOut { waiter.continuation.resume(returning: false) }
             }
         }
     }
 
-    func sees(_ told: Told, within limit: Duration = .seconds(5)) async -> Bool {
-        await sees(within: limit) { $0.contains(told) }
+    func waitFor(_ call: DelegateCall, within timeout: Duration = .seconds(5)) async -> Bool {
+        await waitFor(within: timeout) { $0.contains(call) }
     }
 
     func received(request: Frame, from peer: NodeID, reply: @escaping PeerReply) {
-        note(.request(request, peer))
+        record(.request(request, peer))
         respond(request, peer, reply)
     }
-    func received(message: Frame, from peer: NodeID) { note(.message(message, peer)) }
-    func linkUp(_ peer: NodeID, version: UInt16) { note(.linkUp(peer, version)) }
-    func linkDown(_ peer: NodeID, _ reason: LinkEnd) { note(.linkDown(peer, reason)) }
-    func processGone(_ peer: NodeID) { note(.processGone(peer)) }
-    func peerEvent(_ event: PeerEvent) { note(.event(event)) }
+    func received(message: Frame, from peer: NodeID) { record(.message(message, peer)) }
+    func linkUp(_ peer: NodeID, version: UInt16) { record(.linkUp(peer, version)) }
+    func linkDown(_ peer: NodeID, _ reason: LinkEnd) { record(.linkDown(peer, reason)) }
+    func processGone(_ peer: NodeID) { record(.processGone(peer)) }
+    func peerEvent(_ event: PeerEvent) { record(.event(event)) }
 }

@@ -2,10 +2,10 @@ import ApusEventLoop
 import ApusPrimitives
 import ApusSecurity
 
-/// What the links of a `TestNode` run on.
+/// The network on which the links of a `TestNode` run.
 enum TestNetwork: Sendable {
     case tcp
-    /// A `SecureNetwork`. Without a key it speaks plainly, and with one it speaks nothing else.
+    /// A `SecureNetwork`, which uses only plaintext without a key, and only TLS with a key.
     case secure(ClusterKey?)
 
     @TaskLocal static var current = TestNetwork.tcp
@@ -13,17 +13,17 @@ enum TestNetwork: Sendable {
     func make(on loop: EventLoop) -> any StreamNetwork {
         let tcp = TCPNetwork(on: loop, keepAlive: nil)
         guard case .secure(let key) = self else { return tcp }
-        return SecureNetwork(sharedKeysOver: tcp, policy: OneKey(key), scheduler: loop)
+        return SecureNetwork(sharedKeysOver: tcp, policy: SingleKeyPolicy(key), scheduler: loop)
     }
 }
 
-private final class OneKey: LinkKeyPolicy {
-    private let only: ClusterKey?
+private final class SingleKeyPolicy: LinkKeyPolicy {
+    private let clusterKey: ClusterKey?
 
-    init(_ key: ClusterKey?) { only = key }
+    init(_ key: ClusterKey?) { clusterKey = key }
 
-    func key(toDial address: Address) -> ClusterKey? { only }
-    func key(accepting id: KeyID) -> ClusterKey? { only?.id == id ? only : nil }
-    var acceptsPlain: Bool { only == nil }
+    func key(toDial address: Address) -> ClusterKey? { clusterKey }
+    func key(accepting id: KeyID) -> ClusterKey? { clusterKey?.id == id ? clusterKey : nil }
+    var acceptsPlain: Bool { clusterKey == nil }
     func handleRejection(_ peer: Address?, _ reason: LinkRejection) {}
 }

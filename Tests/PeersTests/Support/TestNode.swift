@@ -3,7 +3,7 @@ import ApusPeers
 import ApusPrimitives
 import Testing
 
-/// A node that is nothing but its links.
+/// A node that consists only of its peer links and their event loop.
 struct TestNode {
     let id: NodeID
     let address: Address
@@ -28,43 +28,43 @@ struct TestNode {
         return TestNode(id: id, address: address, loop: loop, transport: transport, recorder: recorder)
     }
 
-    /// Keeps a link to `peers` and waits until each is up.
+    /// Sets the peer list, and waits until the link to each peer is up.
     func link(to peers: TestNode...) async {
         await setPeers(peers.map(\.peer))
         for peer in peers {
-            let isUp = await recorder.sees { $0.contains { told in isLinkUp(told, peer.id) } }
-            #expect(isUp, "no link from \(id) to \(peer.id): \(recorder.told)")
+            let isUp = await recorder.waitFor { $0.contains { call in isLinkUp(call, peer.id) } }
+            #expect(isUp, "no link from \(id) to \(peer.id): \(recorder.calls)")
         }
     }
 
     func setPeers(_ peers: [Peer]) async { await loop.run { [transport] in transport.setPeers(peers) } }
 
-    /// A second completion would trap in the continuation.
+    /// Sends a request and waits for its result. The checked continuation traps if the request completes twice.
     func request(
-        _ frame: Frame, to peer: NodeID, within limit: Duration = .seconds(5)
+        _ frame: Frame, to peer: NodeID, within timeout: Duration = .seconds(5)
     ) async -> Result<Frame, PeerError> {
         await withCheckedContinuation { continuation in
             loop.execute { [transport] in
-                transport.request(frame, to: peer, within: limit) { continuation.resume(returning: $0) }
+                transport.request(frame, to: peer, within: timeout) { continuation.resume(returning: $0) }
             }
         }
     }
 
     func request(
-        _ frame: Frame, at address: Address, within limit: Duration = .seconds(5)
+        _ frame: Frame, at address: Address, within timeout: Duration = .seconds(5)
     ) async -> Result<IdentifiedResponse, PeerError> {
         await withCheckedContinuation { continuation in
             loop.execute { [transport] in
-                transport.request(frame, at: address, within: limit) { continuation.resume(returning: $0) }
+                transport.request(frame, at: address, within: timeout) { continuation.resume(returning: $0) }
             }
         }
     }
 
-    func end() async { await transport.shutdown() }
+    func shutdown() async { await transport.shutdown() }
 }
 
 extension EventLoop {
-    /// Runs `body` on the loop and waits for it.
+    /// Runs `body` on the loop and returns its result.
     func run<Value: Sendable>(_ body: @escaping @Sendable () -> Value) async -> Value {
         await withCheckedContinuation { continuation in
             execute { continuation.resume(returning: body()) }
@@ -72,35 +72,35 @@ extension EventLoop {
     }
 }
 
-func isLinkUp(_ told: Told, _ peer: NodeID) -> Bool {
-    if case .linkUp(peer, _) = told { true } else { false }
+func isLinkUp(_ call: DelegateCall, _ peer: NodeID) -> Bool {
+    if case .linkUp(peer, _) = call { true } else { false }
 }
 
 func nodeID(_ name: String, _ generation: UInt64 = 1) throws -> NodeID {
     NodeID(name: try #require(NodeName(name)), generation: Generation(generation))
 }
 
-/// Two nodes, ended afterwards whatever happens.
+/// Runs `body` with two nodes, and shuts them down afterwards even if `body` throws.
 func withTwoNodes(
     _ a: TestNode, _ b: TestNode, _ body: (TestNode, TestNode) async throws -> Void
 ) async throws {
     do {
         try await body(a, b)
     } catch {
-        await a.end()
-        await b.end()
+        await a.shutdown()
+        await b.shutdown()
         throw error
     }
-    await a.end()
-    await b.end()
+    await a.shutdown()
+    await b.shutdown()
 }
 
-/// Waits until `condition` holds, which nothing tells us about.
-func eventually(within limit: Duration = .seconds(5), _ condition: () async -> Bool) async -> Bool {
-    let end = ContinuousClock.now + limit
+/// Polls `condition` until it holds or the timeout passes, for state changes that have no callback.
+func eventually(within timeout: Duration = .seconds(5), _ condition: () async -> Bool) async -> Bool {
+    let end = ContinuousClock.now + timeout
     while ContinuousClock.now < end {
         if await condition() { return true }
-        // A cancelled test fails by its condition.
+        // Cancellation is ignored, since the condition decides the result.
         try? await Task.sleep(for: .milliseconds(1))
     }
     return await condition()

@@ -5,29 +5,30 @@ import Testing
 @testable import ApusClientCommands
 
 extension ProcessTests {
-    /// `delivery: at_most_once`: a task that may have begun is never begun again, unless somebody asks for a new run.
+    /// With `delivery: at_most_once`, a task that may have started never starts again unless a client retries it
+    /// explicitly.
     @Suite struct AtMostOnce {
-        @Test func anInterruptionEndsItAndOnlyANewRunBeginsItAgain() async throws {
+        @Test func interruptedTaskFailsAndRunsAgainOnlyAfterManualRetry() async throws {
             try await LocalCluster.run(.init(slots: 1, hasRedis: false)) { cluster in
                 let file = #""count_file": "runs.txt""#
                 let task =
                     "{\"task_type\": \"sleep\", \"delivery\": \"at_most_once\", \"max_retries\": 5, "
                     + "\"payload\": {\"seconds\": 30, \(file)}}"
                 let id = try await cluster.nodes[0].submit([task])[0]
-                try await cluster.await("it runs") { try cluster.runs().count == 1 }
-                let ran = try #require(try cluster.runs().first?.node)
-                let worker = try #require(cluster.nodes.first { $0.name == ran })
-                let others = cluster.nodes.filter { $0.name != ran }
+                try await cluster.waitUntil("it runs") { try cluster.runs().count == 1 }
+                let workerName = try #require(try cluster.runs().first?.node)
+                let worker = try #require(cluster.nodes.first { $0.name == workerName })
+                let others = cluster.nodes.filter { $0.name != workerName }
                 try await worker.kill()
                 try await cluster.awaitHealthy(others, within: .seconds(15))
 
-                let ended = try #require(try await cluster.outcomes(of: [id], from: others).first)
-                #expect(ended.status == "failed")
-                #expect(ended.error?.type == "interrupted")
-                #expect(ended.error?.isRetryable == false)
+                let finished = try #require(try await cluster.awaitOutcomes(of: [id], from: others).first)
+                #expect(finished.status == "failed")
+                #expect(finished.error?.type == "interrupted")
+                #expect(finished.error?.isRetryable == false)
                 #expect(try cluster.runs().count == 1, "it was begun once")
 
-                // Its node comes back with what it knows, and that changes nothing.
+                // Restarting the killed node with its stale state must not change the outcome.
                 try worker.start()
                 try await cluster.awaitHealthy(within: .seconds(15))
                 #expect(try await worker.task(id).status == "failed")
@@ -35,31 +36,31 @@ extension ProcessTests {
 
                 let again = try await others[1].send(.post, "/api/tasks/\(id)/retry").document(as: TaskDocument.self)
                 #expect(again.run == 2)
-                try await cluster.await("the new run has begun") { try cluster.runs().count == 2 }
+                try await cluster.waitUntil("the new run has begun") { try cluster.runs().count == 2 }
                 let cancelled = try await others[0].send(.delete, "/api/tasks/\(id)")
                 #expect([200, 202].contains(cancelled.status))
-                let last = try #require(try await cluster.outcomes(of: [id], from: others).first)
+                let last = try #require(try await cluster.awaitOutcomes(of: [id], from: others).first)
                 #expect(last.status == "cancelled")
                 #expect(try cluster.runs().count == 2)
             }
         }
 
-        /// No retry of its own, though its policy has some.
-        @Test func aFailureIsFinalAndWhatIsPurgedIsGoneForGood() async throws {
+        /// The task is not retried automatically, despite `max_retries`.
+        @Test func failedTaskIsNotRetriedAndReturns410AfterPurge() async throws {
             try await LocalCluster.run(.init(hasRedis: false)) { cluster in
                 let task = #"{"task_type": "fail", "delivery": "at_most_once", "max_retries": 3, "payload": {}}"#
                 let ids = try await cluster.nodes[0].submit([task]) + (try await cluster.nodes[2].submit([task]))
-                for ended in try await cluster.outcomes(of: ids) {
-                    #expect(ended.status == "failed")
-                    #expect(ended.attempt == 1)
+                for finished in try await cluster.awaitOutcomes(of: ids) {
+                    #expect(finished.status == "failed")
+                    #expect(finished.attempt == 1)
                 }
                 _ = try await cluster.nodes[1].send(.post, "/api/dead-letters/purge")
                 for (id, node) in zip(ids, cluster.nodes) {
                     let gone = try await node.send(.get, "/api/tasks/\(id)")
                     #expect(gone.status == 410, "it was there, and has ended")
                 }
-                let never = TaskID(high: ids[0].high, low: ids[0].low ^ 1)
-                #expect(try await cluster.nodes[0].send(.get, "/api/tasks/\(never)").status == 404)
+                let unknownID = TaskID(high: ids[0].high, low: ids[0].low ^ 1)
+                #expect(try await cluster.nodes[0].send(.get, "/api/tasks/\(unknownID)").status == 404)
             }
         }
     }

@@ -7,60 +7,65 @@ import Testing
 @testable import ApusClientCommands
 
 extension ProcessTests {
-    /// A disk without room: new tasks are refused with a sentence that helps, what runs goes on, and nothing is lost.
-    @Suite(.enabled("small disks can be mounted") { await SmallDisk.arePermitted })
+    /// With a full disk, a node rejects new tasks with an actionable error, finishes accepted tasks, and loses no data.
+    @Suite(.enabled("small disks can be mounted") { await SmallDisk.isAvailable })
     struct DiskFull {
-        /// Two segments are reserved at a time (64 MiB each).
+        /// The disk size. The journal reserves two segments of 64 MiB at a time.
         private static let megabytes = 200
-        /// Half a megabyte that waits for an hour.
-        private static let large =
+        /// A task with a 500 kB payload that is delayed for an hour.
+        private static let largeTask =
             #"{"task_type": "echo", "delay": 3600, "payload": "\#(String(repeating: "x", count: 500_000))"}"#
 
-        /// Fills the disk by submissions. Returns what was accepted, and the refusal.
-        private func fill(_ node: TestNode) async throws -> (accepted: [TaskID], refusal: ClusterClient.Response) {
+        /// Submits large tasks until one is rejected. Returns the accepted IDs and the rejection.
+        private func submitUntilDiskIsFull(_ node: TestNode) async throws -> (
+            accepted: [TaskID], rejection: ClusterClient.Response
+        ) {
             var accepted: [TaskID] = []
             while accepted.count < 2 * Self.megabytes {
-                let answer = try await node.send(.post, "/api/tasks", body: Self.large)
-                guard answer.status == 202 else { return (accepted, answer) }
-                accepted.append(try answer.document(as: AcceptedDocument.self).id)
+                let response = try await node.send(.post, "/api/tasks", body: Self.largeTask)
+                guard response.status == 202 else { return (accepted, response) }
+                accepted.append(try response.document(as: AcceptedDocument.self).id)
             }
             throw HarnessError("\(accepted.count) tasks fit on a disk of \(Self.megabytes) MB")
         }
 
-        @Test func aNodeWithAFullDiskRefusesGoesOnAndRecoversByItself() async throws {
-            try await LocalCluster.run(.init(nodes: 1, hasRedis: false, smallDisk: Self.megabytes)) { cluster in
+        @Test func nodeWithFullDiskRejectsNewTasksKeepsRunningAndRecovers() async throws {
+            try await LocalCluster.run(.init(nodes: 1, hasRedis: false, smallDiskMegabytes: Self.megabytes)) {
+                cluster in
                 let node = cluster.nodes[0]
                 let disk = try #require(cluster.smallDisk)
-                // Something else takes most of it.
-                let ballast = disk.outside + "/ballast"
+                // An unrelated file fills most of the disk.
+                let ballast = disk.hostPath + "/ballast"
                 try Data(count: try disk.freeBytes - (8 << 20)).write(to: URL(filePath: ballast))
 
                 let running = try await node.submit("sleep", #"{"seconds": 4, "count_file": "runs.txt"}"#)
-                try await cluster.await("it runs") { try cluster.runs().count == 1 }
+                try await cluster.waitUntil("it runs") { try cluster.runs().count == 1 }
                 let queued = try await node.submit(20, "sleep", #"{"milliseconds": 200}"#)
-                let (accepted, refusal) = try await fill(node)
-                measured("disk full after \(accepted.count) tasks of half a megabyte")
-                #expect(refusal.status == 507)
-                let problem = try refusal.decoded(as: ProblemDocument.self)
+                let (accepted, rejection) = try await submitUntilDiskIsFull(node)
+                reportMeasurement("disk full after \(accepted.count) tasks of half a megabyte")
+                #expect(rejection.status == 507)
+                let problem = try rejection.decoded(as: ProblemDocument.self)
                 #expect(problem.detail.contains("node-1"), "it says whose disk: \(problem.detail)")
-                #expect(problem.detail.contains(node.data), "it says which folder needs room: \(problem.detail)")
-                // Everything that was taken is worked at.
-                let done = try await cluster.outcomes(of: queued + [running.id])
+                #expect(
+                    problem.detail.contains(node.dataDirectory), "it says which folder needs room: \(problem.detail)")
+                // All accepted tasks must still run.
+                let done = try await cluster.awaitOutcomes(of: queued + [running.id])
                 #expect(done.allSatisfy { $0.status == "completed" })
-                try await cluster.awaitStatus(at: node, saying: "the disk of node-1 is full", "free up disk space")
-                #expect(try await node.send(.post, "/api/tasks", body: Self.large).status == 507)
+                try await cluster.awaitStatus(at: node, containing: "the disk of node-1 is full", "free up disk space")
+                #expect(try await node.send(.post, "/api/tasks", body: Self.largeTask).status == 507)
 
                 try FileManager.default.removeItem(atPath: ballast)
-                let begin = ContinuousClock.now
+                let startTime = ContinuousClock.now
                 var more: [TaskID] = []
-                try await cluster.await("it takes tasks again by itself", within: .seconds(10)) {
-                    let answer = try await node.send(.post, "/api/tasks", body: #"{"task_type": "echo"}"#)
-                    guard answer.status == 202 else { return false }
-                    more.append(try answer.document(as: AcceptedDocument.self).id)
+                try await cluster.waitUntil("it takes tasks again by itself", within: .seconds(10)) {
+                    let response = try await node.send(.post, "/api/tasks", body: #"{"task_type": "echo"}"#)
+                    guard response.status == 202 else { return false }
+                    more.append(try response.document(as: AcceptedDocument.self).id)
                     return true
                 }
-                measured("tasks are taken again \(formatDuration(ContinuousClock.now - begin)) after there is room")
-                _ = try await cluster.outcomes(of: more)
+                reportMeasurement(
+                    "tasks are taken again \(formatDuration(ContinuousClock.now - startTime)) after there is room")
+                _ = try await cluster.awaitOutcomes(of: more)
 
                 try await node.kill()
                 try node.start()
@@ -70,13 +75,14 @@ extension ProcessTests {
             }
         }
 
-        /// Room for the next views is set aside, as that for what runs is.
-        @Test func aNodeWithAFullDiskFollowsTheViewsAndStartsAgain() async throws {
-            try await LocalCluster.run(.init(smallDisk: Self.megabytes)) { cluster in
+        /// A node reserves disk space for future views, as it does for running tasks.
+        @Test func nodeWithFullDiskInstallsViewsAndRestarts() async throws {
+            try await LocalCluster.run(.init(smallDiskMegabytes: Self.megabytes)) { cluster in
                 let (node, other) = (cluster.nodes[0], cluster.nodes[2])
                 let disk = try #require(cluster.smallDisk)
-                let ballast = disk.outside + "/ballast"
-                // The node may take a block between the look and the write: so this writes until the disk refuses.
+                let ballast = disk.hostPath + "/ballast"
+                // The node could allocate a block after the free space is measured, so write until the disk is full
+                // instead.
                 try Data().write(to: URL(filePath: ballast))
                 let file = try FileHandle(forWritingTo: URL(filePath: ballast))
                 #expect(throws: (any Error).self) { try file.write(contentsOf: Data(count: Self.megabytes << 20)) }
@@ -91,32 +97,32 @@ extension ProcessTests {
                 try await node.kill()
                 try node.start()
                 try await cluster.awaitHealthy()
-                try await cluster.awaitStatus(at: other, saying: "node-1 has no disk space", "free up disk space")
+                try await cluster.awaitStatus(at: other, containing: "node-1 has no disk space", "free up disk space")
             }
         }
 
         @Test(.enabled("thorough tests are asked for") { ProcessTests.isThorough })
-        func ofThreeNodesOneWithAFullDiskSendsTasksOn() async throws {
-            try await LocalCluster.run(.init(smallDisk: Self.megabytes)) { cluster in
+        func nodeWithFullDiskForwardsTasksToPeers() async throws {
+            try await LocalCluster.run(.init(smallDiskMegabytes: Self.megabytes)) { cluster in
                 let node = cluster.nodes[0]
                 let disk = try #require(cluster.smallDisk)
-                let ballast = disk.outside + "/ballast"
+                let ballast = disk.hostPath + "/ballast"
                 try Data(count: try disk.freeBytes - (8 << 20)).write(to: URL(filePath: ballast))
                 var ids: [TaskID] = []
-                try await cluster.await("another node owns what this one is asked to take", within: .seconds(60)) {
-                    let accepted = try await node.send(.post, "/api/tasks", body: Self.large)
+                try await cluster.waitUntil("another node owns what this one is asked to take", within: .seconds(60)) {
+                    let accepted = try await node.send(.post, "/api/tasks", body: Self.largeTask)
                         .document(as: AcceptedDocument.self)
                     ids.append(accepted.id)
                     return accepted.node != node.name
                 }
                 let small = try await cluster.nodes[1].submit(100, "echo", "1")
-                let tasks = try await cluster.outcomes(of: small)
+                let tasks = try await cluster.awaitOutcomes(of: small)
                 #expect(tasks.allSatisfy { $0.status == "completed" })
-                // It is of no use as a backup either: the others do without it.
-                try await cluster.await("the full node is nobody's backup", within: .seconds(30)) {
+                // The full node cannot serve as a backup replica either, so the other nodes must stop using it.
+                try await cluster.waitUntil("the full node is nobody's backup", within: .seconds(30)) {
                     var isBackup = false
                     for other in cluster.nodes.dropFirst() {
-                        let accepted = try await other.send(.post, "/api/tasks", body: Self.large)
+                        let accepted = try await other.send(.post, "/api/tasks", body: Self.largeTask)
                             .document(as: AcceptedDocument.self)
                         ids.append(accepted.id)
                         isBackup = isBackup || accepted.durability.holders.contains(node.name)
@@ -125,7 +131,7 @@ extension ProcessTests {
                 }
                 try FileManager.default.removeItem(atPath: ballast)
                 try await cluster.awaitHealthy(within: .seconds(20))
-                try await cluster.await("it takes tasks again by itself", within: .seconds(10)) {
+                try await cluster.waitUntil("it takes tasks again by itself", within: .seconds(10)) {
                     try await node.submit("echo", "1").node == node.name
                 }
                 for id in ids { #expect(try await node.task(id).status == "scheduled") }

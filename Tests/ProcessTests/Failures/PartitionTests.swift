@@ -6,9 +6,9 @@ import Testing
 @testable import ApusClientCommands
 
 extension ProcessTests {
-    /// Networks that break: each node in a network namespace of its own, joined by a switch that cuts, loses and
-    /// delays.
-    @Suite(.enabled("network namespaces are permitted") { await NetworkNamespace.arePermitted })
+    /// Network faults. Each node runs in its own network namespace, connected by a virtual switch that can block, drop
+    /// and delay frames.
+    @Suite(.enabled("network namespaces are permitted") { await NetworkNamespace.isAvailable })
     struct Partition {
         private static let task = #"{"task_type": "sleep", "payload": {"milliseconds": 40, "count_file": "runs.txt"}}"#
 
@@ -17,163 +17,172 @@ extension ProcessTests {
             return network
         }
 
-        /// What one node says to a submission; nil: nothing for a second. Until it knows that it is cut off a node takes
-        /// what it cannot commit, and nobody knows then what becomes of it.
-        private func submission(to node: TestNode) async -> ClusterClient.Response? {
+        /// Submits a task, and returns the response, or nil if none arrives within a second. Until a node detects a
+        /// partition, it admits tasks that it cannot commit, and their fate is unknown.
+        private func trySubmit(to node: TestNode) async -> ClusterClient.Response? {
             try? await ClusterClient.send(
                 .post, "/api/tasks", to: node.url, body: Array(Self.task.utf8), timeout: .seconds(1))
         }
 
-        /// Waits until it refuses tasks and says when to ask again. What it accepts before that is kept: it counts.
-        private func awaitRefusal(
-            by node: TestNode, of cluster: LocalCluster, within limit: Duration, accepted: inout [TaskID]
+        /// Waits until the node rejects submissions with a `Retry-After` header. Tasks accepted before then are
+        /// appended to `accepted`, because they must not be lost.
+        private func awaitRejection(
+            by node: TestNode, of cluster: LocalCluster, within timeout: Duration, accepted: inout [TaskID]
         ) async throws {
-            let begin = ContinuousClock.now
+            let startTime = ContinuousClock.now
             var last = ""
             while true {
-                let answer = await submission(to: node)
+                let response = await trySubmit(to: node)
                 last =
-                    answer.map { "\($0.status) \(String(decoding: $0.body.prefix(300), as: UTF8.self))" } ?? "nothing"
-                if let answer, answer.status == 202 {
-                    accepted.append(try answer.document(as: AcceptedDocument.self).id)
-                } else if let answer, answer.status == 503 {
-                    print("\(node.name) says: \(answer.problem)")
+                    response.map { "\($0.status) \(String(decoding: $0.body.prefix(300), as: UTF8.self))" } ?? "nothing"
+                if let response, response.status == 202 {
+                    accepted.append(try response.document(as: AcceptedDocument.self).id)
+                } else if let response, response.status == 503 {
+                    print("\(node.name) says: \(response.problem)")
                     let headers = try await Curl.headers(of: node.url + "/api/tasks", posting: Self.task)
                     #expect(headers["retry-after"].flatMap { Int($0) } ?? 0 > 0, "\(headers)")
-                    measured("\(node.name), alone, refuses after \(formatDuration(ContinuousClock.now - begin))")
+                    reportMeasurement(
+                        "\(node.name), alone, refuses after \(formatDuration(ContinuousClock.now - startTime))")
                     return
                 }
-                guard ContinuousClock.now - begin < limit else {
-                    throw HarnessError("\(node.name) still does not refuse after \(limit); it said last: \(last)")
+                guard ContinuousClock.now - startTime < timeout else {
+                    throw HarnessError("\(node.name) still does not refuse after \(timeout); it said last: \(last)")
                 }
                 try await Task.sleep(for: .milliseconds(100))
             }
         }
 
-        /// All that was accepted has one outcome, and every node tells the same of it.
-        private func expectAllOnce(_ ids: [TaskID], _ cluster: LocalCluster) async throws {
-            let tasks = try await cluster.outcomes(of: ids)
+        /// Expects that all tasks complete, that all nodes agree on a sample of outcomes, and that no fencing token is
+        /// reused.
+        private func expectConsistentOutcomes(_ ids: [TaskID], _ cluster: LocalCluster) async throws {
+            let tasks = try await cluster.awaitOutcomes(of: ids)
             let others = tasks.filter { $0.status != "completed" }
             #expect(others.isEmpty, "\(others.prefix(3))")
             for (index, task) in tasks.enumerated() where index % 7 == 0 {
                 for node in cluster.nodes {
                     let same = try await node.task(task.id)
-                    #expect(isSameOutcome(task, same), "\(node.name): \(outcome(same)), before: \(outcome(task))")
+                    #expect(
+                        isSameOutcome(task, same),
+                        "\(node.name): \(describeOutcome(same)), before: \(describeOutcome(task))")
                 }
             }
             let runs = try cluster.runs()
             #expect(Set(runs.map { "\($0.task) \($0.token)" }).count == runs.count, "a token was used twice")
         }
 
-        // MARK: Cut off
+        // MARK: Partitions
 
-        @Test(arguments: ProcessTests.isThorough ? [3, 5] : [3], [Wire.cut, .rejecting])
-        func theMinorityStopsTheMajorityGoesOnAndAfterHealingAllIsOne(_ count: Int, wire: Wire) async throws {
+        @Test(arguments: ProcessTests.isThorough ? [3, 5] : [3], [LinkConditions.cut, .rejecting])
+        func minorityStopsMajorityContinuesAndClusterReunitesAfterHealing(_ count: Int, conditions: LinkConditions)
+            async throws
+        {
             try await LocalCluster.run(.init(nodes: count, hasNetwork: true)) { cluster in
                 let network = try network(of: cluster)
-                let few = Array(cluster.nodes.suffix(count / 2))
-                let many = Array(cluster.nodes.dropLast(count / 2))
+                let minority = Array(cluster.nodes.suffix(count / 2))
+                let majority = Array(cluster.nodes.dropLast(count / 2))
                 var ids: [TaskID] = []
                 for node in cluster.nodes { ids += try await node.submit(Array(repeating: Self.task, count: 200)) }
-                try await cluster.await("all are busy") { try Set(cluster.runs().map(\.node)).count == count }
-                network.isolate(cluster.nodes.indices.suffix(count / 2).map { $0 }, by: wire)
+                try await cluster.waitUntil("all are busy") { try Set(cluster.runs().map(\.node)).count == count }
+                network.isolate(cluster.nodes.indices.suffix(count / 2).map { $0 }, by: conditions)
 
-                for node in few {
-                    try await awaitRefusal(by: node, of: cluster, within: .seconds(8), accepted: &ids)
+                for node in minority {
+                    try await awaitRejection(by: node, of: cluster, within: .seconds(8), accepted: &ids)
                 }
-                let ofTheFew = try cluster.runs().count { run in few.contains { $0.name == run.node } }
-                ids += try await many[0].submit(Array(repeating: Self.task, count: 100))
-                _ = try await cluster.outcomes(of: ids.suffix(100), from: many, within: .seconds(30))
-                // Work whose copies are on the other side is not known to be gone.
+                let minorityRuns = try cluster.runs().count { run in minority.contains { $0.name == run.node } }
+                ids += try await majority[0].submit(Array(repeating: Self.task, count: 100))
+                _ = try await cluster.awaitOutcomes(of: ids.suffix(100), from: majority, within: .seconds(30))
+                // The minority must not report a task as missing when its replicas are on the other side.
                 for id in ids.prefix(400).shuffled().prefix(20) {
-                    let status = try await few[0].send(.get, "/api/tasks/\(id)").status
+                    let status = try await minority[0].send(.get, "/api/tasks/\(id)").status
                     #expect([200, 503].contains(status), "\(id): \(status)")
                 }
-                #expect(await submission(to: few[0])?.status == 503)
-                let later = try cluster.runs().count { run in few.contains { $0.name == run.node } }
-                #expect(ofTheFew == later, "the minority starts nothing")
-                try await cluster.awaitHealthy(many, within: .seconds(10))
+                #expect(await trySubmit(to: minority[0])?.status == 503)
+                let later = try cluster.runs().count { run in minority.contains { $0.name == run.node } }
+                #expect(minorityRuns == later, "the minority starts nothing")
+                try await cluster.awaitHealthy(majority, within: .seconds(10))
 
                 network.heal()
-                let begin = ContinuousClock.now
+                let startTime = ContinuousClock.now
                 try await cluster.awaitHealthy(within: .seconds(30))
-                let duration = formatDuration(ContinuousClock.now - begin)
-                measured("\(count) nodes, cut \(many.count)|\(few.count): one cluster \(duration) after healing")
-                try await expectAllOnce(ids, cluster)
+                let duration = formatDuration(ContinuousClock.now - startTime)
+                reportMeasurement(
+                    "\(count) nodes, cut \(majority.count)|\(minority.count): one cluster \(duration) after healing")
+                try await expectConsistentOutcomes(ids, cluster)
             }
         }
 
         enum Direction: String, CaseIterable {
-            case itIsNotHeard, itHearsNothing, oneIsNotHeardByOne
+            case outbound, inbound, singleLink
         }
 
-        @Test(arguments: ProcessTests.isThorough ? Direction.allCases : [.itHearsNothing])
-        func aOneWayCutStopsNothingForLong(_ direction: Direction) async throws {
+        @Test(arguments: ProcessTests.isThorough ? Direction.allCases : [.inbound])
+        func oneWayPartitionDelaysTasksOnlyBriefly(_ direction: Direction) async throws {
             try await LocalCluster.run(.init(hasNetwork: true)) { cluster in
                 let network = try network(of: cluster)
-                let load = Load(cluster)
-                try await load.whileIt {
-                    try await cluster.await("it works") { load.accepted.count >= 30 }
+                let load = LoadGenerator(cluster)
+                try await load.run {
+                    try await cluster.waitUntil("it works") { load.accepted.count >= 30 }
                     switch direction {
-                    case .itIsNotHeard:
+                    case .outbound:
                         network.cutOneWay(2, 0)
                         network.cutOneWay(2, 1)
-                    case .itHearsNothing:
+                    case .inbound:
                         network.cutOneWay(0, 2)
                         network.cutOneWay(1, 2)
-                    case .oneIsNotHeardByOne:
+                    case .singleLink:
                         network.cutOneWay(0, 1)
                     }
-                    try await goesOn(
+                    try await expectProgress(
                         from: Array(cluster.nodes.prefix(2)), cluster, for: .seconds(6),
-                        held: direction == .oneIsNotHeardByOne ? 4 : 0, "\(direction)")
+                        maxStalled: direction == .singleLink ? 4 : 0, "\(direction)")
                     network.heal()
                     try await cluster.awaitHealthy(within: .seconds(30))
                 }
-                try await expectAllOnce(load.accepted, cluster)
+                try await expectConsistentOutcomes(load.accepted, cluster)
                 #expect(load.contradictions.isEmpty, "\(load.contradictions.prefix(3))")
             }
         }
 
-        /// Tasks are taken and completed all the time: nothing stands still for longer than a takeover may take.
+        /// Expects that tasks are accepted and completed throughout `duration`, with no stall longer than a failover.
         ///
-        /// - Parameter held: how many tasks may wait for the network instead. Where an owner and the node that runs its task
-        ///   both live but do not reach each other, the outcome comes when they do.
-        private func goesOn(
-            from nodes: [TestNode], _ cluster: LocalCluster, for duration: Duration, held: Int = 0, _ what: String
+        /// - Parameter maxStalled: The number of tasks that may wait for the network to heal. If a task's owner and the
+        ///   node that runs it are both alive but disconnected, the outcome arrives only after they reconnect.
+        private func expectProgress(
+            from nodes: [TestNode], _ cluster: LocalCluster, for duration: Duration, maxStalled: Int = 0,
+            _ label: String
         ) async throws {
             let end = ContinuousClock.now + duration
             var worst = Duration.zero
             var turn = 0
             var waiting = 0
             while ContinuousClock.now < end {
-                let begin = ContinuousClock.now
-                var isHeld = false
-                try await cluster.await("a task is taken and completed", within: .seconds(10)) {
+                let startTime = ContinuousClock.now
+                var isStalled = false
+                try await cluster.waitUntil("a task is taken and completed", within: .seconds(10)) {
                     turn += 1
-                    let answer = try await ClusterClient.send(
+                    let response = try await ClusterClient.send(
                         .post, "/api/tasks?wait=5", to: nodes[turn % nodes.count].url, body: Array(Self.task.utf8),
                         timeout: .seconds(15))
-                    isHeld = answer.status == 202
-                    return answer.status == 200 || isHeld
+                    isStalled = response.status == 202
+                    return response.status == 200 || isStalled
                 }
-                if isHeld { waiting += 1 } else { worst = max(worst, ContinuousClock.now - begin) }
+                if isStalled { waiting += 1 } else { worst = max(worst, ContinuousClock.now - startTime) }
                 try await Task.sleep(for: .milliseconds(50))
             }
-            measured(
-                "\(what): the slowest task took \(formatDuration(worst)) from submission to outcome; \(waiting) wait")
-            // Two backups one after the other may have to be replaced, and each costs the time until its link counts as down.
-            #expect(worst < .seconds(8), "\(what)")
-            #expect(waiting <= held, "\(what)")
+            reportMeasurement(
+                "\(label): the slowest task took \(formatDuration(worst)) from submission to outcome; \(waiting) wait")
+            // Two backup replicas may need to be replaced in sequence, and each replacement waits for a link timeout.
+            #expect(worst < .seconds(8), "\(label)")
+            #expect(waiting <= maxStalled, "\(label)")
         }
 
         @Test(.enabled("thorough tests are asked for") { ProcessTests.isThorough })
-        func aLinkThatFlapsLeavesOneCluster() async throws {
+        func flappingLinkDoesNotSplitCluster() async throws {
             try await LocalCluster.run(.init(hasNetwork: true)) { cluster in
                 let network = try network(of: cluster)
-                let load = Load(cluster)
+                let load = LoadGenerator(cluster)
                 let first = try await cluster.nodes[0].cluster().view.number
-                try await load.whileIt {
+                try await load.run {
                     let end = ContinuousClock.now + .seconds(ProcessTests.isThorough ? 20 : 8)
                     while ContinuousClock.now < end {
                         network.isolate([2])
@@ -184,14 +193,14 @@ extension ProcessTests {
                     try await cluster.awaitHealthy(within: .seconds(30))
                 }
                 let last = try await cluster.nodes[0].cluster().view.number
-                measured("a link that flaps: \(last - first) views; \(load.summary)")
-                try await expectAllOnce(load.accepted, cluster)
+                reportMeasurement("a link that flaps: \(last - first) views; \(load.summary)")
+                try await expectConsistentOutcomes(load.accepted, cluster)
                 #expect(load.contradictions.isEmpty, "\(load.contradictions.prefix(3))")
             }
         }
 
-        /// The third one reaches both: the backup is replaced, and everybody stays a member.
-        @Test func aCutBetweenAnOwnerAndItsBackupReplacesTheBackup() async throws {
+        /// The third node reaches both, so the backup replica is replaced and all nodes remain members.
+        @Test func partitionBetweenOwnerAndBackupReplacesBackup() async throws {
             try await LocalCluster.run(.init(hasNetwork: true)) { cluster in
                 let network = try network(of: cluster)
                 let owner = cluster.nodes[0]
@@ -199,30 +208,31 @@ extension ProcessTests {
                 let ledger = try #require(ledgers.first { $0.primary == owner.name })
                 let backup = try #require(cluster.nodes.firstIndex { $0.name == ledger.backups.first })
                 network.cut(0, backup)
-                // What is submitted meanwhile waits for the new backup.
-                try await goesOn(from: [owner], cluster, for: .seconds(5), held: 4, "owner and backup apart")
+                // Submissions during the partition wait for the new backup replica.
+                try await expectProgress(
+                    from: [owner], cluster, for: .seconds(5), maxStalled: 4, "owner and backup apart")
                 let now = try #require(try await owner.cluster().ledgers.first { $0.id == ledger.id })
                 #expect(now.isFullyReplicated && !now.backups.contains(cluster.nodes[backup].name), "\(now)")
                 let document = try await owner.cluster()
                 #expect(document.failovers.isEmpty, "\(document.failovers)")
-                #expect(document.members.allSatisfy { $0.state == "alive" }, "\(brief(document))")
+                #expect(document.members.allSatisfy { $0.state == "alive" }, "\(summarize(document))")
                 network.heal()
                 try await cluster.awaitHealthy(within: .seconds(20))
             }
         }
 
-        /// What one runs for the other finds its way by the third.
-        @Test func workGoesOnWhereAFirewallLetsNoConnectionsThrough() async throws {
+        /// Outcomes of stolen tasks are relayed through the third node.
+        @Test func stolenTasksCompleteWhenFirewallBlocksTCPBetweenTwoNodes() async throws {
             try await LocalCluster.run(.init(hasNetwork: true)) { cluster in
                 let network = try network(of: cluster)
                 let (owner, other) = (cluster.nodes[0], cluster.nodes[1])
                 let payload = #"{"seconds": 3, "count_file": "runs.txt"}"#
                 let ids = try await owner.submit(12, "sleep", payload)
-                try await cluster.await("the other one has taken some") {
+                try await cluster.waitUntil("the other one has taken some") {
                     try cluster.runs().contains { $0.node == other.name }
                 }
-                network.cut(0, 1, by: .withoutConnections)
-                let tasks = try await cluster.outcomes(of: ids, from: [owner], within: .seconds(15))
+                network.cut(0, 1, by: .tcpBlocked)
+                let tasks = try await cluster.awaitOutcomes(of: ids, from: [owner], within: .seconds(15))
                 #expect(tasks.allSatisfy { $0.status == "completed" && $0.interruptions == 0 })
                 #expect(try cluster.runs().count == 12, "none has run again")
                 let members = try await owner.cluster().members
@@ -232,103 +242,106 @@ extension ProcessTests {
             }
         }
 
-        // MARK: Bad, not cut
+        // MARK: Degraded networks
 
-        private static let bad: [(String, Wire)] = [
-            ("10 % loss", Wire(loss: 0.1)),
-            ("100 ms delay", Wire(delay: .milliseconds(100))),
-            ("delays of 0 to 60 ms that reorder, 10 % twice", Wire(jitter: .milliseconds(60), duplication: 0.1)),
+        private static let degradedNetworks: [(String, LinkConditions)] = [
+            ("10 % loss", LinkConditions(loss: 0.1)),
+            ("100 ms delay", LinkConditions(delay: .milliseconds(100))),
+            (
+                "delays of 0 to 60 ms that reorder, 10 % twice",
+                LinkConditions(jitter: .milliseconds(60), duplication: 0.1)
+            ),
         ]
 
-        @Test(arguments: 0..<(ProcessTests.isThorough ? bad.count : 1))
-        func aBadNetworkKillsNobody(_ index: Int) async throws {
-            let (name, wire) = Self.bad[index]
+        @Test(arguments: 0..<(ProcessTests.isThorough ? degradedNetworks.count : 1))
+        func degradedNetworkCausesNoFailover(_ index: Int) async throws {
+            let (name, conditions) = Self.degradedNetworks[index]
             try await LocalCluster.run(.init(hasNetwork: true)) { cluster in
-                let load = Load(cluster)
-                try await load.whileIt {
-                    try network(of: cluster).setAll(wire)
+                let load = LoadGenerator(cluster)
+                try await load.run {
+                    try network(of: cluster).setAll(conditions)
                     try await Task.sleep(for: .seconds(ProcessTests.isThorough ? 30 : 8))
                     let document = try await cluster.nodes[0].cluster()
                     #expect(document.failovers.isEmpty, "\(name): \(document.failovers)")
-                    // With an answer that takes a whole period to come, a suspicion now and then is to be expected.
-                    let living = document.members.count { ["alive", "suspect"].contains($0.state) }
-                    #expect(living == 3, "\(name): \(brief(document))")
+                    // Occasional suspicion is expected when a response takes a whole gossip period.
+                    let liveCount = document.members.count { ["alive", "suspect"].contains($0.state) }
+                    #expect(liveCount == 3, "\(name): \(summarize(document))")
                 }
-                measured("\(name): \(load.summary)")
+                reportMeasurement("\(name): \(load.summary)")
                 #expect(load.accepted.count > 20)
                 try network(of: cluster).heal()
-                try await expectAllOnce(load.accepted, cluster)
+                try await expectConsistentOutcomes(load.accepted, cluster)
                 #expect(load.contradictions.isEmpty, "\(load.contradictions.prefix(3))")
                 try await cluster.awaitHealthy(within: .seconds(20))
             }
         }
 
-        /// Nothing tells the others that it is gone, unlike when a process is killed.
-        @Test func thePulledCableOfANodeCostsSeconds() async throws {
+        /// Unlike a killed process, an unplugged node sends no connection resets, so peers must wait for a timeout.
+        @Test func unpluggedNodeFailsOverWithinFiveSeconds() async throws {
             try await LocalCluster.run(.init(hasNetwork: true)) { cluster in
                 let network = try network(of: cluster)
                 let victim = cluster.nodes[2]
                 let others = Array(cluster.nodes.prefix(2))
                 let ids = try await victim.submit(400, "sleep", #"{"milliseconds": 150, "count_file": "runs.txt"}"#)
-                try await cluster.await("it is at work") { try cluster.runs().count >= 24 }
-                let pulledAt = wallClock
+                try await cluster.waitUntil("it is at work") { try cluster.runs().count >= 24 }
+                let pulledAt = wallClockMilliseconds
                 try await network.unplug(2)
-                let tasks = try await cluster.outcomes(of: ids, from: others)
+                let tasks = try await cluster.awaitOutcomes(of: ids, from: others)
                 #expect(tasks.allSatisfy { $0.status == "completed" })
-                let takeovers = try await others[0].cluster().failovers
-                let takeover = try #require(takeovers.first { $0.from == victim.name }?.at.milliseconds)
+                let failovers = try await others[0].cluster().failovers
+                let failover = try #require(failovers.first { $0.from == victim.name }?.at.milliseconds)
                 let starts = tasks.filter { $0.worker != victim.name }.compactMap(\.startedAt?.milliseconds)
-                let first = try #require(starts.filter { $0 >= takeover }.min())
-                measured(
-                    "a pulled cable: takeover after \(takeover - pulledAt) ms, first start of its tasks elsewhere "
+                let first = try #require(starts.filter { $0 >= failover }.min())
+                reportMeasurement(
+                    "a pulled cable: takeover after \(failover - pulledAt) ms, first start of its tasks elsewhere "
                         + "after \(first - pulledAt) ms")
                 #expect(first - pulledAt < 5000)
                 try await network.plug(2)
                 try await cluster.awaitHealthy(within: .seconds(30))
-                try await expectAllOnce(ids, cluster)
+                try await expectConsistentOutcomes(ids, cluster)
             }
         }
 
         // MARK: Two nodes
 
-        /// Redis breaks the tie: who reaches it goes on.
-        @Test func ofTwoNodesTheOneThatReachesRedisGoesOn() async throws {
+        /// Redis breaks the tie: the node that can reach it continues.
+        @Test func inTwoNodePartitionNodeThatReachesRedisContinues() async throws {
             try await LocalCluster.run(.init(nodes: 2, hasNetwork: true)) { cluster in
                 let network = try network(of: cluster)
-                let (near, far) = (cluster.nodes[0], cluster.nodes[1])
+                let (connected, isolatedNode) = (cluster.nodes[0], cluster.nodes[1])
                 var ids: [TaskID] = []
                 for node in cluster.nodes { ids += try await node.submit(Array(repeating: Self.task, count: 100)) }
                 network.isolate([1])
-                try await awaitRefusal(by: far, of: cluster, within: .seconds(8), accepted: &ids)
-                try await cluster.awaitHealthy([near], within: .seconds(10))
-                let more = try await near.submit(Array(repeating: Self.task, count: 50))
+                try await awaitRejection(by: isolatedNode, of: cluster, within: .seconds(8), accepted: &ids)
+                try await cluster.awaitHealthy([connected], within: .seconds(10))
+                let more = try await connected.submit(Array(repeating: Self.task, count: 50))
                 ids += more
-                let tasks = try await cluster.outcomes(of: more, from: [near], within: .seconds(20))
+                let tasks = try await cluster.awaitOutcomes(of: more, from: [connected], within: .seconds(20))
                 #expect(tasks.allSatisfy { $0.status == "completed" })
-                #expect(await submission(to: far)?.status == 503)
+                #expect(await trySubmit(to: isolatedNode)?.status == 503)
                 network.heal()
                 try await cluster.awaitHealthy(within: .seconds(30))
-                try await expectAllOnce(ids, cluster)
+                try await expectConsistentOutcomes(ids, cluster)
             }
         }
 
-        /// Both reach Redis, but not each other: exactly one goes on.
-        @Test func ofTwoNodesThatReachRedisOnlyOneGoesOn() async throws {
+        /// Both nodes reach Redis but not each other, and exactly one must continue.
+        @Test func inTwoNodePartitionOnlyOneContinuesIfBothReachRedis() async throws {
             try await LocalCluster.run(.init(nodes: 2, hasNetwork: true)) { cluster in
                 try network(of: cluster).cut(0, 1)
-                var taken: [TaskID] = []
+                var acceptedIDs: [TaskID] = []
                 func statuses() async throws -> [UInt] {
                     var statuses: [UInt] = []
                     for node in cluster.nodes {
-                        guard let answer = await submission(to: node) else { return [] }
-                        statuses.append(answer.status)
-                        if answer.status == 202 {
-                            taken.append(try answer.document(as: AcceptedDocument.self).id)
+                        guard let response = await trySubmit(to: node) else { return [] }
+                        statuses.append(response.status)
+                        if response.status == 202 {
+                            acceptedIDs.append(try response.document(as: AcceptedDocument.self).id)
                         }
                     }
                     return statuses.sorted()
                 }
-                try await cluster.await("one goes on, the other does not", within: .seconds(15)) {
+                try await cluster.waitUntil("one goes on, the other does not", within: .seconds(15)) {
                     try await statuses() == [202, 503]
                 }
                 for _ in 0..<20 {
@@ -338,57 +351,57 @@ extension ProcessTests {
                 }
                 try network(of: cluster).heal()
                 try await cluster.awaitHealthy(within: .seconds(30))
-                try await expectAllOnce(taken, cluster)
+                try await expectConsistentOutcomes(acceptedIDs, cluster)
             }
         }
 
-        /// Also where a firewall says what the machine of a process says that has ended.
-        @Test(arguments: ProcessTests.isThorough ? [Wire.cut, .rejecting] : [.rejecting])
-        func ofTwoNodesWithoutRedisBothStopOnACut(wire: Wire) async throws {
+        /// Both nodes must also stop when a firewall rejects packets, which looks the same as a crashed peer.
+        @Test(arguments: ProcessTests.isThorough ? [LinkConditions.cut, .rejecting] : [.rejecting])
+        func inTwoNodePartitionBothStopWithoutRedis(conditions: LinkConditions) async throws {
             try await LocalCluster.run(.init(nodes: 2, hasRedis: false, hasNetwork: true)) { cluster in
                 let network = try network(of: cluster)
                 var ids = try await cluster.nodes[0].submit(Array(repeating: Self.task, count: 50))
-                network.isolate([0], by: wire)
+                network.isolate([0], by: conditions)
                 for node in cluster.nodes {
-                    try await awaitRefusal(by: node, of: cluster, within: .seconds(10), accepted: &ids)
+                    try await awaitRejection(by: node, of: cluster, within: .seconds(10), accepted: &ids)
                 }
-                let begun = try cluster.runs().count
+                let initialRuns = try cluster.runs().count
                 try await Task.sleep(for: .seconds(2))
-                #expect(try cluster.runs().count == begun, "nobody may start anything")
+                #expect(try cluster.runs().count == initialRuns, "nobody may start anything")
                 network.heal()
                 try await cluster.awaitHealthy(within: .seconds(30))
-                try await expectAllOnce(ids, cluster)
+                try await expectConsistentOutcomes(ids, cluster)
             }
         }
 
-        /// Their machine says that the process has ended.
-        @Test func ofTwoNodesOnOneMachineWithoutRedisTheSurvivorOfAKillGoesOn() async throws {
+        /// On a single machine, the kernel reliably reports that the other process has exited.
+        @Test func withoutRedisSurvivorOfTwoNodesContinuesIfOnSameMachine() async throws {
             try await LocalCluster.run(.init(nodes: 2, hasRedis: false)) { cluster in
                 let (survivor, victim) = (cluster.nodes[0], cluster.nodes[1])
                 let ids = try await victim.submit(Array(repeating: Self.task, count: 200))
-                let begin = ContinuousClock.now
+                let startTime = ContinuousClock.now
                 try await victim.kill()
-                let tasks = try await cluster.outcomes(of: ids, from: [survivor], within: .seconds(30))
+                let tasks = try await cluster.awaitOutcomes(of: ids, from: [survivor], within: .seconds(30))
                 #expect(tasks.allSatisfy { $0.status == "completed" })
-                measured(
-                    "two nodes without Redis: all done \(formatDuration(ContinuousClock.now - begin)) after kill -9 of one"
+                reportMeasurement(
+                    "two nodes without Redis: all done \(formatDuration(ContinuousClock.now - startTime)) after kill -9 of one"
                 )
                 try victim.start()
                 try await cluster.awaitHealthy(within: .seconds(30))
-                try await expectAllOnce(ids, cluster)
+                try await expectConsistentOutcomes(ids, cluster)
             }
         }
 
-        /// A firewall between them would answer as the machine of a process that has ended does.
-        @Test func ofTwoNodesOnTwoMachinesWithoutRedisTheSurvivorOfAKillWaits() async throws {
+        /// Across machines, a crashed peer is indistinguishable from a firewall that rejects packets.
+        @Test func withoutRedisSurvivorOfTwoNodesWaitsIfOnDifferentMachine() async throws {
             try await LocalCluster.run(.init(nodes: 2, hasRedis: false, hasNetwork: true)) { cluster in
                 let (survivor, victim) = (cluster.nodes[0], cluster.nodes[1])
                 var ids = try await victim.submit(Array(repeating: Self.task, count: 50))
                 try await victim.kill()
-                try await awaitRefusal(by: survivor, of: cluster, within: .seconds(10), accepted: &ids)
+                try await awaitRejection(by: survivor, of: cluster, within: .seconds(10), accepted: &ids)
                 try victim.start()
                 try await cluster.awaitHealthy(within: .seconds(30))
-                try await expectAllOnce(ids, cluster)
+                try await expectConsistentOutcomes(ids, cluster)
             }
         }
     }

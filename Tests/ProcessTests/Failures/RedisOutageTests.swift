@@ -5,20 +5,20 @@ import Testing
 @testable import ApusClientCommands
 
 extension ProcessTests {
-    /// Redis goes away, comes back empty, and is flushed: no node dies, no task is lost, and results get there in the
-    /// end.
+    /// Redis stops, restarts empty, or is flushed. No node may die, no task may be lost, and all results must
+    /// eventually reach Redis.
     @Suite struct RedisOutage {
-        @Test func workGoesOnWithoutRedisAndResultsAreWrittenWhenItIsBack() async throws {
+        @Test func tasksRunDuringRedisOutageAndResultsAreWrittenAfterwards() async throws {
             try await LocalCluster.run { cluster in
                 let payload = #"{"milliseconds": 50}"#
                 var ids = try await cluster.nodes[0].submit(200, "sleep", payload)
-                try await cluster.await("some results are in Redis") {
+                try await cluster.waitUntil("some results are in Redis") {
                     try cluster.redis.results(of: ids.map(\.description), cluster: cluster.name) >= 20
                 }
                 try await cluster.redis.kill()
 
                 for node in cluster.nodes { ids += try await node.submit(50, "sleep", payload) }
-                let tasks = try await cluster.outcomes(of: ids)
+                let tasks = try await cluster.awaitOutcomes(of: ids)
                 #expect(tasks.allSatisfy { $0.status == "completed" && $0.interruptions == 0 })
                 for node in cluster.nodes {
                     let alive = try await node.cluster().members.filter { $0.state == "alive" }
@@ -27,17 +27,17 @@ extension ProcessTests {
 
                 try await cluster.redis.start()
                 try await expectAllResults(ids, cluster, "after Redis came back empty")
-                _ = try cluster.redis.ask("FLUSHALL")
+                _ = try cluster.redis.execute("FLUSHALL")
                 try await expectAllResults(ids, cluster, "after Redis was flushed")
                 try await cluster.awaitHealthy()
             }
         }
 
-        @Test func whatRedisRefusesIsToldInItsOwnWords() async throws {
+        @Test func redisErrorIsQuotedInWarningsAndLogs() async throws {
             try await LocalCluster.run { cluster in
                 #expect(try await cluster.nodes[0].cluster().warnings == [])
-                _ = try cluster.redis.ask("CONFIG", "SET", "maxmemory", "1")
-                try await cluster.await("all nodes quote Redis") {
+                _ = try cluster.redis.execute("CONFIG", "SET", "maxmemory", "1")
+                try await cluster.waitUntil("all nodes quote Redis") {
                     let document = try await cluster.nodes[0].cluster()
                     return document.status == "degraded"
                         && document.warnings.contains {
@@ -45,21 +45,21 @@ extension ProcessTests {
                                 && $0.contains("OOM command not allowed")
                         }
                 }
-                #expect(try await Scrape(cluster.nodes[1]).value("apus_registry_connected") == 0)
+                #expect(try await MetricsScrape(cluster.nodes[1]).value("apus_registry_connected") == 0)
                 #expect(
                     try String(contentsOfFile: cluster.nodes[2].log, encoding: .utf8).contains(
                         "OOM command not allowed"))
                 let ids = try await cluster.nodes[0].submit(20, "noop", "null")
-                _ = try await cluster.outcomes(of: ids)
-                _ = try cluster.redis.ask("CONFIG", "SET", "maxmemory", "0")
+                _ = try await cluster.awaitOutcomes(of: ids)
+                _ = try cluster.redis.execute("CONFIG", "SET", "maxmemory", "0")
                 try await expectAllResults(ids, cluster, "after it had room again")
-                try await cluster.await("nothing is wrong any more") {
+                try await cluster.waitUntil("nothing is wrong any more") {
                     try await cluster.nodes[0].cluster().status == "healthy"
                 }
             }
         }
 
-        @Test func aNodeStartsWithoutRedisFromItsSeeds() async throws {
+        @Test func nodeJoinsThroughSeedsWhileRedisIsDown() async throws {
             try await LocalCluster.run { cluster in
                 let node = cluster.nodes[1]
                 try await node.kill()
@@ -71,12 +71,13 @@ extension ProcessTests {
         }
 
         private func expectAllResults(_ ids: [TaskID], _ cluster: LocalCluster, _ when: String) async throws {
-            let begin = ContinuousClock.now
+            let startTime = ContinuousClock.now
             let names = ids.map(\.description)
-            try await cluster.await("all results are in Redis \(when)", within: .seconds(40)) {
+            try await cluster.waitUntil("all results are in Redis \(when)", within: .seconds(40)) {
                 try cluster.redis.results(of: names, cluster: cluster.name) == names.count
             }
-            measured("\(names.count) results are in Redis again \(formatDuration(ContinuousClock.now - begin)) \(when)")
+            reportMeasurement(
+                "\(names.count) results are in Redis again \(formatDuration(ContinuousClock.now - startTime)) \(when)")
         }
     }
 }

@@ -6,21 +6,22 @@ import Testing
 @testable import ApusClientCommands
 
 extension ProcessTests {
-    /// A cluster goes on while its nodes get the next version, one after another.
+    /// A cluster keeps working during a rolling upgrade.
     @Suite struct Upgrade {
-        private static let perStep = 50
+        private static let tasksPerStep = 50
 
-        /// Some are due only when other nodes have been replaced, too: they go through nodes that do not know the new field.
-        private static func signed(_ step: Int) -> [String] {
-            (0..<perStep).map { number in
+        /// Returns tasks with the `submitted_by` field. Some are delayed across later upgrade steps, so they pass
+        /// through nodes that do not know the field.
+        private static func tasksWithSubmitter(_ step: Int) -> [String] {
+            (0..<tasksPerStep).map { number in
                 #"{"task_type": "echo", "payload": \#(number), "delay": \#(number % 5 * 2), "submitted_by": "step \#(step)"}"#
             }
         }
 
-        /// The next version can do what the earlier one has never heard of.
-        @Test func aTypeOfTasksThatComesNodeByNodeMakesNoDeadLetter() async throws {
+        /// Upgraded nodes support a task type that the remaining nodes do not know.
+        @Test func rollingOutNewTaskTypeCreatesNoDeadLetters() async throws {
             let supervisor = try Supervisor()
-            let program = supervisor.folder + "/twice"
+            let program = supervisor.directory + "/twice"
             try "#!/bin/sh\ncat && exec sleep 0.05\n".write(toFile: program, atomically: true, encoding: .utf8)
             try FileManager.default.setAttributes([.posixPermissions: 0o755], ofItemAtPath: program)
             let task = #"{"task_type": "exec", "payload": {"program": "twice", "input": 7}, "max_retries": 0}"#
@@ -30,49 +31,49 @@ extension ProcessTests {
                 var nodes = cluster.nodes
                 for step in nodes.indices {
                     #expect(try await nodes[step].terminate(within: .seconds(30)) == 0)
-                    nodes[step] = nodes[step].with(["--programs", supervisor.folder])
+                    nodes[step] = nodes[step].overriding(["--programs", supervisor.directory])
                     try nodes[step].start()
                     try await cluster.awaitHealthy(nodes, within: .seconds(20))
-                    // Through a node that cannot run them, too, but for the last step.
+                    // Except in the last step, the second node cannot run these tasks itself.
                     for other in [nodes[step], nodes[(step + 1) % 3]] {
-                        try await cluster.await("\(other.name) knows the type") {
+                        try await cluster.waitUntil("\(other.name) knows the type") {
                             try await other.send(.post, "/api/tasks", body: task).status == 202
                         }
                         ids += try await other.submit(Array(repeating: task, count: 30))
                     }
                 }
-                let tasks = try await cluster.outcomes(of: ids, from: nodes)
+                let tasks = try await cluster.awaitOutcomes(of: ids, from: nodes)
                 #expect(tasks.allSatisfy { $0.status == "completed" && $0.result?.text == "7" })
-                let letters = try await nodes[0].send(.get, "/api/tasks?status=failed")
-                #expect(String(decoding: letters.body, as: UTF8.self).hasPrefix(#"{"tasks":[]"#))
+                let deadLetters = try await nodes[0].send(.get, "/api/tasks?status=failed")
+                #expect(String(decoding: deadLetters.body, as: UTF8.self).hasPrefix(#"{"tasks":[]"#))
             }
-            try await supervisor.end()
+            try await supervisor.tearDown()
         }
 
-        @Test(.enabled(if: Binary.Version.hasEarlier)) func nodeByNodeUnderLoad() async throws {
+        @Test(.enabled(if: Binary.Version.hasEarlier)) func rollingUpgradeUnderLoadLosesNoTasksOrFields() async throws {
             try await LocalCluster.run(.init(version: .earlier)) { cluster in
-                let load = Load(cluster)
-                var signed: [(id: TaskID, step: Int)] = []
-                try await load.whileIt {
+                let load = LoadGenerator(cluster)
+                var submitted: [(id: TaskID, step: Int)] = []
+                try await load.run {
                     for (step, node) in cluster.nodes.enumerated() {
                         #expect(try await node.terminate(within: .seconds(30)) == 0)
                         try node.start()
                         try await cluster.awaitHealthy(within: .seconds(20))
-                        signed += try await node.submit(Self.signed(step)).map { ($0, step) }
+                        submitted += try await node.submit(Self.tasksWithSubmitter(step)).map { ($0, step) }
                     }
                 }
-                measured("each node replaced by the next version under load: \(load.summary)")
-                let tasks = try await cluster.outcomes(of: load.accepted)
+                reportMeasurement("each node replaced by the next version under load: \(load.summary)")
+                let tasks = try await cluster.awaitOutcomes(of: load.accepted)
                 #expect(tasks.allSatisfy { $0.status == "completed" })
-                for task in tasks { load.tell(task, by: "the end") }
+                for task in tasks { load.recordOutcome(task, source: "the end") }
                 #expect(load.contradictions.isEmpty, "\(load.contradictions.prefix(3))")
-                #expect(load.refusals.isEmpty)
+                #expect(load.unexpectedResponses.isEmpty)
                 #expect(load.unreadyCount <= 2 * cluster.nodes.count, "only a node that has just started is not ready")
 
-                // What only the next version knows has gone through nodes of the earlier one, and is still there.
-                let ended = try await cluster.outcomes(of: signed.map(\.id))
-                let steps = Dictionary(uniqueKeysWithValues: signed.map { ($0.id, $0.step) })
-                for task in ended {
+                // The new field must survive passing through nodes of the earlier version.
+                let finished = try await cluster.awaitOutcomes(of: submitted.map(\.id))
+                let steps = Dictionary(uniqueKeysWithValues: submitted.map { ($0.id, $0.step) })
+                for task in finished {
                     #expect(task.status == "completed")
                     #expect(task.submittedBy == steps[task.id].map { "step \($0)" }, "\(task.id)")
                 }

@@ -2,9 +2,9 @@ import Foundation
 
 @testable import ApusClientCommands
 
-/// What the client of this project does not tell: the headers of an answer.
+/// Uses curl to read response headers, which `ClusterClient` does not expose.
 enum Curl {
-    /// By name in small letters.
+    /// Posts `body`, and returns the response headers keyed by lowercase name.
     static func headers(of url: String, posting body: String) async throws -> [String: String] {
         guard let curl = findExecutable("curl") else { throw HarnessError("curl is not installed") }
         let output = FileManager.default.temporaryDirectory.appending(path: "apus-curl-\(UUID().uuidString)").path

@@ -4,22 +4,22 @@ import Synchronization
 
 @testable import ApusClientCommands
 
-/// When something was done to which nodes, and when handlers began: so that it can be told whether a second run of a
-/// task had a cause.
+/// Records when faults affected which nodes and when handlers started, to determine whether a fault explains each rerun
+/// of a task.
 ///
-/// Lines of the file of runs carry no time; a look at its size every 50 ms gives one.
+/// The runs file has no timestamps, so start times are derived by sampling its size every 50 ms.
 final class FaultWindows: Sendable {
     private struct Window {
         var nodes: Set<String>
-        var begin: ContinuousClock.Instant
-        var end: ContinuousClock.Instant?
-        var what: String
+        var startTime: ContinuousClock.Instant
+        var endTime: ContinuousClock.Instant?
+        var label: String
     }
 
     private struct State {
         var windows: [Window] = []
-        /// The file's size, and when it was that.
-        var marks: [(bytes: Int, at: ContinuousClock.Instant)] = []
+        /// Timestamped samples of the size of the runs file.
+        var sizeSamples: [(bytes: Int, at: ContinuousClock.Instant)] = []
     }
 
     private let cluster: LocalCluster
@@ -27,35 +27,36 @@ final class FaultWindows: Sendable {
 
     init(_ cluster: LocalCluster) { self.cluster = cluster }
 
-    /// Until it is cancelled.
-    func watch() async throws {
+    /// Samples the size of the runs file until the calling task is cancelled.
+    func sampleRunsFile() async throws {
         while !Task.isCancelled {
             let bytes = cluster.runsFileBytes()
-            state.withLock { $0.marks.append((bytes, .now)) }
+            state.withLock { $0.sizeSamples.append((bytes, .now)) }
             try? await Task.sleep(for: .milliseconds(50))
         }
     }
 
-    /// Does it, and remembers when. Its effects may go on until `end`.
-    func during(_ what: String, _ nodes: [TestNode], _ body: () async throws -> Void) async throws {
+    /// Runs `body`, and records its duration as a fault window for `nodes`.
+    func recordFault(_ label: String, _ nodes: [TestNode], _ body: () async throws -> Void) async throws {
         let index = state.withLock { state in
-            state.windows.append(Window(nodes: Set(nodes.map(\.name)), begin: .now, what: what))
+            state.windows.append(Window(nodes: Set(nodes.map(\.name)), startTime: .now, label: label))
             return state.windows.count - 1
         }
         try await body()
-        state.withLock { $0.windows[index].end = .now }
+        state.withLock { $0.windows[index].endTime = .now }
     }
 
-    /// An attempt takes 30 ms, and its outcome a commit: what began so long before a fault may have been cut off by
-    /// it, on a machine that is busy with other things.
-    private static let before = Duration.seconds(1.5)
-    /// A node that comes back finishes, and takes back, what it had.
-    private static let after = Duration.seconds(1.5)
+    /// How long before a fault a run may start and still be interrupted by it. The margin covers a short attempt and
+    /// the commit of its outcome on a busy machine.
+    private static let marginBefore = Duration.seconds(1.5)
+    /// How long after a fault a returning node may still finish or reclaim its earlier tasks.
+    private static let marginAfter = Duration.seconds(1.5)
 
-    /// How often a task was run again; and the tasks that were, though nothing had happened to the nodes that ran them.
-    func judge(_ runs: [LocalCluster.Run]) -> (repeated: Int, unexplained: [String]) {
-        let (windows, marks) = state.withLock { ($0.windows, $0.marks) }
-        var byTask: [String: [(end: Int, run: LocalCluster.Run)]] = [:]
+    /// Returns the number of reruns, and a description of each task that was rerun although no fault affected the nodes
+    /// that ran it.
+    func classifyReruns(_ runs: [LocalCluster.HandlerRun]) -> (repeated: Int, unexplained: [String]) {
+        let (windows, sizeSamples) = state.withLock { ($0.windows, $0.sizeSamples) }
+        var byTask: [String: [(end: Int, run: LocalCluster.HandlerRun)]] = [:]
         var end = 0
         for run in runs {
             end += run.bytes
@@ -65,23 +66,25 @@ final class FaultWindows: Sendable {
         var unexplained: [String] = []
         for (task, all) in byTask.sorted(by: { $0.key < $1.key }) where all.count > 1 {
             repeated += all.count - 1
-            var story: [String] = []
-            let caused = all.count { end, run in
-                // It began after the last look that did not see it, and before the first that did.
-                let latest = marks.first { $0.bytes >= end }?.at ?? .now
-                let earliest = marks.last { $0.bytes < end }?.at ?? latest
-                let past = windows.last { $0.nodes.contains(run.node) && $0.begin <= latest + Self.before }
-                story.append(
+            var explanations: [String] = []
+            let explainedCount = all.count { end, run in
+                // The run started between the last sample that excludes its line and the first sample that includes it.
+                let latest = sizeSamples.first { $0.bytes >= end }?.at ?? .now
+                let earliest = sizeSamples.last { $0.bytes < end }?.at ?? latest
+                let lastFault = windows.last {
+                    $0.nodes.contains(run.node) && $0.startTime <= latest + Self.marginBefore
+                }
+                explanations.append(
                     "\(run.token) on \(run.node) "
-                        + (past.map { "\(formatDuration(latest - $0.begin)) after \($0.what) began" }
+                        + (lastFault.map { "\(formatDuration(latest - $0.startTime)) after \($0.label) began" }
                             ?? "before any fault"))
                 return windows.contains { window in
-                    window.nodes.contains(run.node) && latest >= window.begin - Self.before
-                        && earliest <= (window.end ?? .now) + Self.after
+                    window.nodes.contains(run.node) && latest >= window.startTime - Self.marginBefore
+                        && earliest <= (window.endTime ?? .now) + Self.marginAfter
                 }
             }
-            // One of them was to be run.
-            if caused < all.count - 1 { unexplained.append("\(task): \(story.joined(separator: "; "))") }
+            // One run of each task is expected and needs no explanation.
+            if explainedCount < all.count - 1 { unexplained.append("\(task): \(explanations.joined(separator: "; "))") }
         }
         return (repeated, unexplained)
     }

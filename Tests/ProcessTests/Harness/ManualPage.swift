@@ -13,36 +13,36 @@ import Foundation
 /// | `<!-- background -->` before a block | keeps its last command running until the page ends |
 struct ManualPage {
     struct Step {
-        /// Counts from 1.
+        /// The 1-based line number of the command on the page.
         var line: Int
         var command: String
         var output = ""
-        var isGoingOn = false
+        var runsInBackground = false
     }
 
     private(set) var steps: [Step] = []
     private(set) var omissions: [String] = []
 
-    /// Throws if nobody can tell whether a block works.
+    /// Parses a page. Throws if a code block is neither runnable nor marked to be skipped.
     init(_ text: String) throws {
         var block: Block?
         var reason: Substring?
-        var isGoingOn = false
+        var runsInBackground = false
         for (index, line) in text.split(separator: "\n", omittingEmptySubsequences: false).enumerated() {
             if let open = block {
                 guard line.hasPrefix("```") else {
                     block?.lines.append(line)
                     continue
                 }
-                if let reason { omissions.append("line \(open.start): \(reason)") } else { try add(open) }
-                if isGoingOn { steps[steps.count - 1].isGoingOn = true }
-                (block, reason, isGoingOn) = (nil, nil, false)
+                if let reason { omissions.append("line \(open.start): \(reason)") } else { try addSteps(open) }
+                if runsInBackground { steps[steps.count - 1].runsInBackground = true }
+                (block, reason, runsInBackground) = (nil, nil, false)
             } else if line.hasPrefix("```") {
                 block = Block(start: index + 2, language: line.dropFirst(3))
             } else if let match = line.wholeMatch(of: /<!-- not run: (.+) -->/) {
                 reason = match.output.1
             } else if line == "<!-- background -->" {
-                isGoingOn = true
+                runsInBackground = true
             }
         }
     }
@@ -53,13 +53,13 @@ struct ManualPage {
         var lines: [Substring] = []
     }
 
-    private mutating func add(_ block: Block) throws {
+    private mutating func addSteps(_ block: Block) throws {
         if let name = block.lines.first?.wholeMatch(of: /(?:#|\/\/) ([a-z_-]+\.[a-z]+)/)?.output.1 {
             let content = block.lines.joined(separator: "\n")
             steps.append(Step(line: block.start, command: "cat >\(name) <<'END OF FILE'\n\(content)\nEND OF FILE"))
         } else if block.language == "console", block.lines.first?.hasPrefix("$ ") == true {
             for (index, line) in block.lines.enumerated() {
-                if index > 0, Self.goesOn(steps[steps.count - 1].command) {
+                if index > 0, Self.continuesOnNextLine(steps[steps.count - 1].command) {
                     steps[steps.count - 1].command += "\n" + line
                 } else if line.hasPrefix("$ ") {
                     steps.append(Step(line: block.start + index, command: String(line.dropFirst(2))))
@@ -72,7 +72,7 @@ struct ManualPage {
         }
     }
 
-    private static func goesOn(_ command: String) -> Bool {
+    private static func continuesOnNextLine(_ command: String) -> Bool {
         command.hasSuffix("\\") || command.count { $0 == "'" } % 2 == 1
     }
 }

@@ -3,86 +3,89 @@ import Synchronization
 
 @testable import ApusClientCommands
 
-/// A network namespace of a test's own: what lives in it sees no interface of the machine but its own.
+/// A network namespace for a test. Processes in the namespace cannot see the host's interfaces.
 struct NetworkNamespace: Hashable, Sendable {
     let name: String
 
-    /// What a command has to begin with to run in it. `ip` becomes the command: the process stays the same.
-    var prefix: [String] {
-        get throws { [try Self.tool, "netns", "exec", name] }
+    /// The prefix that runs a command in this namespace. `ip` replaces itself with the command, so the process ID is
+    /// preserved.
+    var commandPrefix: [String] {
+        get throws { [try Self.ipPath, "netns", "exec", name] }
     }
 
-    // MARK: The tool `ip`
+    // MARK: The `ip` tool
 
-    private static var tool: String {
+    private static var ipPath: String {
         get throws {
-            let places = ["/usr/sbin/ip", "/sbin/ip"]
+            let candidates = ["/usr/sbin/ip", "/sbin/ip"]
             guard
-                let tool = findExecutable("ip") ?? places.first(where: FileManager.default.isExecutableFile(atPath:))
+                let ipPath = findExecutable("ip")
+                    ?? candidates.first(where: FileManager.default.isExecutableFile(atPath:))
             else { throw HarnessError("the tool `ip` (Debian: iproute2) is not installed") }
-            return tool
+            return ipPath
         }
     }
 
-    /// Several commands of `ip`, one a line, in one namespace, or outside of all.
+    /// Runs a batch of `ip` commands in `namespace`, or in the host's namespace if it is nil.
     static func configure(
         in namespace: NetworkNamespace? = nil, _ commands: [String], _ supervisor: Supervisor
     ) async throws {
-        let batch = supervisor.folder + "/ip-\(UUID().uuidString)"
+        let batch = supervisor.directory + "/ip-\(UUID().uuidString)"
         try (commands.joined(separator: "\n") + "\n").write(toFile: batch, atomically: true, encoding: .utf8)
-        let place = namespace.map { ["-n", $0.name] } ?? []
+        let namespaceArguments = namespace.map { ["-n", $0.name] } ?? []
         let process = try launchDetached(
-            tool, place + ["-batch", batch], environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"], log: batch + ".log"
+            ipPath, namespaceArguments + ["-batch", batch], environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"],
+            log: batch + ".log"
         )
         guard try await exitCode(of: process, within: .seconds(10)) == 0 else {
             throw HarnessError("ip fails:\n" + logExcerpt(of: batch + ".log", 5))
         }
     }
 
-    /// Makes namespaces that go with the test.
+    /// Creates namespaces that are deleted when the test ends.
     static func make(_ names: [String], _ supervisor: Supervisor) async throws -> [NetworkNamespace] {
         for name in names { try supervisor.adopt(namespace: name) }
         try await configure(names.map { "netns add \($0)" }, supervisor)
         return names.map { NetworkNamespace(name: $0) }
     }
 
-    /// Why no such thing can be made here; nil if it can. Tried once.
-    static let hindrance = Task<String?, Never> {
+    /// The reason why network namespaces cannot be created on this machine, or nil if they can. The probe runs once.
+    static let unavailableReason = Task<String?, Never> {
         guard geteuid() == 0 else { return "only root may make network namespaces" }
         do {
             let supervisor = try Supervisor()
             do {
                 let name = "apus-\(getpid())-probe"
-                let made = try await make([name], supervisor)
+                let namespaces = try await make([name], supervisor)
                 try await configure(
-                    in: made[0], ["link add one type veth peer name other", "link set one up"], supervisor)
-                let socket = try made[0].open { try PacketSocket(interface: "one") }
+                    in: namespaces[0], ["link add one type veth peer name other", "link set one up"], supervisor)
+                let socket = try namespaces[0].runInside { try PacketSocket(interface: "one") }
                 socket.close()
             } catch {
-                try await supervisor.end()
+                try await supervisor.tearDown()
                 throw error
             }
-            try await supervisor.end()
+            try await supervisor.tearDown()
             return nil
         } catch {
             return "network namespaces are not to be had here: \(error)"
         }
     }
 
-    /// For `.enabled`: tells why, if not.
-    static var arePermitted: Bool {
+    /// Whether tests can create network namespaces, for use in `.enabled`. Prints the reason if they cannot.
+    static var isAvailable: Bool {
         get async {
-            guard let reason = await hindrance.value else { return true }
+            guard let reason = await unavailableReason.value else { return true }
             print("skipped: \(reason)")
             return false
         }
     }
 
-    // MARK: Sockets in it
+    // MARK: Running inside the namespace
 
-    /// Moves the calling thread into it, for good: only for threads that are ended afterwards.
+    /// Moves the calling thread into this namespace permanently. Call this only on a dedicated thread.
     func enter() throws {
-        // The C library's function is not imported, since it is an extension of Linux.
+        // Swift does not import `setns`, because it is a Linux extension.
         typealias SetNamespace = @convention(c) (Int32, Int32) -> Int32
         guard let symbol = dlsym(nil, "setns") else { throw HarnessError("there is no setns") }
         let descriptor = Glibc.open("/run/netns/" + name, O_RDONLY | O_CLOEXEC)
@@ -94,8 +97,9 @@ struct NetworkNamespace: Hashable, Sendable {
         }
     }
 
-    /// Runs `body` on a thread inside. Sockets that it opens stay there. Blocks meanwhile.
-    func open<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) throws -> Value {
+    /// Runs `body` on a new thread in this namespace, and blocks until it returns. Sockets that `body` opens remain in
+    /// the namespace.
+    func runInside<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) throws -> Value {
         let outcome = Mutex<Result<Value, any Error>?>(nil)
         let isDone = DispatchSemaphore(value: 0)
         let thread = Thread {

@@ -2,17 +2,18 @@ import Foundation
 
 @testable import ApusClientCommands
 
-/// A name server that answers nothing: whatever its clients look up takes them ten seconds, unless `/etc/hosts` has it.
+/// A DNS server that never responds, so each lookup blocks for ten seconds unless `/etc/hosts` has the name.
 ///
-/// On a loopback address of its own, since port 53 cannot be chosen. Only root may open that, and show it to others.
+/// The server uses a random loopback address, because resolvers always use port 53. Binding that port and mounting the
+/// resolver configuration both require root.
 final class SilentNameServer: Sendable {
     private let descriptor: Int32
     private let configuration: String
 
-    /// - Parameter supervisor: with whose folder its settings go.
+    /// - Parameter supervisor: The supervisor whose directory holds the generated `resolv.conf`.
     init(_ supervisor: Supervisor) throws {
         let host = (1...3).map { _ in String(UInt8.random(in: 1...254)) }.joined(separator: ".")
-        configuration = supervisor.folder + "/resolv.conf"
+        configuration = supervisor.directory + "/resolv.conf"
         try "nameserver 127.\(host)\n".write(toFile: configuration, atomically: true, encoding: .utf8)
         descriptor = socket(AF_INET, Int32(SOCK_DGRAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
         var address = sockaddr_in()
@@ -32,8 +33,8 @@ final class SilentNameServer: Sendable {
 
     deinit { close(descriptor) }
 
-    /// What a command has to begin with to ask it, and nobody else.
-    var prefix: [String] {
+    /// The prefix that runs a command with this server as its only DNS server.
+    var commandPrefix: [String] {
         get throws {
             guard let unshare = findExecutable("unshare") else { throw HarnessError("unshare is not installed") }
             let script = #"mount --bind "$0" /etc/resolv.conf && exec "$@""#

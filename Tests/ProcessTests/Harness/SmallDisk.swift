@@ -2,70 +2,70 @@ import Foundation
 
 @testable import ApusClientCommands
 
-/// A file system of a few megabytes that only the processes of a test see: a tmpfs in a mount namespace of its own,
-/// which a sleeping process keeps alive. Its end is the end of both.
+/// A size-limited file system that only a test's processes can see: a tmpfs in a private mount namespace. A sleeping
+/// process keeps the namespace alive, and both disappear when that process exits.
 struct SmallDisk: Sendable {
-    let folder: String
+    let directory: String
     private let holder: ProcessIdentity
 
-    /// - Parameter folder: has to exist.
-    init(_ folder: String, megabytes: Int, _ supervisor: Supervisor) async throws {
-        self.folder = folder
+    /// - Parameter directory: The mount point, which must exist.
+    init(_ directory: String, megabytes: Int, _ supervisor: Supervisor) async throws {
+        self.directory = directory
         guard let unshare = findExecutable("unshare") else { throw HarnessError("unshare is not installed") }
-        let log = supervisor.folder + "/disk-\(UUID().uuidString)"
+        let log = supervisor.directory + "/disk-\(UUID().uuidString)"
         let script = """
             mount -t tmpfs -o size=\(megabytes)m tmpfs "$0" && echo mounted && exec sleep 900
             """
         holder = try launchDetached(
-            unshare, ["--mount", "sh", "-c", script, folder],
+            unshare, ["--mount", "sh", "-c", script, directory],
             environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"], log: log)
         try supervisor.adopt(holder)
-        let isThere = try await pollUntil(within: .seconds(5), every: .milliseconds(10)) {
+        let isMounted = try await pollUntil(within: .seconds(5), every: .milliseconds(10)) {
             guard holder.isAlive else { throw HarnessError("no small disk:\n" + logExcerpt(of: log, 3)) }
             return try String(contentsOfFile: log, encoding: .utf8).contains("mounted")
         }
-        guard isThere else { throw HarnessError("no small disk:\n" + logExcerpt(of: log, 3)) }
+        guard isMounted else { throw HarnessError("no small disk:\n" + logExcerpt(of: log, 3)) }
     }
 
-    /// What a command has to begin with to see it.
-    var prefix: [String] {
+    /// The prefix that runs a command in the disk's mount namespace.
+    var commandPrefix: [String] {
         get throws {
             guard let nsenter = findExecutable("nsenter") else { throw HarnessError("nsenter is not installed") }
             return [nsenter, "--mount=/proc/\(holder.pid)/ns/mnt", "--"]
         }
     }
 
-    /// The same folder as this process sees it.
-    var outside: String { "/proc/\(holder.pid)/root" + folder }
+    /// The path through which the test process can access the disk.
+    var hostPath: String { "/proc/\(holder.pid)/root" + directory }
 
     var freeBytes: Int {
         get throws {
-            let attributes = try FileManager.default.attributesOfFileSystem(forPath: outside)
+            let attributes = try FileManager.default.attributesOfFileSystem(forPath: hostPath)
             return (attributes[.systemFreeSize] as? NSNumber)?.intValue ?? 0
         }
     }
 
-    /// Why no such thing can be made here; nil if it can. Tried once.
-    private static let hindrance = Task<String?, Never> {
+    /// The reason why a small disk cannot be mounted on this machine, or nil if it can. The probe runs once.
+    private static let unavailableReason = Task<String?, Never> {
         guard geteuid() == 0 else { return "only root may mount a small disk" }
         do {
             let supervisor = try Supervisor()
             do {
-                _ = try await SmallDisk(supervisor.folder, megabytes: 1, supervisor)
+                _ = try await SmallDisk(supervisor.directory, megabytes: 1, supervisor)
             } catch {
-                try await supervisor.end()
+                try await supervisor.tearDown()
                 throw error
             }
-            try await supervisor.end()
+            try await supervisor.tearDown()
             return nil
         } catch {
             return "mount namespaces are not to be had here: \(error)"
         }
     }
 
-    static var arePermitted: Bool {
+    static var isAvailable: Bool {
         get async {
-            guard let reason = await hindrance.value else { return true }
+            guard let reason = await unavailableReason.value else { return true }
             print("skipped: \(reason)")
             return false
         }

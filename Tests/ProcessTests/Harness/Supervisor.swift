@@ -2,16 +2,18 @@ import Foundation
 
 @testable import ApusClientCommands
 
-/// Ends what a test has started, however the test ends: also when its process crashes, is killed, or hits a time limit.
+/// Cleans up everything that a test started, even if the test process crashes, is killed, or exceeds its time limit.
 ///
-/// A shell in a session of its own reads lines from a named pipe: `process PID START-TICKS` and `namespace NAME`. The
-/// end of the pipe is the end of the test: then it kills the processes that it was told of, if they are still the
-/// same ones, removes the network namespaces (and with them what is plugged into them), and the test's folder. Processes of
-/// processes, as `apus up` starts them, it knows by the folder's name, which no other process has in its arguments or its
-/// environment.
-/// (`PR_SET_PDEATHSIG` would not do: it fires when the *thread* that started a process ends.)
+/// A shell in a separate session reads `process PID START-TICKS` and `namespace NAME` lines from a named pipe. When the
+/// pipe closes, the shell kills each registered process whose start time still matches. It then deletes the network
+/// namespaces with their interfaces, and the test's directory.
+///
+/// The shell also kills indirect children, such as the nodes that `apus up` starts. It finds them by the unique
+/// directory name in their arguments or environment.
+///
+/// `PR_SET_PDEATHSIG` is not an alternative, because it fires when the *thread* that started a process exits.
 final class Supervisor: Sendable {
-    let folder: String
+    let directory: String
     private let pipe: Int32
     private let shell: ProcessIdentity
 
@@ -35,39 +37,39 @@ final class Supervisor: Sendable {
         """
 
     init() throws {
-        folder = FileManager.default.temporaryDirectory.appending(path: "apus-cluster-\(UUID().uuidString)").path
-        try FileManager.default.createDirectory(atPath: folder, withIntermediateDirectories: true)
-        guard mkfifo(folder + "/pipe", 0o600) == 0 else {
+        directory = FileManager.default.temporaryDirectory.appending(path: "apus-cluster-\(UUID().uuidString)").path
+        try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
+        guard mkfifo(directory + "/pipe", 0o600) == 0 else {
             throw HarnessError("mkfifo: \(String(cString: strerror(errno)))")
         }
-        // For reading too, so that opening does not wait for the shell.
-        pipe = open(folder + "/pipe", O_RDWR | O_CLOEXEC)
+        // Opening for both reading and writing does not block until the shell opens the pipe.
+        pipe = open(directory + "/pipe", O_RDWR | O_CLOEXEC)
         guard pipe >= 0 else { throw HarnessError("open: \(String(cString: strerror(errno)))") }
         shell = try launchDetached(
-            "/bin/sh", ["-c", Self.script, folder], environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"],
+            "/bin/sh", ["-c", Self.script, directory], environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"],
             log: "/dev/null")
     }
 
-    /// From now on the process ends with the test.
+    /// Registers a process to be killed when the test ends.
     func adopt(_ process: ProcessIdentity) throws {
-        guard tell("process \(process.pid) \(process.startTicks)") else {
+        guard writeLine("process \(process.pid) \(process.startTicks)") else {
             process.signal(SIGKILL)
             throw HarnessError("the supervisor's pipe is full or closed")
         }
     }
 
-    /// From now on the network namespace goes with the test. It need not exist yet.
+    /// Registers a network namespace to be deleted when the test ends. The namespace does not need to exist yet.
     func adopt(namespace: String) throws {
-        guard tell("namespace \(namespace)") else { throw HarnessError("the supervisor's pipe is full or closed") }
+        guard writeLine("namespace \(namespace)") else { throw HarnessError("the supervisor's pipe is full or closed") }
     }
 
-    private func tell(_ line: String) -> Bool {
+    private func writeLine(_ line: String) -> Bool {
         let bytes = Array((line + "\n").utf8)
         return write(pipe, bytes, bytes.count) == bytes.count
     }
 
-    /// Kills what is left and removes the folder.
-    func end() async throws {
+    /// Kills the remaining processes and removes the directory.
+    func tearDown() async throws {
         close(pipe)
         guard try await shell.waitForExit(within: .seconds(20)) else {
             throw HarnessError("the supervisor does not end")
@@ -75,7 +77,7 @@ final class Supervisor: Sendable {
     }
 }
 
-/// Something went wrong around a test, or what it waited for did not come.
+/// A failure in the test harness, or a timeout while waiting for a condition.
 struct HarnessError: Error, CustomStringConvertible {
     var description: String
 

@@ -5,16 +5,16 @@ import Testing
 
 extension ProcessTests {
     @Suite struct Supervisors {
-        /// As after a time limit in the middle of `apus up`, which has told nobody yet what it started.
-        @Test func aProcessNobodyToldOfEndsWithTheTest() async throws {
+        /// This happens when a test times out during `apus up`, before the started processes have been registered.
+        @Test func tearDownKillsUnregisteredProcessButNotUnrelatedProcess() async throws {
             let supervisor = try Supervisor()
             let process = try launchDetached(
-                "/bin/sleep", ["600"], environment: ["APUS_HOME": supervisor.folder + "/home"], log: "/dev/null")
-            let neighbour = try launchDetached("/bin/sleep", ["600"], environment: [:], log: "/dev/null")
-            defer { neighbour.signal(SIGKILL) }
-            try await supervisor.end()
+                "/bin/sleep", ["600"], environment: ["APUS_HOME": supervisor.directory + "/home"], log: "/dev/null")
+            let unrelated = try launchDetached("/bin/sleep", ["600"], environment: [:], log: "/dev/null")
+            defer { unrelated.signal(SIGKILL) }
+            try await supervisor.tearDown()
             #expect(try await process.waitForExit(within: .seconds(5)))
-            #expect(neighbour.state == .running)
+            #expect(unrelated.state == .running)
         }
     }
 }

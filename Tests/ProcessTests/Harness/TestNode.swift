@@ -8,113 +8,118 @@ import Testing
 
 @testable import ApusClientCommands
 
-/// Where a process of a test runs.
-struct Place: Sendable {
-    /// The address that others reach it at.
+/// The network address and namespace in which a test process runs.
+struct LaunchContext: Sendable {
+    /// The address at which other processes reach this process.
     var host = "127.0.0.1"
-    /// A command that becomes the process: `ip netns exec NAME`.
-    var prefix: [String] = []
+    /// A command prefix that replaces itself with the process, such as `ip netns exec NAME`.
+    var commandPrefix: [String] = []
 
     func launch(
         _ executable: String, _ arguments: [String], environment: [String: String] = [:], log: String
     ) throws -> ProcessIdentity {
-        let words = prefix + [executable] + arguments
+        let commandLine = commandPrefix + [executable] + arguments
         return try launchDetached(
-            words[0], Array(words.dropFirst()), environment: Binary.environment.merging(environment) { $1 }, log: log)
+            commandLine[0], Array(commandLine.dropFirst()), environment: Binary.environment.merging(environment) { $1 },
+            log: log)
     }
 }
 
-/// One node of a test's cluster: its process, and its API.
+/// A node of a test cluster, with methods to control its process and call its API.
 final class TestNode: Sendable {
     let name: String
     let httpPort: UInt16
     let peerPort: UInt16
     let log: String
-    /// What must survive a restart.
-    let data: String
-    private let place: Place
+    /// The directory that persists across restarts.
+    let dataDirectory: String
+    private let launchContext: LaunchContext
     private let arguments: [String]
     private let environment: [String: String]
     private let supervisor: Supervisor
-    private let current: Mutex<ProcessIdentity?>
+    private let currentProcess: Mutex<ProcessIdentity?>
 
     var url: String { "http://127.0.0.1:\(httpPort)" }
 
-    /// - Parameter further: settings besides those that follow from the others.
+    /// - Parameter extraArguments: Command-line arguments in addition to the name, addresses and data directory.
     init(
-        name: String, httpPort: UInt16, peerPort: UInt16, folder: String, place: Place = Place(),
-        arguments further: [String], environment: [String: String] = [:], supervisor: Supervisor
+        name: String, httpPort: UInt16, peerPort: UInt16, directory: String,
+        launchContext: LaunchContext = LaunchContext(),
+        arguments extraArguments: [String], environment: [String: String] = [:], supervisor: Supervisor
     ) throws {
         self.name = name
-        self.place = place
+        self.launchContext = launchContext
         self.httpPort = httpPort
         self.peerPort = peerPort
         self.supervisor = supervisor
         self.environment = environment
-        log = folder + "/log"
-        data = folder + "/data"
-        let peer = "\(place.host):\(peerPort)"
+        log = directory + "/log"
+        dataDirectory = directory + "/data"
+        let peer = "\(launchContext.host):\(peerPort)"
         arguments =
             [
                 "node", "--name", name, "--http", "127.0.0.1:\(httpPort)", "--peer", peer, "--gossip", peer,
-                "--data", data,
-            ] + further
-        current = Mutex(nil)
-        try FileManager.default.createDirectory(atPath: data, withIntermediateDirectories: true)
+                "--data", dataDirectory,
+            ] + extraArguments
+        currentProcess = Mutex(nil)
+        try FileManager.default.createDirectory(atPath: dataDirectory, withIntermediateDirectories: true)
     }
 
-    /// One with the same folder and some other settings.
-    func with(_ settings: [String]) -> TestNode { TestNode(self, settings) }
+    /// Returns an unstarted copy of this node with the same data directory. `settings` holds pairs of flags and values
+    /// to add or replace.
+    func overriding(_ settings: [String]) -> TestNode { TestNode(self, settings) }
 
-    /// One of the same name and with the same settings on another machine, as it were: with an empty folder and other ports.
-    func elsewhere() throws -> TestNode {
+    /// Returns an unstarted node with the same name and settings but with an empty data directory and new ports, as if
+    /// on another machine.
+    func makeReplacement() throws -> TestNode {
         let ports = try LocalCluster.choosePorts(2)
-        let folder = data + "-elsewhere-\(ports[0])"
-        try FileManager.default.createDirectory(atPath: folder, withIntermediateDirectories: true)
-        let peer = "\(place.host):\(ports[1])"
+        let directory = dataDirectory + "-elsewhere-\(ports[0])"
+        try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
+        let peer = "\(launchContext.host):\(ports[1])"
         let settings = [
-            "--http", "127.0.0.1:\(ports[0])", "--peer", peer, "--gossip", peer, "--data", folder,
+            "--http", "127.0.0.1:\(ports[0])", "--peer", peer, "--gossip", peer, "--data", directory,
         ]
-        return TestNode(self, settings, httpPort: ports[0], peerPort: ports[1], data: folder)
+        return TestNode(self, settings, httpPort: ports[0], peerPort: ports[1], dataDirectory: directory)
     }
 
     private init(
-        _ other: TestNode, _ settings: [String], httpPort: UInt16? = nil, peerPort: UInt16? = nil, data: String? = nil
+        _ other: TestNode, _ settings: [String], httpPort: UInt16? = nil, peerPort: UInt16? = nil,
+        dataDirectory: String? = nil
     ) {
         name = other.name
         self.httpPort = httpPort ?? other.httpPort
         self.peerPort = peerPort ?? other.peerPort
-        log = data.map { $0 + ".log" } ?? other.log
-        self.data = data ?? other.data
-        place = other.place
+        log = dataDirectory.map { $0 + ".log" } ?? other.log
+        self.dataDirectory = dataDirectory ?? other.dataDirectory
+        launchContext = other.launchContext
         supervisor = other.supervisor
         environment = other.environment
-        current = Mutex(nil)
-        var words = other.arguments
+        currentProcess = Mutex(nil)
+        var commandLine = other.arguments
         for index in stride(from: 0, to: settings.count, by: 2) {
-            guard let flag = words.firstIndex(of: settings[index]) else {
-                words += settings[index...(index + 1)]
+            guard let flag = commandLine.firstIndex(of: settings[index]) else {
+                commandLine += settings[index...(index + 1)]
                 continue
             }
-            words[flag + 1] = settings[index + 1]
+            commandLine[flag + 1] = settings[index + 1]
         }
-        arguments = words
+        arguments = commandLine
     }
 
-    // MARK: Its process
+    // MARK: Process control
 
     private var process: ProcessIdentity {
         get throws {
-            guard let process = current.withLock({ $0 }) else { throw HarnessError("\(name) was never started") }
+            guard let process = currentProcess.withLock({ $0 }) else { throw HarnessError("\(name) was never started") }
             return process
         }
     }
 
     func start(_ version: Binary.Version = .tested) throws {
-        let process = try place.launch(
+        let process = try launchContext.launch(
             version.path, arguments, environment: environment.merging(version.environment) { $1 }, log: log)
         try supervisor.adopt(process)
-        current.withLock { $0 = process }
+        currentProcess.withLock { $0 = process }
     }
 
     func signal(_ number: Int32) throws {
@@ -126,24 +131,24 @@ final class TestNode: Sendable {
         try await reap()
     }
 
-    /// After a signal that ends it.
+    /// Waits for the process to exit after a fatal signal.
     func reap() async throws { _ = try await exitCode(of: process, within: .seconds(5)) }
 
-    /// What a lost disk leaves.
+    /// Empties the data directory to simulate a lost disk.
     func wipe() throws {
-        try FileManager.default.removeItem(atPath: data)
-        try FileManager.default.createDirectory(atPath: data, withIntermediateDirectories: true)
+        try FileManager.default.removeItem(atPath: dataDirectory)
+        try FileManager.default.createDirectory(atPath: dataDirectory, withIntermediateDirectories: true)
     }
 
-    /// Starts it, and waits for it to end by itself. Returns its exit code and what it wrote.
-    func startInVain(within limit: Duration = .seconds(20)) async throws -> (code: Int32, output: String) {
+    /// Starts the node, and waits for it to exit by itself. Returns its exit code and output.
+    func runUntilExit(within timeout: Duration = .seconds(20)) async throws -> (code: Int32, output: String) {
         let before = try logLength
         try start()
-        let code = try await exitCode(of: process, within: limit)
+        let code = try await exitCode(of: process, within: timeout)
         return (code, try String(decoding: Data(contentsOf: URL(filePath: log)).dropFirst(before), as: UTF8.self))
     }
 
-    /// To look only at what comes after.
+    /// The current size of the log in bytes, which lets a test read only later output.
     var logLength: Int {
         get throws {
             guard FileManager.default.fileExists(atPath: log) else { return 0 }
@@ -151,15 +156,15 @@ final class TestNode: Sendable {
         }
     }
 
-    /// Asks it to leave. Returns its exit code.
-    func terminate(within limit: Duration) async throws -> Int32 {
+    /// Sends SIGTERM, waits for the node to leave, and returns its exit code.
+    func terminate(within timeout: Duration) async throws -> Int32 {
         try signal(SIGTERM)
-        return try await exitCode(of: process, within: limit)
+        return try await exitCode(of: process, within: timeout)
     }
 
-    var isAlive: Bool { current.withLock { $0?.isAlive == true } }
+    var isAlive: Bool { currentProcess.withLock { $0?.isAlive == true } }
 
-    // MARK: Its API
+    // MARK: HTTP API
 
     func send(_ method: HTTPRequest.Method, _ path: String, body: String? = nil) async throws -> ClusterClient.Response
     {
@@ -175,17 +180,17 @@ final class TestNode: Sendable {
         return try await send(.post, "/api/tasks", body: body).document(as: AcceptedDocument.self)
     }
 
-    /// A task as JSON.
-    func accept(_ task: String) async throws -> AcceptedDocument {
+    /// Submits one task, given as a JSON object.
+    func submit(json task: String) async throws -> AcceptedDocument {
         try await send(.post, "/api/tasks", body: task).document(as: AcceptedDocument.self)
     }
 
-    /// All in one request; every one has to be accepted.
+    /// Submits `count` identical tasks in one batch, and expects all to be accepted.
     func submit(_ count: Int, _ type: String, _ payload: String) async throws -> [TaskID] {
         try await submit(Array(repeating: #"{"task_type": "\#(type)", "payload": \#(payload)}"#, count: count))
     }
 
-    /// The same, with tasks of several kinds, each as JSON.
+    /// Submits tasks, each given as a JSON object, in one batch, and expects all to be accepted.
     func submit(_ tasks: [String]) async throws -> [TaskID] {
         let body = "[" + tasks.joined(separator: ",") + "]"
         let batch = try await send(.post, "/api/tasks/batch", body: body).document(as: BatchDocument.self)

@@ -6,10 +6,10 @@ import Foundation
 import HTTPTypes
 import Synchronization
 
-/// Takes spans over OTLP/HTTP, and notes what is not as the protocol wants it.
+/// An OTLP/HTTP server that collects spans and records protocol violations.
 ///
-/// Four things go wrong where JSON is made by the book of Protocol Buffers: ids in Base64, enumerations as words, 64-bit integers as
-/// numbers, and names with underscores.
+/// It checks for four common mistakes of generic Protocol Buffers JSON encoders: Base64 IDs, enum values as names,
+/// 64-bit integers as numbers, and field names with underscores.
 final class TraceReceiver: Sendable {
     struct Span: Hashable, Sendable {
         var trace: String
@@ -22,35 +22,35 @@ final class TraceReceiver: Sendable {
         var node: String? { attributes["apus.node"] }
     }
 
-    private final class Heard: Sendable {
-        let all = Mutex<(spans: [Span], faults: [String])>(([], []))
+    private final class Recorder: Sendable {
+        let state = Mutex<(spans: [Span], faults: [String])>(([], []))
 
-        func take(_ request: Request) {
-            let result = Result { try read(request) }
-            all.withLock { heard in
+        func recordRequest(_ request: Request) {
+            let result = Result { try parseSpans(request) }
+            state.withLock { recorder in
                 switch result {
-                case .success(let spans): heard.spans += spans
-                case .failure(let error): heard.faults.append("\(error)")
+                case .success(let spans): recorder.spans += spans
+                case .failure(let error): recorder.faults.append("\(error)")
                 }
             }
         }
 
-        private func read(_ request: Request) throws -> [Span] {
+        private func parseSpans(_ request: Request) throws -> [Span] {
             guard request.head.target == "/v1/traces", request.headers[.contentType] == "application/json" else {
                 throw HarnessError("\(request.head.target) of \(request.headers)")
             }
             let body = try JSONDecoder().decode(JSONValue.self, from: Data(request.body))
-            if let name = names(body).first(where: { $0.contains("_") || $0.first?.isLowercase != true }) {
+            if let name = allKeys(body).first(where: { $0.contains("_") || $0.first?.isLowercase != true }) {
                 throw HarnessError("\(name) is not in lowerCamelCase")
             }
             return try elements(body["resourceSpans"]).flatMap { try elements($0["scopeSpans"]) }
-                .flatMap { try elements($0["spans"]) }.map(span)
+                .flatMap { try elements($0["spans"]) }.map(parseSpan)
         }
 
-        private func names(_ value: JSONValue) -> [String] {
+        private func allKeys(_ value: JSONValue) -> [String] {
             switch value {
-            case .object(let members): members.flatMap { [$0.key] + names($0.value) }
-            case .array(let elements): elements.flatMap(names)
+            case .object(let members): members.flatMap { [$0.key] + allKeys($0.value) }
+            case .array(let elements): elements.flatMap(allKeys)
             default: []
             }
         }
@@ -62,7 +62,7 @@ final class TraceReceiver: Sendable {
             return elements
         }
 
-        private func span(_ value: JSONValue) throws -> Span {
+        private func parseSpan(_ value: JSONValue) throws -> Span {
             func id(_ name: String, _ count: Int) throws -> String {
                 guard case .string(let text) = value[name], text.count == count,
                     text.allSatisfy({ $0.isHexDigit && !$0.isUppercase }), text.contains(where: { $0 != "0" })
@@ -80,11 +80,11 @@ final class TraceReceiver: Sendable {
             }
             var attributes: [String: String] = [:]
             for attribute in try elements(value["attributes"]) {
-                guard case .string(let key) = attribute["key"], let told = attribute["value"] else {
+                guard case .string(let key) = attribute["key"], let attributeValue = attribute["value"] else {
                     throw HarnessError("no attribute: \(attribute)")
                 }
-                if case .string(let text) = told["stringValue"] { attributes[key] = text }
-                if let number = told["intValue"] {
+                if case .string(let text) = attributeValue["stringValue"] { attributes[key] = text }
+                if let number = attributeValue["intValue"] {
                     guard case .string(let text) = number, Int64(text) != nil else {
                         throw HarnessError("\(key) is a number, and no text")
                     }
@@ -102,7 +102,7 @@ final class TraceReceiver: Sendable {
 
     private let loop: EventLoop
     private let server: HTTPServer
-    private let heard = Heard()
+    private let recorder = Recorder()
     let url: String
 
     init() async throws {
@@ -111,8 +111,8 @@ final class TraceReceiver: Sendable {
         server = HTTPServer(
             on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: ServerSettings(),
             runsInline: { _ in true }, faultResponse: { _ in Response(status: .badRequest) },
-            handler: { [heard] request in
-                heard.take(request)
+            handler: { [recorder] request in
+                recorder.recordRequest(request)
                 return Response(status: .ok, headers: [.contentType: "application/json"], body: Array("{}".utf8))
             })
         let address = try await server.start(at: Address(host: "127.0.0.1", port: 0), onFailure: { _ in })
@@ -124,6 +124,6 @@ final class TraceReceiver: Sendable {
         await loop.shutdown()
     }
 
-    func spans(of trace: String) -> [Span] { heard.all.withLock { $0.spans.filter { $0.trace == trace } } }
-    var faults: [String] { heard.all.withLock { $0.faults } }
+    func spans(of trace: String) -> [Span] { recorder.state.withLock { $0.spans.filter { $0.trace == trace } } }
+    var faults: [String] { recorder.state.withLock { $0.faults } }
 }

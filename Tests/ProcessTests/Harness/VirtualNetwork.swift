@@ -2,26 +2,26 @@ import Foundation
 
 @testable import ApusClientCommands
 
-/// Hosts on one switch: a network namespace each, with a veth to the switch's own. Nothing of the machine's
-/// interfaces is touched, and all of it goes with the test.
+/// Hosts connected by a virtual switch. Each host is a network namespace with a veth link to the switch's namespace.
+/// The machine's own interfaces are unaffected, and everything is removed when the test ends.
 final class VirtualNetwork: Sendable {
     let hosts: [NetworkNamespace]
-    private let center: NetworkNamespace
-    private let exchange: VirtualSwitch
-    private let relays: [Relay]
+    private let switchNamespace: NetworkNamespace
+    private let virtualSwitch: VirtualSwitch
+    private let forwarders: [PortForwarder]
     private let supervisor: Supervisor
 
-    /// - Parameter relayed: for each host, the ports on its loopback address that this process wants to reach at the
-    /// same   ports here.
-    init(relayed: [[UInt16]], seed: UInt64, _ supervisor: Supervisor) async throws {
+    /// - Parameter forwardedPorts: For each host, the loopback ports to make reachable from the test process under the
+    ///   same numbers.
+    init(forwardedPorts: [[UInt16]], seed: UInt64, _ supervisor: Supervisor) async throws {
         self.supervisor = supervisor
-        let count = relayed.count
-        // Short, and of this test alone: the process and the supervisor's folder are.
-        let run = "apus-\(getpid())-\(supervisor.folder.suffix(6).lowercased())"
-        let names = ["\(run)-switch"] + (1...count).map { "\(run)-\($0)" }
-        let made = try await NetworkNamespace.make(names, supervisor)
-        center = made[0]
-        hosts = Array(made.dropFirst())
+        let count = forwardedPorts.count
+        // The process ID and the supervisor's directory make the names unique to this test.
+        let namePrefix = "apus-\(getpid())-\(supervisor.directory.suffix(6).lowercased())"
+        let names = ["\(namePrefix)-switch"] + (1...count).map { "\(namePrefix)-\($0)" }
+        let namespaces = try await NetworkNamespace.make(names, supervisor)
+        switchNamespace = namespaces[0]
+        hosts = Array(namespaces.dropFirst())
         var cables: [String] = []
         for index in 0..<count {
             cables.append(
@@ -29,24 +29,24 @@ final class VirtualNetwork: Sendable {
                     + "address 02:00:00:00:00:\(hexadecimal(index + 1)) netns \(hosts[index].name)")
             cables.append("link set \(Self.port(index)) up")
         }
-        try await NetworkNamespace.configure(in: center, cables, supervisor)
+        try await NetworkNamespace.configure(in: switchNamespace, cables, supervisor)
         for (index, host) in hosts.enumerated() {
             try await NetworkNamespace.configure(
                 in: host,
                 ["link set lo up", "address add \(Self.address(index))/24 dev eth0", "link set eth0 up"], supervisor)
         }
-        let ports = try center.open { try (0..<count).map { try PacketSocket(interface: Self.port($0)) } }
-        exchange = VirtualSwitch(ports, seed: seed)
-        var relays: [Relay] = []
-        for (host, ports) in zip(hosts, relayed) {
-            for port in ports { relays.append(try Relay(port: port, into: host)) }
+        let ports = try switchNamespace.runInside { try (0..<count).map { try PacketSocket(interface: Self.port($0)) } }
+        virtualSwitch = VirtualSwitch(ports, seed: seed)
+        var forwarders: [PortForwarder] = []
+        for (host, ports) in zip(hosts, forwardedPorts) {
+            for port in ports { forwarders.append(try PortForwarder(port: port, into: host)) }
         }
-        self.relays = relays
+        self.forwarders = forwarders
     }
 
     func close() {
-        exchange.close()
-        for relay in relays { relay.close() }
+        virtualSwitch.close()
+        for forwarder in forwarders { forwarder.close() }
     }
 
     static func address(_ index: Int) -> String { "10.98.76.\(index + 1)" }
@@ -54,34 +54,34 @@ final class VirtualNetwork: Sendable {
 
     // MARK: Faults
 
-    /// Nothing goes from `sender` to `receiver`; the other way it does.
-    func cutOneWay(_ sender: Int, _ receiver: Int) { exchange.set(.cut, from: sender, to: receiver) }
+    /// Blocks frames from `sender` to `receiver`, but not in the opposite direction.
+    func cutOneWay(_ sender: Int, _ receiver: Int) { virtualSwitch.set(.cut, from: sender, to: receiver) }
 
-    func cut(_ one: Int, _ other: Int, by wire: Wire = .cut) {
-        exchange.set(wire, from: one, to: other)
-        exchange.set(wire, from: other, to: one)
+    func cut(_ one: Int, _ other: Int, by conditions: LinkConditions = .cut) {
+        virtualSwitch.set(conditions, from: one, to: other)
+        virtualSwitch.set(conditions, from: other, to: one)
     }
 
-    /// Nothing goes between those of `side` and all others.
-    func isolate(_ side: [Int], by wire: Wire = .cut) {
+    /// Partitions the hosts in `side` from all other hosts.
+    func isolate(_ side: [Int], by conditions: LinkConditions = .cut) {
         for one in side {
             for other in hosts.indices where !side.contains(other) {
-                exchange.set(wire, from: one, to: other)
-                exchange.set(wire, from: other, to: one)
+                virtualSwitch.set(conditions, from: one, to: other)
+                virtualSwitch.set(conditions, from: other, to: one)
             }
         }
     }
 
-    func setAll(_ wire: Wire) { exchange.setAll(wire) }
-    func heal() { exchange.setAll(Wire()) }
+    func setAll(_ conditions: LinkConditions) { virtualSwitch.setAll(conditions) }
+    func heal() { virtualSwitch.setAll(LinkConditions()) }
 
-    /// Pulls the cable out of the switch: the host's interface loses its carrier.
+    /// Simulates unplugging a host's cable, so that its interface loses its carrier.
     func unplug(_ index: Int) async throws {
-        try await NetworkNamespace.configure(in: center, ["link set \(Self.port(index)) down"], supervisor)
+        try await NetworkNamespace.configure(in: switchNamespace, ["link set \(Self.port(index)) down"], supervisor)
     }
 
     func plug(_ index: Int) async throws {
-        try await NetworkNamespace.configure(in: center, ["link set \(Self.port(index)) up"], supervisor)
+        try await NetworkNamespace.configure(in: switchNamespace, ["link set \(Self.port(index)) up"], supervisor)
     }
 }
 

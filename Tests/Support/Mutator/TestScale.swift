@@ -6,7 +6,7 @@ import Glibc
 public enum TestScale {
     public static let isQuick = getenv("APUS_QUICK").map { String(cString: $0) } == "1"
 
-    /// The seeds or cases to run: all of them, or in a quick run the first and every `step`th after it.
+    /// Returns the seeds or cases to run: all of them, or in a quick run the first and every `step`th after it.
     public static func sample<Case>(_ cases: some Sequence<Case>, every step: Int) -> [Case] {
         cases.enumerated().filter { !isQuick || $0.offset.isMultiple(of: step) }.map(\.element)
     }

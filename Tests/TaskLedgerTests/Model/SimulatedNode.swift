@@ -1,35 +1,35 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// One node of a simulation: the real machines, and what a process around them has to remember.
+/// A simulated node: the production state machines, and the state that a real process keeps around them.
 final class SimulatedNode {
     let name: NodeName
     var generation: UInt64 = 0
     var store = StoreID(0)
-    /// Rises with every start: what a process of the past scheduled does nothing.
+    /// Incremented on every start, so that events scheduled by an earlier process are ignored.
     var process = 0
     var isUp = false
-    /// Gossip calls it gone though it lives.
+    /// Whether gossip wrongly reports this live node as dead.
     var isSuspected = false
     var isDraining = false
-    /// When gossip notices a crash.
+    /// The time at which gossip detects this node's crash.
     var goneAt = Instant.zero
     var owner: TaskOwner
     var replicas: [LedgerID: Replica] = [:]
     var holder: LeaseHolder
     var view: SimulatedView?
     var offers: Set<LedgerID> = []
-    /// Until when nothing may start of what it has inherited.
-    var rests: [LedgerID: Instant] = [:]
+    /// The end of the fencing delay of each inherited ledger.
+    var fencingDeadlines: [LedgerID: Instant] = [:]
     var effects: [OwnerEffect] = []
-    /// Requests to other nodes whose failure matters.
-    var grantsUnderWay: [UInt64: (to: NodeName, attempts: [AttemptID])] = [:]
+    /// Unacknowledged grants by request number. A grant fails if its link breaks.
+    var grantsInFlight: [UInt64: (to: NodeName, attempts: [AttemptID])] = [:]
 
-    /// Outlives the process, and a crash loses what is not synced.
+    /// The journal, which survives restarts. A crash may lose unsynced records.
     var journal = SimulatedJournal()
-    /// What was last asked of the journal.
-    var marked: [DurabilityMark] = []
-    /// Offers to be answered once they are committed.
+    /// The durability marks that were last requested from the journal.
+    var lastDurabilityMarks: [DurabilityMark] = []
+    /// Replies to adoption offers, by request number, to send once the adopted entries are committed.
     var adoptions: [UInt64: () -> Void] = [:]
 
     static let slots = 2
@@ -44,7 +44,8 @@ final class SimulatedNode {
     var id: NodeID { NodeID(name: name, generation: Generation(generation)) }
     var replica: StoreHolder { StoreHolder(name: name, store: store) }
 
-    /// A new process. With another store than before its journal is lost; else what it holds is there again.
+    /// Starts a new process. Recovers the replicas from the journal, unless `store` has changed, which simulates a lost
+    /// disk.
     func start(generation: UInt64, store: StoreID, seed: UInt64) {
         process += 1
         self.generation = generation
@@ -54,26 +55,26 @@ final class SimulatedNode {
         isSuspected = false
         isDraining = false
         var settings = TaskOwner.Settings(slots: Self.slots)
-        // So that a few tasks take as many steps as a million.
+        // A tiny step size makes a few tasks exercise the same incremental code as a million tasks.
         settings.tasksPerStep = Int(seed % 5) + 1
         owner = TaskOwner(me: id, settings: settings, seed: seed)
         holder = LeaseHolder(slots: Self.slots)
         replicas = [:]
-        for copy in journal.copies() { replicas[copy.id] = Replica(recovered: copy) }
+        for copy in journal.recoverCopies() { replicas[copy.id] = Replica(recovered: copy) }
         view = nil
         offers = Set(replicas.keys)
         effects = []
-        grantsUnderWay = [:]
-        marked = []
-        rests = [:]
+        grantsInFlight = [:]
+        lastDurabilityMarks = []
+        fencingDeadlines = [:]
         adoptions = [:]
     }
 
-    /// What this node holds of a ledger, in whatever role.
+    /// Returns this node's copy of a ledger, whether the node is its primary or another replica.
     func copy(of ledger: LedgerID) -> LedgerCopy? { owner.copy(of: ledger) ?? replicas[ledger]?.copy }
 }
 
-/// What nodes say to each other.
+/// A message between simulated nodes.
 enum SimulatedMessage {
     case append(AppendRequest, epoch: UInt32)
     case copy(CopyRequest, epoch: UInt32)
@@ -81,17 +82,17 @@ enum SimulatedMessage {
     case steal(StealRequest)
     case grant([Assignment], request: UInt64)
     case granted(request: UInt64)
-    case began([AttemptID])
+    case started([AttemptID])
     case report([AttemptReport])
     case settled([AttemptID])
     case stop(AttemptID)
-    case askHolds([AttemptID])
-    case holds([AttemptID], missing: [AttemptID])
+    case verifyLeases([AttemptID])
+    case leasesVerified([AttemptID], missing: [AttemptID])
     case offer(OfferRequest)
     case offered(LedgerID)
 }
 
-/// A journal on a disk that takes its time.
+/// An in-memory journal whose records become durable only when synced.
 struct SimulatedJournal {
     enum Item {
         case record(JournalRecord)
@@ -100,15 +101,15 @@ struct SimulatedJournal {
     }
 
     private(set) var items: [Item] = []
-    /// Items that came before these were superseded by a snapshot.
-    private var first = 0
+    /// The position of `items[0]`. Earlier items were superseded by a snapshot.
+    private var firstPosition = 0
     private(set) var synced = 0
     private var waiting: [(upTo: Int, done: () -> Void)] = []
     var snapshot: SnapshotWriter?
-    /// A record that does not fit what was written before.
-    private(set) var damage: String?
+    /// The error from replaying a record that is inconsistent with earlier records. Nil if replay succeeded.
+    private(set) var corruption: String?
 
-    var end: Int { first + items.count }
+    var endPosition: Int { firstPosition + items.count }
 
     mutating func write(_ records: [JournalRecord]) { items += records.map(Item.record) }
 
@@ -122,37 +123,37 @@ struct SimulatedJournal {
         snapshot = nil
     }
 
-    mutating func whenDurable(_ done: @escaping () -> Void) { waiting.append((end, done)) }
+    mutating func whenDurable(_ done: @escaping () -> Void) { waiting.append((endPosition, done)) }
 
-    /// What may be told now.
+    /// Marks items up to `position` as durable, and returns the callbacks that were waiting for them.
     mutating func sync(upTo position: Int) -> [() -> Void] {
-        synced = max(synced, min(position, end))
+        synced = max(synced, min(position, endPosition))
         let ready = waiting.prefix { $0.upTo <= synced }.map(\.done)
         waiting.removeFirst(ready.count)
-        supersede()
+        discardSupersededItems()
         return ready
     }
 
-    /// What a snapshot that is durable has made needless goes.
-    private mutating func supersede() {
-        let durable = items.prefix(synced - first)
+    /// Discards the items that precede the latest durable snapshot.
+    private mutating func discardSupersededItems() {
+        let durable = items.prefix(synced - firstPosition)
         guard let end = durable.lastIndex(where: { if case .snapshotEnded = $0 { true } else { false } }),
             let begin = durable[..<end].lastIndex(where: { if case .snapshotBegan = $0 { true } else { false } }),
             begin > 0
         else { return }
         items.removeFirst(begin)
-        first += begin
+        firstPosition += begin
     }
 
-    /// The process dies: of what was not synced only a beginning is kept.
+    /// Simulates a crash that keeps only the first `unsynced` of the unsynced items.
     mutating func crash(keeping unsynced: Int) {
-        items.removeLast(end - min(end, synced + unsynced))
-        synced = end
+        items.removeLast(endPosition - min(endPosition, synced + unsynced))
+        synced = endPosition
         waiting = []
         snapshot = nil
     }
 
-    mutating func copies() -> [LedgerCopy] {
+    mutating func recoverCopies() -> [LedgerCopy] {
         var stored = StoredLedgers()
         do throws(StoredLedgers.Corruption) {
             for item in items {
@@ -163,7 +164,7 @@ struct SimulatedJournal {
                 }
             }
         } catch {
-            damage = "\(error)"
+            corruption = "\(error)"
         }
         return stored.copies
     }

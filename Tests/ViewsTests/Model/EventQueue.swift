@@ -1,11 +1,11 @@
 import ApusPrimitives
 
-/// A binary heap: the earliest first, of equals the one that was added first.
-struct EventQueue<Happening> {
-    private var heap: [(at: Instant, order: UInt64, what: Happening)] = []
+/// A binary min-heap of events, ordered by time and then by insertion order.
+struct EventQueue<Event> {
+    private var heap: [(at: Instant, order: UInt64, what: Event)] = []
     private var added: UInt64 = 0
 
-    mutating func add(_ what: Happening, at: Instant) {
+    mutating func add(_ what: Event, at: Instant) {
         added += 1
         heap.append((at, added, what))
         var child = heap.count - 1
@@ -17,7 +17,7 @@ struct EventQueue<Happening> {
         }
     }
 
-    mutating func removeFirst() -> (Instant, Happening)? {
+    mutating func removeFirst() -> (Instant, Event)? {
         guard let first = heap.first else { return nil }
         heap.swapAt(0, heap.count - 1)
         heap.removeLast()

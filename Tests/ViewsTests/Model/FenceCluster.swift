@@ -1,47 +1,51 @@
 import ApusPrimitives
 import ApusViews
 
-/// Ways to break rules R3 and R4 from outside of the machines. Each has to be caught.
+/// Bugs that can be injected around the state machines to break fencing (rule R3) or pause detection (rule R4). The
+/// simulation must detect each one.
 enum FenceFlaw: String, CaseIterable {
-    /// An answer counts from when it came, not from when its request was sent.
+    /// The permit's lifetime starts when the reply arrives instead of when the request was sent.
     case countFromReceipt
-    /// A voter goes on answering whom it has helped to depose, until it installs the view.
-    case answerAfterAccept
-    /// A voter looks only at its own view, not at the asker's.
-    case answerObsolete
-    /// Voters who have accepted a view with other voters go on answering.
-    case answerAcrossVoters
-    /// A voter whose disk was wiped answers as the voter that it was.
-    case blankVoterAnswers
-    /// The process that starts anew as primary does not wait.
-    case forgetRestAtStart
-    /// The clock stood still while the machine slept, and nobody minds.
+    /// A voter keeps granting permits to a node that it voted to depose, until it installs the new view.
+    case grantAfterAccept
+    /// A voter ignores that the requester's view is outdated.
+    case grantToOutdatedRequester
+    /// A voter keeps granting permits after accepting a view with different voters.
+    case grantDuringVoterChange
+    /// A voter whose disk was wiped grants permits under its old disk ID.
+    case wipedVoterGrants
+    /// A restarted process that becomes the primary skips the fencing delay.
+    case noDelayAfterRestart
+    /// A node keeps its permit after a pause, even if its clock stopped while the machine slept.
     case ignorePause
-    /// A new primary does not wait.
-    case restZero
-    /// A new primary waits for 0.75 F.
-    case restTooShort
-    /// Only the last primary is waited for.
+    /// A new primary skips the fencing delay.
+    case noFencingDelay
+    /// A new primary waits for only 75% of the permit lifetime.
+    case shortFencingDelay
+    /// The fencing delay covers only the most recent primary.
     case waitForLastOnly
-    /// What a member held that was removed is given to others at once.
-    case leasesRestNot
-    /// Who has missed views keeps what it held: it may have been removed and listed again in between.
-    case keepOverGap
+    /// Tasks leased to a removed member are reassigned immediately.
+    case noDelayForLeases
+    /// A node that missed views keeps its leases, although it may have been removed and added again in those views.
+    case keepLeasesAcrossViewGap
 }
 
-/// A few nodes with the real machines (agreement, permit, duty, rests) around one ledger, where everything fails.
+/// Simulates a few nodes and one ledger under random faults, using the production `ViewAgreement`, `StartPermit`,
+/// `PermitPolicy` and `FencingDelays`.
 ///
-/// Clocks run up to 2 % apart; processes are stopped, machines sleep (their clocks stand still), nodes crash and come back
-/// with or without their disk, the network falls apart, messages are lost and late; views take the ledger from one to
-/// another, remove who is cut off, and change the voters. Whoever may start a task does, at every step. The rule: once
-/// somebody has started one in some term, nobody does in an earlier one; and once what a removed process held was given to
-/// others, that process begins nothing any more.
+/// Clock rates differ by up to 2%. Processes are stopped, machines sleep with their clocks halted, and nodes crash and
+/// restart with or without their disk. The network partitions, and messages are lost or delayed. Views move the ledger
+/// between nodes, remove partitioned nodes and change the voters.
+///
+/// At every step, each node that is allowed to start a task does so. The simulation checks two invariants:
+/// - After a task has started in some term, no node starts a task in an earlier term.
+/// - After the leases of a removed process have been reassigned, that process starts no more tasks.
 struct FenceCluster {
-    enum Stillness { case no, stopped, asleep }
+    enum PauseState { case running, stopped, asleep }
 
     struct Node {
         let name: NodeName
-        /// How fast its clock runs.
+        /// The speed of the node's clock relative to simulated time.
         let rate: Double
         var disk: StoreID
         var formerDisk: StoreID
@@ -50,30 +54,31 @@ struct FenceCluster {
         var machine: ViewAgreement?
         var process = 0
         var permit = StartPermit()
-        var rests = FencingDelays(known: nil, at: .zero)
-        /// What the node has installed, not only decided.
+        var fencingDelays = FencingDelays(known: nil, at: .zero)
+        /// The installed view, which may be older than the decided view.
         var view: View?
         var isDraining = false
         var group = 0
-        /// It does not hear what was decided.
-        var isDeaf = false
-        /// Nor anything else about views.
-        var isAloof = false
+        /// Whether the node drops announcements of decided views.
+        var dropsDecisions = false
+        /// Whether the node drops all view agreement messages.
+        var dropsViewMessages = false
         var writes: [(ticket: UInt64, record: VoterRecord)] = []
-        var stillness = Stillness.no
-        var stillSince = Instant.zero
-        /// For how long its clock has stood still in all.
+        var pauseState = PauseState.running
+        var pausedSince = Instant.zero
+        /// The total time for which the node's clock was halted by sleep.
         var slept = Duration.zero
-        /// What came while the process stood still.
-        var backlog: [Happening] = []
-        /// The view in which it last gave back all that it had not begun. It takes nothing that was given in an earlier one.
-        var emptyIn: UInt64 = 0
-        /// Members of views that it has installed, and the last of these views.
-        var known: [NodeID: UInt64] = [:]
+        /// Events that arrived while the process was paused.
+        var backlog: [Event] = []
+        /// The view in which the node last released all its unstarted leases. The node rejects grants from earlier
+        /// views.
+        var lastReleaseView: UInt64 = 0
+        /// For each member of any view that the node has installed, the number of the last such view.
+        var knownMembers: [NodeID: UInt64] = [:]
 
         var id: NodeID { NodeID(name: name, generation: durable.generation) }
         var isUp: Bool { machine != nil }
-        var isAwake: Bool { isUp && stillness == .no }
+        var isAwake: Bool { isUp && pauseState == .running }
         var address: Address { Address(host: name.rawValue, port: 1) }
         var member: Member {
             Member(
@@ -83,34 +88,34 @@ struct FenceCluster {
         }
     }
 
-    /// What follows while a primary is being overthrown.
-    enum Strike {
-        /// Whoever has taken its place starts anew.
-        case successor(of: NodeName)
+    /// A second fault that occurs while a primary is being deposed.
+    enum FollowUpFault {
+        /// The successor of the given primary crashes and restarts.
+        case crashSuccessor(of: NodeName)
         /// A voter loses its disk.
-        case disk
-        /// Only now the primary is to go.
-        case unwanted(NodeName)
+        case wipeVoterDisk
+        /// The voters start to remove the given primary, after a delay.
+        case removePrimary(NodeName)
     }
 
-    enum Happening {
+    enum Event {
         case deliver(ViewMessage, to: Int)
-        case heard(UInt64, from: Int, to: Int)
-        case ask(PermitRequest, from: Int, to: Int)
-        case answer(PermitReply, from: Int, to: Int, process: Int)
+        case viewNumberSeen(UInt64, from: Int, to: Int)
+        case permitRequest(PermitRequest, from: Int, to: Int)
+        case permitReply(PermitReply, from: Int, to: Int, process: Int)
         case written(Int, process: Int)
         case turn(Int)
-        case round(Int, process: Int)
+        case renewPermit(Int, process: Int)
         case wake(Int)
         case restart(Int)
-        case strike(Strike)
-        case calm
-        case meddle
+        case followUpFault(FollowUpFault)
+        case restoreNetwork
+        case proposeView
         case fault
     }
 
     static let ledger = LedgerID(1)
-    static let troubleBegins = Instant(nanoseconds: 3_000_000_000)
+    static let faultsStartAt = Instant(nanoseconds: 3_000_000_000)
     static let settings = ViewAgreement.Settings(coldStartTimeout: .milliseconds(500), joinsFirstView: false)
 
     let seed: UInt64
@@ -118,25 +123,25 @@ struct FenceCluster {
     var random: SeededGenerator
     var nodes: [Node] = []
     var now = Instant(nanoseconds: 1_000_000_000)
-    var queue = EventQueue<Happening>()
+    var queue = EventQueue<Event>()
     var isHealed = false
-    /// All is well, or nothing has happened yet.
-    var isQuiet: Bool { isHealed || now < Self.troubleBegins }
+    /// Whether faults are disabled, because they have either ended or not yet started.
+    var isQuiet: Bool { isHealed || now < Self.faultsStartAt }
     var lossPercent = 0
     var hasWiped = false
-    /// Members that a view was to have removed.
-    var unwanted: Set<NodeName> = []
-    /// Answers take long.
+    /// Members that proposed views should remove.
+    var nodesToRemove: Set<NodeName> = []
+    /// Whether permit replies are delayed.
     var isSlow = false
-    /// Those who hear of nothing are to be no voters any more.
-    var isMigrating = false
+    /// Whether proposed views replace the voters with nodes that still receive decisions.
+    var isReplacingVoters = false
     var trace: ((String) -> Void)?
 
     /// The latest term in which a task was started.
     private(set) var startedTerm = Term(0)
-    /// What these held was given to others.
+    /// Removed processes whose leases have been reassigned.
     private var revoked: Set<NodeID> = []
-    /// How many terms had starts.
+    /// The number of terms in which a task started.
     private(set) var terms = 0
 
     init(seed: UInt64, flaw: FenceFlaw? = nil) {
@@ -147,7 +152,7 @@ struct FenceCluster {
         lossPercent = Int.random(in: 0...30, using: &random)
         for (index, letter) in "abcdef".prefix(count).enumerated() {
             guard let name = NodeName(String(letter)) else { continue }
-            // The fastest and the slowest are 1.99 % apart.
+            // The fastest and slowest clocks differ by 1.99%.
             let rate = Double.random(in: 1...1.0199, using: &random)
             let disk = StoreID(UInt64(index) * 100 + 1)
             nodes.append(
@@ -159,106 +164,107 @@ struct FenceCluster {
 
     mutating func chance(_ percent: Int) -> Bool { Int.random(in: 0..<100, using: &random) < percent }
 
-    mutating func milliseconds(_ range: ClosedRange<Int>) -> Duration {
+    mutating func randomMilliseconds(_ range: ClosedRange<Int>) -> Duration {
         .microseconds(Int.random(in: range.lowerBound * 1000...range.upperBound * 1000, using: &random))
     }
 
     func log(_ text: @autoclosure () -> String) { trace?("\(now.nanoseconds / 1_000_000) ms: \(text())") }
 
-    /// What the node's clock shows.
-    func clock(_ index: Int) -> Instant {
+    /// Returns the current time on the node's own clock.
+    func localTime(_ index: Int) -> Instant {
         let node = nodes[index]
-        let still = node.slept + (node.stillness == .asleep ? now - node.stillSince : .zero)
-        let awake = (now - .zero) - still
+        let sleepTime = node.slept + (node.pauseState == .asleep ? now - node.pausedSince : .zero)
+        let awake = (now - .zero) - sleepTime
         return Instant(nanoseconds: Int64(Double(awake.nanoseconds) * node.rate)) + .seconds(1000 * index)
     }
 
-    // MARK: Running
+    // MARK: Event loop
 
     mutating func run() throws(Violation) {
         for index in nodes.indices {
-            start(index)
-            queue.add(.turn(index), at: now + milliseconds(1...10))
+            startNode(index)
+            queue.add(.turn(index), at: now + randomMilliseconds(1...10))
         }
         try handle(.found(ClusterID(high: 1, low: seed), ClusterSettings(copies: 5)), by: 0)
-        queue.add(.meddle, at: now + .milliseconds(50))
-        queue.add(.fault, at: Self.troubleBegins)
-        let healAt = now + milliseconds(12_000...18_000)
+        queue.add(.proposeView, at: now + .milliseconds(50))
+        queue.add(.fault, at: Self.faultsStartAt)
+        let healAt = now + randomMilliseconds(12_000...18_000)
         let end = healAt + .seconds(12)
-        while let (at, happening) = queue.removeFirst() {
+        while let (at, event) = queue.removeFirst() {
             now = at
-            if !isHealed, now >= healAt { try heal() }
-            if now >= end { return try judge() }
-            try happen(happening)
+            if !isHealed, now >= healAt { try healAllFaults() }
+            if now >= end { return try checkFinalState() }
+            try processEvent(event)
         }
     }
 
-    private mutating func happen(_ happening: Happening) throws(Violation) {
-        switch happening {
-        case .deliver(_, let index), .heard(_, _, let index), .ask(_, _, let index), .answer(_, _, let index, _),
-            .written(let index, _), .round(let index, _), .turn(let index):
-            guard nodes[index].stillness == .no else {
-                nodes[index].backlog.append(happening)
+    private mutating func processEvent(_ event: Event) throws(Violation) {
+        switch event {
+        case .deliver(_, let index), .viewNumberSeen(_, _, let index), .permitRequest(_, _, let index),
+            .permitReply(_, _, let index, _),
+            .written(let index, _), .renewPermit(let index, _), .turn(let index):
+            guard nodes[index].pauseState == .running else {
+                nodes[index].backlog.append(event)
                 return
             }
-            try live(happening)
-            try startWhatMayBeStarted(index)
-        case .wake(let index): try wake(index)
-        case .restart(let index): if !nodes[index].isUp { start(index) }
-        case .strike(let strike): if !isHealed { self.strike(strike) }
-        case .calm: calm()
-        case .meddle:
-            queue.add(.meddle, at: now + (isQuiet ? milliseconds(50...100) : milliseconds(20...400)))
-            try meddle()
+            try processNodeEvent(event)
+            try startTasksAndCheckFencing(index)
+        case .wake(let index): try resumeNode(index)
+        case .restart(let index): if !nodes[index].isUp { startNode(index) }
+        case .followUpFault(let fault): if !isHealed { self.injectFollowUpFault(fault) }
+        case .restoreNetwork: restoreNetwork()
+        case .proposeView:
+            queue.add(.proposeView, at: now + (isQuiet ? randomMilliseconds(50...100) : randomMilliseconds(20...400)))
+            try proposeRandomView()
         case .fault:
             guard !isHealed else { return }
-            queue.add(.fault, at: now + milliseconds(50...2500))
-            try fault()
+            queue.add(.fault, at: now + randomMilliseconds(50...2500))
+            try injectRandomFault()
         }
     }
 
-    private mutating func live(_ happening: Happening) throws(Violation) {
-        switch happening {
+    private mutating func processNodeEvent(_ event: Event) throws(Violation) {
+        switch event {
         case .deliver(let message, let index):
-            if nodes[index].isDeaf, case .decided = message.body { return }
-            if nodes[index].isAloof { return }
+            if nodes[index].dropsDecisions, case .decided = message.body { return }
+            if nodes[index].dropsViewMessages { return }
             try handle(.received(message), by: index)
-        case .heard(let number, let from, let index):
-            guard !nodes[index].isDeaf else { return }
+        case .viewNumberSeen(let number, let from, let index):
+            guard !nodes[index].dropsDecisions else { return }
             let (name, address) = (nodes[from].name, nodes[from].address)
             try handle(.viewNumberSeen(viewNumber: number, from: name, address: address), by: index)
-        case .ask(let request, let from, let index):
+        case .permitRequest(let request, let from, let index):
             guard nodes[index].isUp else { return }
-            let reply = answer(request, by: index)
+            let reply = makePermitReply(request, by: index)
             log("\(nodes[index].name) says \(reply.verdict) to \(request.requester) in \(request.view)")
-            send(.answer(reply, from: index, to: from, process: nodes[from].process), from: index, to: from)
-        case .answer(let reply, let from, let index, let process):
+            send(.permitReply(reply, from: index, to: from, process: nodes[from].process), from: index, to: from)
+        case .permitReply(let reply, let from, let index, let process):
             guard nodes[index].process == process else { return }
-            try take(reply, from: from, at: index)
+            try handlePermitReply(reply, from: from, at: index)
         case .written(let index, let process):
             guard nodes[index].process == process, !nodes[index].writes.isEmpty else { return }
             let (ticket, record) = nodes[index].writes.removeFirst()
             nodes[index].durable = record
             try handle(.persisted(ticket: ticket), by: index)
-        case .round(let index, let process):
+        case .renewPermit(let index, let process):
             guard nodes[index].process == process else { return }
-            try ask(index)
+            try requestPermit(index)
             let period = Double(Limits.permitRenewalInterval.nanoseconds) / nodes[index].rate
-            queue.add(.round(index, process: process), at: now + .nanoseconds(Int64(period)))
+            queue.add(.renewPermit(index, process: process), at: now + .nanoseconds(Int64(period)))
         case .turn(let index):
-            queue.add(.turn(index), at: now + milliseconds(5...60))
+            queue.add(.turn(index), at: now + randomMilliseconds(5...60))
             try handle(.tick, by: index)
             if chance(10) { try handle(.peers(peers(of: index)), by: index) }
             if chance(10), let number = nodes[index].view?.number {
                 for other in nodes.indices where other != index {
-                    send(.heard(number, from: index, to: other), from: index, to: other)
+                    send(.viewNumberSeen(number, from: index, to: other), from: index, to: other)
                 }
             }
-        case .wake, .restart, .strike, .calm, .meddle, .fault: break
+        case .wake, .restart, .followUpFault, .restoreNetwork, .proposeView, .fault: break
         }
     }
 
-    /// What gossip says: who is cut off seems dead.
+    /// Returns the peers as gossip reports them to the node. Paused and partitioned nodes appear dead.
     private func peers(of index: Int) -> [ViewAgreement.Peer] {
         nodes.map { node in
             ViewAgreement.Peer(
@@ -267,70 +273,74 @@ struct FenceCluster {
         }
     }
 
-    /// - Parameter from: whose groups decide whether it arrives.
-    mutating func send(_ happening: Happening, from: Int, to: Int) {
+    /// Schedules the delivery of a message after a random delay, unless the message is lost or the two nodes are in
+    /// different partitions.
+    mutating func send(_ event: Event, from: Int, to: Int) {
         guard nodes[from].group == nodes[to].group, isQuiet || !chance(lossPercent) else { return }
         var isLate = !isQuiet && chance(5)
-        if isSlow, case .answer = happening { isLate = true }
-        let delay = isQuiet ? milliseconds(1...5) : isLate ? milliseconds(100...1950) : milliseconds(1...40)
-        queue.add(happening, at: now + delay)
+        if isSlow, case .permitReply = event { isLate = true }
+        let delay =
+            isQuiet ? randomMilliseconds(1...5) : isLate ? randomMilliseconds(100...1950) : randomMilliseconds(1...40)
+        queue.add(event, at: now + delay)
     }
 
     mutating func handle(_ event: ViewAgreement.Event, by index: Int) throws(Violation) {
         guard var machine = nodes[index].machine else { return }
         var effects: [ViewAgreement.Effect] = []
-        machine.handle(event, at: clock(index), into: &effects)
+        machine.handle(event, at: localTime(index), into: &effects)
         nodes[index].machine = machine
         for effect in effects {
             switch effect {
             case .persist(let record, let ticket):
                 nodes[index].writes.append((ticket, record))
-                queue.add(.written(index, process: nodes[index].process), at: now + milliseconds(1...15))
+                queue.add(.written(index, process: nodes[index].process), at: now + randomMilliseconds(1...15))
             case .send(let message, let name, _):
                 guard let to = nodes.firstIndex(where: { $0.name == name }) else { continue }
                 send(.deliver(message, to: to), from: index, to: to)
             case .install(let view): try install(view, at: index)
             case .confirmed, .coldStartEnded, .claim: break
-            case .rejected(let refusal, let name):
-                throw Violation(seed: seed, what: "\(nodes[index].name) refuses \(refusal) of \(name)")
+            case .rejected(let rejection, let name):
+                throw Violation(seed: seed, message: "\(nodes[index].name) refuses \(rejection) of \(name)")
             }
         }
     }
 
-    // MARK: The permit
+    // MARK: Permits
 
-    private func answer(_ request: PermitRequest, by index: Int) -> PermitReply {
+    private func makePermitReply(_ request: PermitRequest, by index: Int) -> PermitReply {
         guard let machine = nodes[index].machine else { preconditionFailure("it is up") }
         var request = request
         var record = machine.record
-        if flaw == .answerAfterAccept { record.accepted = nil }
-        if flaw == .answerObsolete, let number = record.view?.number { request.view = max(request.view, number) }
-        if flaw == .answerAcrossVoters, let voters = record.view?.voters { record.accepted?.view.voters = voters }
+        if flaw == .grantAfterAccept { record.accepted = nil }
+        if flaw == .grantToOutdatedRequester, let number = record.view?.number {
+            request.view = max(request.view, number)
+        }
+        if flaw == .grantDuringVoterChange, let voters = record.view?.voters { record.accepted?.view.voters = voters }
         var reply = machine.permitReply(to: request)
         reply.verdict = PermitPolicy.verdict(on: request, by: record)
-        if flaw == .blankVoterAnswers { reply.disk = nodes[index].formerDisk }
+        if flaw == .wipedVoterGrants { reply.disk = nodes[index].formerDisk }
         return reply
     }
 
-    private mutating func ask(_ index: Int) throws(Violation) {
+    private mutating func requestPermit(_ index: Int) throws(Violation) {
         guard let view = nodes[index].view, view.member(nodes[index].id) != nil else { return }
-        let number = nodes[index].permit.registerRequest(at: clock(index))
+        let number = nodes[index].permit.registerRequest(at: localTime(index))
         let request = PermitRequest(requester: nodes[index].id, view: view.number, number: number)
         for voter in view.voters {
             guard let to = nodes.firstIndex(where: { $0.name == voter.name }) else { continue }
             if to == index {
-                try take(answer(request, by: index), from: index, at: index)
+                try handlePermitReply(makePermitReply(request, by: index), from: index, at: index)
             } else {
-                send(.ask(request, from: index, to: to), from: index, to: to)
+                send(.permitRequest(request, from: index, to: to), from: index, to: to)
             }
         }
     }
 
-    private mutating func take(_ reply: PermitReply, from: Int, at index: Int) throws(Violation) {
+    private mutating func handlePermitReply(_ reply: PermitReply, from: Int, at index: Int) throws(Violation) {
         switch reply.verdict {
         case .granted:
             let number =
-                flaw == .countFromReceipt ? nodes[index].permit.registerRequest(at: clock(index)) : reply.number
+                flaw == .countFromReceipt ? nodes[index].permit.registerRequest(at: localTime(index)) : reply.number
             nodes[index].permit.recordGrant(number, by: StoreHolder(name: nodes[from].name, store: reply.disk))
         case .outdated(let newest):
             guard from != index else { return }
@@ -345,28 +355,28 @@ struct FenceCluster {
     private mutating func install(_ view: View, at index: Int) throws(Violation) {
         let wasListed = nodes[index].view?.member(nodes[index].id) != nil
         log("\(nodes[index].id) installs \(view.fenceSummary)")
-        // What is true, and mostly known: who is down, who drains, who goes on as a later generation.
+        // In 70% of cases, the node knows which processes are down, draining, or replaced by a later generation.
         let present = chance(70) ? nodes.map { (id: $0.id, isStopped: !$0.isUp || $0.isDraining) } : []
         if flaw == .waitForLastOnly, let before = nodes[index].view {
-            nodes[index].rests = FencingDelays(known: before, at: .zero)
+            nodes[index].fencingDelays = FencingDelays(known: before, at: .zero)
         }
-        nodes[index].rests.install(view, at: clock(index)) { id in
+        nodes[index].fencingDelays.install(view, at: localTime(index)) { id in
             present.contains { $0.id == id ? $0.isStopped : $0.id.name == id.name && $0.id > id }
         }
-        if view.number > (nodes[index].view?.number ?? 0) + 1, flaw != .keepOverGap {
-            // It gives back what it has not begun.
-            nodes[index].emptyIn = view.number
+        if view.number > (nodes[index].view?.number ?? 0) + 1, flaw != .keepLeasesAcrossViewGap {
+            // A node that missed views releases its unstarted leases.
+            nodes[index].lastReleaseView = view.number
             revoked.remove(nodes[index].id)
         }
         nodes[index].view = view
-        for member in view.members { nodes[index].known[member.id] = view.number }
+        for member in view.members { nodes[index].knownMembers[member.id] = view.number }
         nodes[index].permit.install(view, as: nodes[index].id)
-        if wasListed, view.member(nodes[index].id) == nil { comeBack(index) }
-        try ask(index)
+        if wasListed, view.member(nodes[index].id) == nil { rejoinAsNewGeneration(index) }
+        try requestPermit(index)
     }
 
-    /// Removed although it lives: the process goes on as another generation.
-    private mutating func comeBack(_ index: Int) {
+    /// Rejoins a node that was removed while alive. The process continues under a new generation.
+    private mutating func rejoinAsNewGeneration(_ index: Int) {
         guard let machine = nodes[index].machine, !nodes[index].isDraining else { return }
         var record = machine.record
         record.generation = record.nextGeneration(millisecondsSince1970: UInt64(now.nanoseconds / 1_000_000))
@@ -378,10 +388,10 @@ struct FenceCluster {
             myself: nodes[index].member, record: record, installed: machine.installed,
             settings: Self.settings, seed: random.next())
         log("\(nodes[index].id) comes back")
-        queue.add(.round(index, process: nodes[index].process), at: now)
+        queue.add(.renewPermit(index, process: nodes[index].process), at: now)
     }
 
-    mutating func start(_ index: Int) {
+    mutating func startNode(_ index: Int) {
         var node = nodes[index]
         node.durable.generation = node.durable.nextGeneration(
             millisecondsSince1970: UInt64(now.nanoseconds / 1_000_000))
@@ -389,53 +399,55 @@ struct FenceCluster {
         node.writes = []
         node.backlog = []
         node.isDraining = false
-        node.stillness = .no
+        node.pauseState = .running
         node.permit = StartPermit()
-        node.known = [:]
-        node.emptyIn = 0
+        node.knownMembers = [:]
+        node.lastReleaseView = 0
         node.view = node.durable.view
-        node.rests = FencingDelays(known: node.durable.view, at: flaw == .forgetRestAtStart ? .zero : clock(index))
+        node.fencingDelays = FencingDelays(
+            known: node.durable.view, at: flaw == .noDelayAfterRestart ? .zero : localTime(index))
         node.machine = ViewAgreement(
             myself: node.member, record: node.durable, settings: Self.settings,
             seed: random.next())
         if let view = node.view { node.permit.install(view, as: node.id) }
         nodes[index] = node
         log("\(node.id) starts in view \(node.durable.view?.number ?? 0)")
-        queue.add(.round(index, process: node.process), at: now)
+        queue.add(.renewPermit(index, process: node.process), at: now)
     }
 
-    // MARK: The rule
+    // MARK: Invariants
 
-    /// Whether the process may begin something that it holds.
+    /// Returns whether the process may start tasks that it holds.
     private func isPermitted(_ index: Int) -> Bool {
         let node = nodes[index]
         return node.isAwake && !node.isDraining && node.machine?.isConfirmed == true
-            && node.view?.member(node.id) != nil && node.permit.isValid(at: clock(index))
+            && node.view?.member(node.id) != nil && node.permit.isValid(at: localTime(index))
     }
 
-    private func isOver(_ rest: Instant?, _ index: Int) -> Bool {
-        let margin: Duration = flaw == .restTooShort ? Limits.fencingDelay - Limits.permitLifetime * 3 / 4 : .zero
-        return rest.map { $0 - margin <= clock(index) } ?? true
+    private func hasElapsed(_ deadline: Instant?, _ index: Int) -> Bool {
+        let margin: Duration = flaw == .shortFencingDelay ? Limits.fencingDelay - Limits.permitLifetime * 3 / 4 : .zero
+        return deadline.map { $0 - margin <= localTime(index) } ?? true
     }
 
-    /// The term in which the node may start tasks of the ledger; nil if it may not.
+    /// Returns the term in which the node may start the ledger's tasks, or nil if it may not start them.
     private func term(servedBy index: Int) -> Term? {
         let node = nodes[index]
         guard isPermitted(index), let ledger = node.view?.ledger(Self.ledger), ledger.primary == node.member.replica
         else { return nil }
-        let isRested = flaw == .restZero || isOver(node.rests.fencedUntil(Self.ledger), index)
-        return isRested ? ledger.term : nil
+        let hasDelayElapsed = flaw == .noFencingDelay || hasElapsed(node.fencingDelays.fencedUntil(Self.ledger), index)
+        return hasDelayElapsed ? ledger.term : nil
     }
 
-    private mutating func startWhatMayBeStarted(_ index: Int) throws(Violation) {
+    private mutating func startTasksAndCheckFencing(_ index: Int) throws(Violation) {
         guard isPermitted(index) else { return }
         if revoked.contains(nodes[index].id) {
-            throw Violation(seed: seed, what: "\(nodes[index].id) begins at \(now) what was given to others")
+            throw Violation(seed: seed, message: "\(nodes[index].id) begins at \(now) what was given to others")
         }
         guard let term = term(servedBy: index) else { return }
         if term < startedTerm {
             throw Violation(
-                seed: seed, what: "\(nodes[index].id) starts in term \(term) at \(now), after a start in \(startedTerm)"
+                seed: seed,
+                message: "\(nodes[index].id) starts in term \(term) at \(now), after a start in \(startedTerm)"
             )
         }
         if term > startedTerm {
@@ -443,19 +455,20 @@ struct FenceCluster {
             startedTerm = term
             terms += 1
         }
-        for (id, last) in nodes[index].known where nodes[index].view?.member(id) == nil {
-            // What was given to it then it has given back since.
-            if nodes.contains(where: { $0.id == id && $0.emptyIn > last }) { continue }
-            if flaw == .leasesRestNot || isOver(nodes[index].rests.fencedUntil(leaseOf: id), index) {
+        for (id, last) in nodes[index].knownMembers where nodes[index].view?.member(id) == nil {
+            // The member has since released the leases that it held in that view.
+            if nodes.contains(where: { $0.id == id && $0.lastReleaseView > last }) { continue }
+            if flaw == .noDelayForLeases || hasElapsed(nodes[index].fencingDelays.fencedUntil(leaseOf: id), index) {
                 revoked.insert(id)
             }
         }
     }
 
-    /// Everything has been well for a while.
-    private func judge() throws(Violation) {
-        func fail(_ what: String) throws(Violation) { throw Violation(seed: seed, what: what) }
-        // With a voter's disk a majority may be lost for good: that is not what this is about.
+    /// Checks that, after the faults have ended, all nodes have the newest view and a permit, and exactly one node
+    /// serves the ledger.
+    private func checkFinalState() throws(Violation) {
+        func fail(_ message: String) throws(Violation) { throw Violation(seed: seed, message: message) }
+        // Wiping a voter's disk may lose the majority permanently, which is outside the scope of this simulation.
         guard !hasWiped else { return }
         let newest = nodes.compactMap(\.view?.number).max() ?? 0
         for index in nodes.indices where !nodes[index].isDraining {

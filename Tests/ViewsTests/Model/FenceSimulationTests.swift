@@ -4,13 +4,16 @@ import ApusViews
 import Foundation
 import Testing
 
-/// The fence in a cluster where everything fails. `APUS_SEED=n` runs one seed with a trace, `APUS_SEEDS=n` that many.
+/// Tests fencing in a simulated cluster under random faults. `APUS_SEED=n` runs one seed with a trace, and
+/// `APUS_SEEDS=n` runs n seeds.
 @Suite struct FenceSimulationTests {
-    private static func setting(_ name: String) -> UInt64? {
+    private static func environmentNumber(_ name: String) -> UInt64? {
         ProcessInfo.processInfo.environment[name].flatMap { UInt64($0) }
     }
 
-    private static func run(_ seed: UInt64, flaw: FenceFlaw? = nil, trace: Bool = false) -> (Violation?, terms: Int) {
+    private static func runSimulation(_ seed: UInt64, flaw: FenceFlaw? = nil, trace: Bool = false) -> (
+        Violation?, terms: Int
+    ) {
         var cluster = FenceCluster(seed: seed, flaw: flaw)
         if trace { cluster.trace = { print($0) } }
         do throws(Violation) {
@@ -21,17 +24,19 @@ import Testing
         }
     }
 
-    @Test func aDeposedPrimaryStartsNothingAfterItsSuccessorHas() {
-        if let seed = Self.setting("APUS_SEED") {
+    @Test func deposedPrimaryNeverStartsATaskAfterItsSuccessorDoes() {
+        if let seed = Self.environmentNumber("APUS_SEED") {
             let flaw = ProcessInfo.processInfo.environment["APUS_FLAW"].flatMap { FenceFlaw(rawValue: $0) }
-            let (violation, _) = Self.run(seed, flaw: flaw, trace: true)
-            #expect(violation == nil, "\(violation?.what ?? "")")
+            let (violation, _) = Self.runSimulation(seed, flaw: flaw, trace: true)
+            #expect(violation == nil, "\(violation?.message ?? "")")
             return
         }
-        let count = Self.setting("APUS_SEEDS") ?? (Self.setting("APUS_THOROUGH") == 1 ? 50 : TestScale.isQuick ? 4 : 20)
+        let count =
+            Self.environmentNumber("APUS_SEEDS")
+            ?? (Self.environmentNumber("APUS_THOROUGH") == 1 ? 50 : TestScale.isQuick ? 4 : 20)
         var terms = 0
         for seed in 1...count {
-            let (violation, started) = Self.run(seed)
+            let (violation, started) = Self.runSimulation(seed)
             terms += started
             if let violation {
                 Issue.record("\(violation)")
@@ -42,14 +47,14 @@ import Testing
         #expect(terms >= 3 * Int(count), "too few primaries came to start anything for this to mean much")
     }
 
-    /// The checks see what they are for.
+    /// Verifies that the invariant checks detect the bugs they are meant to detect.
     @Test(
-        .enabled(if: ViewSimulationTests.huntsFlaws, "in a release build, or with APUS_FLAWS=1"),
-        arguments: FenceFlaw.allCases) func everyFlawIsCaught(flaw: FenceFlaw)
+        .enabled(if: ViewSimulationTests.runsFlawTests, "in a release build, or with APUS_FLAWS=1"),
+        arguments: FenceFlaw.allCases) func everyInjectedFlawIsDetected(flaw: FenceFlaw)
     {
-        let limit = Self.setting("APUS_SEEDS") ?? 3000
+        let limit = Self.environmentNumber("APUS_SEEDS") ?? 3000
         for seed in 1...limit {
-            if let violation = Self.run(seed, flaw: flaw).0 {
+            if let violation = Self.runSimulation(seed, flaw: flaw).0 {
                 print("\(flaw.rawValue): \(violation)")
                 return
             }

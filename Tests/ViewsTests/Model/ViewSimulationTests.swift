@@ -3,14 +3,14 @@ import ApusViews
 import Foundation
 import Testing
 
-/// The machines in a cluster where everything fails. `APUS_SEED=n` runs one seed with a trace, `APUS_SEEDS=n` that
-/// many.
+/// Tests view agreement in a simulated cluster under random faults. `APUS_SEED=n` runs one seed with a trace, and
+/// `APUS_SEEDS=n` runs n seeds.
 @Suite struct ViewSimulationTests {
-    private static func setting(_ name: String) -> UInt64? {
+    private static func environmentNumber(_ name: String) -> UInt64? {
         ProcessInfo.processInfo.environment[name].flatMap { UInt64($0) }
     }
 
-    /// What a number of runs went through.
+    /// Counts of the special cases that a series of runs has covered.
     private struct Tally {
         var excused = 0
         var recovered = 0
@@ -19,39 +19,39 @@ import Testing
         var forced = 0
     }
 
-    /// A run's violation, if any.
-    private static func run(
+    /// Runs one seed, adds its counts to `tally`, and returns its violation, if any.
+    private static func runSimulation(
         _ seed: UInt64, flaw: Flaw? = nil, trace: Bool = false, into tally: inout Tally
     ) -> Violation? {
         var cluster = SimulatedCluster(seed: seed, flaw: flaw)
         if trace { cluster.trace = { print($0) } }
         do throws(Violation) {
             try cluster.run()
-            // Where no disk is lost and all nodes come back, there is no excuse.
-            if cluster.ghosts.isExcused || cluster.ghosts.isRecovered, !cluster.isDeadly {
-                return Violation(seed: seed, what: "voters are missing though none is lost")
+            // If no disk is lost and all nodes return, the cluster must settle without help.
+            if cluster.oracle.hasNoCluster || cluster.oracle.isRecovered, !cluster.allowsPermanentLoss {
+                return Violation(seed: seed, message: "voters are missing though none is lost")
             }
-            tally.excused += cluster.ghosts.isExcused ? 1 : 0
-            tally.recovered += cluster.ghosts.isRecovered ? 1 : 0
-            tally.claimed += cluster.ghosts.claimed
-            tally.alone += cluster.ghosts.alone
-            tally.forced += cluster.ghosts.forced
+            tally.excused += cluster.oracle.hasNoCluster ? 1 : 0
+            tally.recovered += cluster.oracle.isRecovered ? 1 : 0
+            tally.claimed += cluster.oracle.claimed
+            tally.alone += cluster.oracle.alone
+            tally.forced += cluster.oracle.forced
             return nil
         } catch {
             return error
         }
     }
 
-    @Test func noSeedBreaksARule() {
+    @Test func invariantsHoldForEverySeed() {
         var tally = Tally()
-        if let seed = Self.setting("APUS_SEED") {
-            let violation = Self.run(seed, trace: true, into: &tally)
-            #expect(violation == nil, "\(violation?.what ?? "")")
+        if let seed = Self.environmentNumber("APUS_SEED") {
+            let violation = Self.runSimulation(seed, trace: true, into: &tally)
+            #expect(violation == nil, "\(violation?.message ?? "")")
             return
         }
-        let count = Self.setting("APUS_SEEDS") ?? (Self.setting("APUS_THOROUGH") == 1 ? 250 : 100)
+        let count = Self.environmentNumber("APUS_SEEDS") ?? (Self.environmentNumber("APUS_THOROUGH") == 1 ? 250 : 100)
         for seed in 1...count {
-            if let violation = Self.run(seed, into: &tally) {
+            if let violation = Self.runSimulation(seed, into: &tally) {
                 Issue.record("\(violation)")
                 return
             }
@@ -61,8 +61,9 @@ import Testing
         #expect(tally.claimed > 0 && tally.alone > 0 && tally.forced > 0 && tally.recovered > 0)
     }
 
-    /// Rare flaws take thousands of runs: too many for a debug build.
-    static let huntsFlaws: Bool = {
+    /// Whether to run the injected flaw tests. Detecting rare flaws takes thousands of runs, which is too slow for a
+    /// debug build.
+    static let runsFlawTests: Bool = {
         #if DEBUG
         ProcessInfo.processInfo.environment["APUS_FLAWS"] != nil
         #else
@@ -70,13 +71,13 @@ import Testing
         #endif
     }()
 
-    /// The checks see what they are for.
-    @Test(.enabled(if: huntsFlaws, "in a release build, or with APUS_FLAWS=1"), arguments: Flaw.all)
-    func everyFlawIsCaught(flaw: Flaw) {
+    /// Verifies that the invariant checks detect the bugs they are meant to detect.
+    @Test(.enabled(if: runsFlawTests, "in a release build, or with APUS_FLAWS=1"), arguments: Flaw.all)
+    func everyInjectedFlawIsDetected(flaw: Flaw) {
         var tally = Tally()
-        let limit = Self.setting("APUS_SEEDS") ?? 3000
+        let limit = Self.environmentNumber("APUS_SEEDS") ?? 3000
         for seed in 1...limit {
-            if let violation = Self.run(seed, flaw: flaw, into: &tally) {
+            if let violation = Self.runSimulation(seed, flaw: flaw, into: &tally) {
                 print("\(flaw): \(violation)")
                 return
             }

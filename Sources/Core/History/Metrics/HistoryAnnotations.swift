@@ -5,7 +5,10 @@ public struct HistoryAnnotation: Hashable, Sendable {
     public enum Kind: UInt8, CaseIterable, Sendable {
         /// Workers connected with a new `app` version.
         case deploy
-        case takeover
+        case failover
+
+        /// The released name of the kind in the HTTP API.
+        public var name: String { self == .deploy ? "deploy" : "takeover" }
     }
 
     public var kind: Kind

@@ -199,7 +199,7 @@ final class HistoryRecorder: @unchecked Sendable {
     func markFailover(from former: NodeName, in view: UInt64) {
         // The text is part of the stored key, by which the marks of different nodes and releases are merged.
         let text = "\(node.name) took over tasks of \(former)"
-        addMarks([HistoryAnnotation(.takeover, key: "\(view) \(text)", text: text, at: node.timestamp)])
+        addMarks([HistoryAnnotation(.failover, key: "\(view) \(text)", text: text, at: node.timestamp)])
     }
 
     /// Adds a deploy annotation for the version of a worker that requests tasks. Callable from any thread.

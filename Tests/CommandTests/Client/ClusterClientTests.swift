@@ -1,0 +1,115 @@
+import ApusEventLoop
+import ApusPrimitives
+import ApusWebServer
+import Foundation
+import HTTPTypes
+import Testing
+
+@testable import ApusClientCommands
+
+/// `ClusterClient` with nodes that hang, are dead, or return unexpected responses.
+struct ClusterClientTests {
+    /// Responds to every request with a fixed status and body. Without a status, accepts requests but never responds.
+    private final class Server: Sendable {
+        private let loop: EventLoop
+        private let server: HTTPServer
+        let url: String
+
+        init(status: HTTPResponse.Status? = nil, body: String = "") async throws {
+            loop = try EventLoop(name: "test-server")
+            loop.start()
+            server = HTTPServer(
+                on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: ServerSettings(),
+                runsInline: { _ in true }, faultResponse: { _ in Response(status: .badRequest) },
+                handler: { request in
+                    if let status { return Response(status: status, body: Array(body.utf8)) }
+                    await withCheckedContinuation { continuation in
+                        request.client.onDisconnect { continuation.resume() }
+                    }
+                    return Response(status: .ok)
+                })
+            let address = try await server.start(at: Address(host: "127.0.0.1", port: 0), onFailure: { _ in })
+            url = "http://\(address)"
+        }
+
+        func close() async {
+            await server.shutdown()
+            await loop.shutdown()
+        }
+    }
+
+    /// Returns the URL of a server that has been shut down.
+    private func deadURL() async throws -> String {
+        let server = try await Server()
+        let url = server.url
+        await server.close()
+        return url
+    }
+
+    @Test func readyNodeIsChosenWithoutWaitingForHangingOrDeadNodes() async throws {
+        let hanging = try await Server()
+        let draining = try await Server(status: .serviceUnavailable)
+        let ready = try await Server(status: .ok, body: "{}")
+        let client = ClusterClient(nodes: [hanging.url, try await deadURL(), draining.url, ready.url])
+        let startTime = ContinuousClock.now
+        #expect(try await client.reachableNode() == ready.url)
+        #expect(ContinuousClock.now - startTime < .milliseconds(700), "it did not wait for the node that hangs")
+        for server in [hanging, draining, ready] { await server.close() }
+    }
+
+    @Test func unreadyNodeIsChosenIfNoNodeIsReady() async throws {
+        let hanging = try await Server()
+        let draining = try await Server(status: .serviceUnavailable)
+        #expect(try await ClusterClient(nodes: [hanging.url, draining.url]).reachableNode() == draining.url)
+        for server in [hanging, draining] { await server.close() }
+    }
+
+    @Test func failsQuicklyIfNoNodeResponds() async throws {
+        let hanging = try await Server()
+        let client = ClusterClient(nodes: [hanging.url, try await deadURL()])
+        let startTime = ContinuousClock.now
+        let failure = await #expect(throws: CommandFailure.self) { try await client.reachableNode() }
+        #expect(failure?.code == 2)
+        // The timeout is half a second, but the bound allows for a busy machine.
+        #expect(ContinuousClock.now - startTime < .seconds(5))
+        await hanging.close()
+    }
+
+    @Test func problemDocumentIsFormattedAsMessage() async throws {
+        let body = #"""
+            {"type": "/docs#invalid", "title": "Invalid task", "status": 422, "detail": "It has 1 mistake.",
+             "errors": [{"pointer": "/priority", "detail": "has to be 1...10"}]}
+            """#
+        let server = try await Server(status: .unprocessableContent, body: body)
+        let response = try await ClusterClient.send(.post, "/api/tasks", to: server.url, body: [], timeout: .seconds(5))
+        #expect(response.problem.message == "It has 1 mistake. (HTTP 422)\n  /priority: has to be 1...10")
+        await server.close()
+    }
+
+    @Test func singleFieldErrorIsNotRepeated() async throws {
+        let body = #"""
+            {"type": "/docs#invalid", "title": "Invalid input", "status": 422, "detail": "?age: must be a number",
+             "errors": [{"pointer": "?age", "detail": "must be a number"}]}
+            """#
+        let server = try await Server(status: .unprocessableContent, body: body)
+        let response = try await ClusterClient.send(.get, "/api/dead-letters", to: server.url, timeout: .seconds(5))
+        #expect(response.problem.message == "?age: must be a number (HTTP 422)")
+        await server.close()
+    }
+
+    @Test func responseWithoutProblemDocumentIsQuoted() async throws {
+        let server = try await Server(status: .badGateway, body: "<html>")
+        let response = try await ClusterClient.send(.get, "/", to: server.url, timeout: .seconds(5))
+        #expect(response.problem.message == "\(server.url) returned HTTP 502: <html>")
+        await server.close()
+    }
+
+    @Test(arguments: [
+        ("http://a:1", "http://a:1"), ("http://a:1/", "http://a:1"), ("a.example:1", "http://a.example:1"),
+        ("127.0.0.1:8000", "http://127.0.0.1:8000"), ("https://a", "https://a"), ("ftp://a", nil), ("http://", nil),
+        ("http://a/b", nil), ("http://a?b", nil),
+    ])
+    func nodeAddressIsNormalizedOrRejected(text: String, url: String?) {
+        #expect((try? ClientOptions.normalizedURL(text)) == url)
+    }
+}

@@ -1,0 +1,67 @@
+import ApusPrimitives
+import Foundation
+import Testing
+
+@testable import ApusClientCommands
+@testable import ApusNodeCommand
+
+/// `--name auto` and `--advertise auto`.
+@Suite struct AutoNameAndAddressTests {
+    private let directory: TemporaryDirectory
+
+    init() throws { directory = try TemporaryDirectory() }
+
+    private func claimDirectory() throws -> AutoNamedDirectory {
+        var warnings: [String] = []
+        defer { #expect(warnings == []) }
+        return try AutoNamedDirectory.acquire(in: directory.path + "/data", of: "default", warnings: &warnings)
+    }
+
+    /// Writes the identity file of a node that has started once but has not installed a view.
+    private func writeIdentityFile(_ path: String, _ name: String, cluster: String = "default") throws {
+        try FileManager.default.createDirectory(atPath: path, withIntermediateDirectories: true)
+        try "apus 1\nname \(name)\ncluster \(cluster)\ndisk 1\nstore 2\n"
+            .write(toFile: path + "/node", atomically: false, encoding: .utf8)
+    }
+
+    @Test func concurrentNodesGetDistinctNamesAndDirectories() throws {
+        let (first, second) = (try claimDirectory(), try claimDirectory())
+        #expect(first.name != second.name && first.path != second.path)
+        #expect(first.path == "\(directory.path)/data/\(first.name)")
+    }
+
+    @Test func releasedDirectoryIsReusedWithSameName() throws {
+        let first = try claimDirectory()
+        try writeIdentityFile(first.path, first.name.rawValue)
+        #expect(try claimDirectory().name != first.name, "it is in use")
+        first.lock.release()
+        let again = try claimDirectory()
+        #expect(again.name == first.name && again.path == first.path)
+    }
+
+    @Test func existingDataDirectoryIsAdoptedWithItsName() throws {
+        try writeIdentityFile(directory.path + "/data", "node-7")
+        let claimed = try claimDirectory()
+        #expect(claimed.name.rawValue == "node-7" && claimed.path == directory.path + "/data")
+        _ = withExtendedLifetime(claimed.lock) { #expect(throws: (any Error).self) { try claimDirectory() } }
+    }
+
+    @Test func directoryOfAnotherClusterIsNotClaimed() throws {
+        try writeIdentityFile(directory.path + "/data/node-9", "node-9", cluster: "other")
+        #expect(try claimDirectory().name.rawValue != "node-9")
+    }
+
+    @Test func explicitNameReusesAutoNamedDirectory() throws {
+        try writeIdentityFile(directory.path + "/data/node-9", "node-9")
+        let sources = SettingSources(flags: [.name: "node-9", .data: directory.path + "/data"])
+        var settings = try NodeSettings(sources, processors: 1)
+        var warnings: [String] = []
+        #expect(try settings.resolveNameAndDirectory(warnings: &warnings) == nil)
+        #expect(settings.data == directory.path + "/data/node-9" && settings.work == settings.data + "/work")
+    }
+
+    @Test func autoAdvertiseFindsNumericIPv4Address() async throws {
+        let address = try await AdvertiseAddress.detect([Address(host: "127.0.0.1", port: 6379)], ipv4Only: true)
+        #expect(isNumericHost(address) && !address.contains(":"))
+    }
+}

@@ -1,0 +1,50 @@
+import ApusAPIModel
+import ApusPrimitives
+import Foundation
+import Testing
+
+@testable import ApusClientCommands
+
+extension ProcessTests {
+    /// Two clusters with the same name run on one machine, and a node of one cluster takes the address of a dead node
+    /// of the other.
+    @Suite struct ForeignNodes {
+        private static let task = #"{"task_type": "sleep", "payload": {"milliseconds": 20, "count_file": "runs.txt"}}"#
+
+        @Test func foreignNodeAtAddressOfDeadNodeIsIgnored() async throws {
+            try await LocalCluster.run { cluster in
+                try await LocalCluster.run(.init(nodes: 1)) { other in
+                    let (victim, survivors) = (cluster.nodes[0], Array(cluster.nodes.dropFirst()))
+                    let ids = try await victim.submit(Array(repeating: Self.task, count: 300))
+                    let foreignIDs = try await other.nodes[0].submit(Array(repeating: Self.task, count: 50))
+                    try await other.nodes[0].kill()
+                    try await victim.kill()
+                    let foreignNode = victim.overriding([
+                        "--data", other.nodes[0].dataDirectory, "--registry", other.redis.url, "--seeds",
+                        "127.0.0.1:\(victim.peerPort)",
+                    ])
+                    try foreignNode.start()
+
+                    let tasks = try await cluster.awaitOutcomes(of: ids, from: survivors)
+                    #expect(tasks.allSatisfy { $0.status == "completed" })
+                    let others = try await other.awaitOutcomes(of: foreignIDs, from: [foreignNode])
+                    #expect(others.allSatisfy { $0.status == "completed" })
+                    try await cluster.awaitHealthy(survivors)
+                    try await other.awaitHealthy([foreignNode])
+                    let view = try await survivors[0].cluster().view.number
+                    try await Task.sleep(for: .seconds(5))
+                    try await cluster.awaitHealthy(survivors, within: .milliseconds(500))
+                    #expect(
+                        try await survivors[0].cluster().view.number == view,
+                        "nobody was taken for dead, or for a member")
+
+                    // The original node can rejoin once its address is free again.
+                    try await foreignNode.kill()
+                    try victim.start()
+                    try await cluster.awaitHealthy()
+                    for node in cluster.nodes { #expect(try await node.cluster().lost == 0) }
+                }
+            }
+        }
+    }
+}

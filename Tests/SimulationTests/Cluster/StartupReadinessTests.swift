@@ -1,0 +1,47 @@
+import ApusPrimitives
+import ApusService
+import Testing
+
+@testable import ApusSimulator
+
+/// Tests the readiness that a newly started node reports while large results are under-replicated.
+@Suite struct StartupReadinessTests {
+    /// Returns a three-node cluster with 600 large results, after its second node was replaced by one with an empty
+    /// disk.
+    private static func makeClusterWithReplacedNode(isProbed: Bool) throws -> ClusterFixture {
+        var settings = WorldSettings(seed: 71, nodes: 3)
+        settings.hasRedis = false
+        settings.inlineResultBytes = 100
+        let cluster = ClusterFixture(settings)
+        #expect(cluster.waitUntilConverged())
+        if isProbed { #expect(try cluster.call(at: 0) { [await $0.rollingRestartBlocker()] } == [nil]) }
+        cluster.submit(600, to: 0, HandlerScript(milliseconds: 5, resultBytes: 200))
+        cluster.world.run(for: .seconds(3))
+        cluster.world.nodes[1].crash(.kill)
+        cluster.world.addNode().start()
+        #expect(cluster.waitUntilConverged())
+        return cluster
+    }
+
+    @Test func newNodeIsReadyOnceLargeResultsAreReplicated() throws {
+        let cluster = try Self.makeClusterWithReplacedNode(isProbed: true)
+        func reason() throws -> String? { try cluster.call(at: 3) { [await $0.rollingRestartBlocker()] }[0] }
+        #expect(try reason()?.contains("the cluster is re-replicating") == true)
+        #expect(try cluster.call(at: 3) { [await $0.notReadyReason()] } == [nil], "it takes tasks meanwhile")
+        for _ in 0..<60 where try reason() != nil { cluster.world.run(for: .seconds(1)) }
+        #expect(try reason() == nil)
+
+        // The next node can now be stopped safely.
+        cluster.world.nodes[2].crash(.kill)
+        #expect(cluster.waitUntilConverged())
+        #expect(try reason() == nil, "who was ready stays so")
+        let warnings = try cluster.call(at: 0) { await $0.clusterReport().warnings }
+        #expect(!warnings.contains { $0.contains("considered lost") }, "\(warnings)")
+    }
+
+    @Test func nodeDoesNotWaitIfNoOtherNodeIsReady() throws {
+        let cluster = try Self.makeClusterWithReplacedNode(isProbed: false)
+        #expect(try cluster.call(at: 3) { [await $0.rollingRestartBlocker()] } == [nil])
+        #expect(try cluster.call(at: 2) { [await $0.rollingRestartBlocker()] } != [nil], "now there is one")
+    }
+}

@@ -1,0 +1,148 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import Testing
+
+@testable import ApusSimulator
+
+/// Tests dead letter operations, task changes and diagnoses on nodes that do not own the tasks.
+@Suite struct TaskChangeTests {
+    private final class ResponseBox<Value>: @unchecked Sendable { var value: Value? }
+
+    private static func call<Value: Sendable>(
+        _ cluster: ClusterFixture, at node: Int, _ body: @escaping @Sendable (any ClusterService) async -> Value
+    ) -> Value? {
+        let received = ResponseBox<Value>()
+        cluster.world.nodes[node].call(body) { received.value = $0 }
+        _ = cluster.waitUntil(timeout: .seconds(15)) { received.value != nil }
+        return received.value
+    }
+
+    /// Returns a three-node cluster whose first node owns `count` failed tasks.
+    private static func makeClusterWithDeadLetters(_ count: Int) -> ClusterFixture {
+        let cluster = ClusterFixture(WorldSettings(seed: 11, nodes: 3))
+        #expect(cluster.waitUntilConverged())
+        cluster.submit(count, to: 0, HandlerScript(milliseconds: 5, outcome: .failsPermanently))
+        #expect(
+            cluster.waitUntil(timeout: .seconds(20)) {
+                cluster.accepted.count == count && cluster.world.observations.runs.count == count
+            })
+        cluster.world.run(for: .seconds(1))
+        return cluster
+    }
+
+    @Test func deadLetterIsRetriedFromAnyNodeAndKeepsItsHistory() throws {
+        let cluster = Self.makeClusterWithDeadLetters(1)
+        let id = try #require(cluster.accepted.first).id
+        let page = Self.call(cluster, at: 1) {
+            await $0.tasks(matching: TaskQuery(statuses: [.failed], error: "scripted"))
+        }
+        #expect(page?.tasks.map(\.id) == [id])
+        let none = Self.call(cluster, at: 1) {
+            await $0.tasks(matching: TaskQuery(statuses: [.failed], age: .seconds(3600)))
+        }
+        #expect(none?.tasks == [])
+        guard
+            case .success(.applied(let snapshot?))? = Self.call(
+                cluster, at: 2, { await $0.result { try await $0.applyChange(.retry, to: id) } })
+        else {
+            Issue.record("it was not run again")
+            return
+        }
+        #expect(snapshot.run == 2)
+        #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.world.observations.runs.count == 2 })
+        cluster.world.run(for: .seconds(1))
+        guard
+            case .success(let diagnosis)? = Self.call(
+                cluster, at: 1, { await $0.result { try await $0.diagnosis(of: id) } })
+        else {
+            Issue.record("no story")
+            return
+        }
+        let kinds = diagnosis.transitions.map(\.kind)
+        #expect(kinds.first == .accepted && kinds.count { $0 == .failed } == 2 && kinds.count { $0 == .retried } == 1)
+        #expect(diagnosis.transitions.map(\.run) == diagnosis.transitions.map(\.run).sorted())
+        #expect(diagnosis.transitions.first?.node == cluster.world.nodes[0].name)
+        #expect(diagnosis.explanation.reason == .ended)
+    }
+
+    @Test func bulkChangeReachesEveryNodeAndStatusCountsDeadLetters() throws {
+        let cluster = Self.makeClusterWithDeadLetters(20)
+        cluster.submit(5, to: 1, HandlerScript(milliseconds: 5, outcome: .failsPermanently))
+        cluster.world.run(for: .seconds(3))
+        let report = Self.call(cluster, at: 2) { await $0.clusterReport() }
+        #expect(report?.deadLetters.count == 25)
+        #expect(report?.deadLetters.oldest != nil)
+        let purged = Self.call(cluster, at: 2) {
+            await $0.changeDeadLetters(DeadLetterChange(isPurge: true, error: "another error"))
+        }
+        #expect(purged == DeadLetterChangeOutcome(changed: 0, remaining: 0, missing: []))
+        let retried = Self.call(cluster, at: 2) {
+            await $0.changeDeadLetters(DeadLetterChange(isPurge: false, error: "scripted"))
+        }
+        #expect(
+            retried?.changed == 25 && retried?.remaining == 0 && retried?.missing == [] && retried?.retry?.count == 25)
+        #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.world.observations.runs.count == 50 })
+        cluster.world.run(for: .seconds(1))
+        let all = Self.call(cluster, at: 0) { await $0.changeDeadLetters(DeadLetterChange(isPurge: true)) }
+        #expect(all?.changed == 25)
+        let after = Self.call(cluster, at: 1) { await $0.clusterReport() }
+        #expect(after?.deadLetters.count == 0)
+    }
+
+    @Test func delayedTaskIsDiagnosedAndChangedFromAnotherNode() throws {
+        let cluster = ClusterFixture(WorldSettings(seed: 12, nodes: 3))
+        #expect(cluster.waitUntilConverged())
+        let script = HandlerScript(milliseconds: 5)
+        let submitted = Self.call(cluster, at: 0) {
+            await $0.submit([
+                TaskSpec(type: SimulatedHandler.taskType, payload: script.payload, delay: 600_000)
+            ])
+        }
+        guard case .accepted(let task)? = submitted?.first else {
+            Issue.record("it was not accepted")
+            return
+        }
+        guard
+            case .success(let diagnosis)? = Self.call(
+                cluster, at: 1, { await $0.result { try await $0.diagnosis(of: task.id) } })
+        else {
+            Issue.record("no story")
+            return
+        }
+        #expect(diagnosis.explanation.reason == .notDue)
+        #expect(diagnosis.explanation.until != nil)
+        let changed = Self.call(cluster, at: 2) {
+            await $0.result { try await $0.applyChange(.change(priority: .critical, delay: 0), to: task.id) }
+        }
+        guard case .success(.applied(let snapshot?))? = changed else {
+            Issue.record("it was not changed")
+            return
+        }
+        #expect(snapshot.spec.priority == .critical)
+        #expect(cluster.waitUntil(timeout: .seconds(5)) { cluster.world.observations.runs.count == 1 })
+        cluster.world.run(for: .seconds(1))
+        let late = Self.call(cluster, at: 2) {
+            await $0.result { try await $0.applyChange(.change(priority: .low, delay: nil), to: task.id) }
+        }
+        guard case .success(.rejected(.ended, _))? = late else {
+            Issue.record("\(String(describing: late))")
+            return
+        }
+    }
+
+    @Test func deadLettersSurviveOwnerFailure() throws {
+        let cluster = Self.makeClusterWithDeadLetters(3)
+        let id = try #require(cluster.accepted.first).id
+        cluster.world.nodes[0].crash(.kill)
+        cluster.world.run(for: .seconds(10))
+        let page = Self.call(cluster, at: 1) { await $0.tasks(matching: TaskQuery(statuses: [.failed])) }
+        #expect(page?.tasks.count == 3)
+        let received = Self.call(cluster, at: 2) { await $0.result { try await $0.applyChange(.retry, to: id) } }
+        guard case .success(.applied(let snapshot?))? = received else {
+            Issue.record("\(String(describing: received))")
+            return
+        }
+        #expect(snapshot.run == 2 && snapshot.owner != cluster.world.nodes[0].name)
+    }
+}

@@ -1,0 +1,161 @@
+import ApusPrimitives
+import Testing
+
+@testable import ApusTaskLedger
+
+/// Tests moving key shards from one home ledger to another.
+@Suite struct ShardHandoverTests {
+    static let shard = KeyShard(of: "k", in: .idempotency)
+    static let moves = [ShardMove(shard: shard, to: LedgerID(2))]
+
+    private func takeShipments(_ harness: OwnerHarness) -> [KeyShipment] {
+        harness.commitPendingEntries()
+        performMaintenance(harness)
+        defer { harness.effects = [] }
+        return harness.effects.compactMap { if case .ship(let shipment) = $0 { shipment } else { nil } }
+    }
+
+    private func performMaintenance(_ harness: OwnerHarness) {
+        harness.owner.performMaintenance(
+            candidates: [], copies: 1, at: harness.now, isLinked: { _ in true }, into: &harness.effects)
+    }
+
+    private func reportsShardsShipped(_ harness: OwnerHarness) -> Bool {
+        performMaintenance(harness)
+        defer { harness.effects = [] }
+        return harness.effects.contains { effect in
+            if case .shardsShipped(Sample.ledger, Term(1), Self.moves, view: 3) = effect { true } else { false }
+        }
+    }
+
+    @Test func handoverFreezesTheShardShipsItsKeysAndOpensItAtTheNewHome() throws {
+        let harness = KeyedSubmissionTests.makeHarness()
+        _ = try harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(1))
+        harness.install(view: 3, shards: KeyedSubmissionTests.allShards, moves: Self.moves)
+        #expect(throws: KeyedRejection.moving) {
+            try harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(2))
+        }
+        let shipment = try #require(takeShipments(harness).first)
+        #expect(shipment.bindings.map(\.task) == [Sample.task(1)] && shipment.to == LedgerID(2) && shipment.view == 3)
+        #expect(!reportsShardsShipped(harness), "not before the keys are bound")
+        harness.owner.handleShipmentResult(shipment, isBound: false, into: &harness.effects)
+        let again = try #require(takeShipments(harness).first)
+        #expect(again == shipment)
+        harness.owner.handleShipmentResult(again, isBound: true, into: &harness.effects)
+        #expect(reportsShardsShipped(harness))
+        #expect(reportsShardsShipped(harness), "a voter may have missed it")
+
+        // The new home receives the keys, but serves the shard only from the next view.
+        let other = OwnerHarness()
+        other.install(view: 3)
+        let toMine = KeyShipment(from: LedgerID(9), view: 3, to: Sample.ledger, bindings: shipment.bindings)
+        let isTaken = other.owner.receive(toMine, request: 5)
+        #expect(isTaken)
+        #expect(throws: KeyedRejection.notHome) {
+            try other.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(2))
+        }
+        other.install(view: 4, shards: [Self.shard])
+        #expect(
+            try other.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(2)) == [
+                .repeated(Sample.task(1))
+            ])
+    }
+
+    @Test func emptyShardIsHandedOverWithoutAShipment() {
+        let harness = KeyedSubmissionTests.makeHarness()
+        harness.install(view: 3, shards: KeyedSubmissionTests.allShards, moves: Self.moves)
+        #expect(takeShipments(harness).isEmpty)
+        #expect(reportsShardsShipped(harness))
+    }
+
+    @Test func viewWithoutTheMoveCancelsTheHandover() throws {
+        let harness = KeyedSubmissionTests.makeHarness()
+        _ = try harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(1))
+        harness.install(view: 3, shards: KeyedSubmissionTests.allShards, moves: Self.moves)
+        let shipment = try #require(takeShipments(harness).first)
+        harness.install(view: 4, shards: KeyedSubmissionTests.allShards)
+        #expect(
+            try harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(2)) == [
+                .repeated(Sample.task(1))
+            ])
+        harness.owner.handleShipmentResult(shipment, isBound: true, into: &harness.effects)
+        #expect(!reportsShardsShipped(harness))
+    }
+
+    @Test func keysAreNotShippedUntilEarlierEntriesAreCommitted() throws {
+        let backup = Sample.replica("b")
+        let harness = KeyedSubmissionTests.makeHarness(backups: [backup])
+        _ = try harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(1))
+        harness.install(view: 3, backups: [backup], shards: KeyedSubmissionTests.allShards, moves: Self.moves)
+        #expect(takeShipments(harness).isEmpty)
+    }
+
+    @Test func shardDoesNotMoveWhileItHasUnfinishedOrderedTasks() throws {
+        let shard = KeyShard(of: "o", in: .ordering)
+        let harness = KeyedSubmissionTests.makeHarness()
+        _ = try harness.submitKeyed(KeyedSubmissionTests.makeSpec(order: "o"), id: Sample.task(1))
+        harness.install(
+            view: 3, shards: KeyedSubmissionTests.allShards, moves: [ShardMove(shard: shard, to: LedgerID(2))])
+        #expect(
+            try harness.submitKeyed(KeyedSubmissionTests.makeSpec(order: "o"), id: Sample.task(2)) == [
+                .accepted(Sample.task(2))
+            ])
+        for _ in 0..<2 {
+            harness.reportOutcome(try #require(harness.runTurn().starts.first).attempt, .completed([]))
+            harness.commitPendingEntries()
+        }
+        performMaintenance(harness)
+        #expect(throws: KeyedRejection.moving) {
+            try harness.submitKeyed(KeyedSubmissionTests.makeSpec(order: "o"), id: Sample.task(3))
+        }
+    }
+
+    /// A full copy of a ledger includes its keys, even those of evicted tasks, both in memory and on disk.
+    @Test func keysSurviveAFullCopyJournalReplayAndSnapshot() throws {
+        var source = LedgerPrimary<Int>(LedgerCopy(id: Sample.ledger), term: .first, viewNumber: 1)
+        let binding = KeyBinding(
+            name: KeyName(key: "k"), body: BodyDigest(high: 1, low: 2), task: Sample.task(7),
+            expiresAt: Sample.instant(9))
+        source.append(.keysBound([binding]))
+        for number in 1...20_000 { source.append(.duplicateDiscarded(Sample.task(UInt64(number)))) }
+        _ = source.takeUnwritten()
+        source.markDurable(upTo: .max)
+        _ = source.takeCommitted()
+        source.addLearner(Sample.replica("b"))
+        var replica = Replica(id: Sample.ledger)
+        var journal: [JournalRecord] = []
+        for _ in 0..<10 {
+            var effects: [ReplicationEffect] = []
+            var parts = Int.max
+            source.flush(isLinked: { _ in true }, parts: &parts, into: &effects)
+            for effect in effects {
+                let reply: ReplicaReply
+                let epochOfReply: UInt32
+                switch effect {
+                case .append(let request, _, let epoch):
+                    (reply, epochOfReply) = (replica.handle(request, into: &journal), epoch)
+                case .copy(let request, _, let epoch):
+                    (reply, epochOfReply) = (replica.handle(request, into: &journal), epoch)
+                default: continue
+                }
+                var more: [ReplicationEffect] = []
+                _ = source.handle(reply, from: Sample.name("b"), epoch: epochOfReply, at: .zero, into: &more)
+            }
+        }
+        #expect(replica.copy.state.keys[binding.name] == binding)
+        #expect(journal.contains { if case .copyKeys(_, .incoming, [binding]) = $0 { true } else { false } })
+        var stored = StoredLedgers()
+        for record in journal { try stored.apply(record) }
+        #expect(stored.copies.first?.state.keys[binding.name] == binding)
+
+        var writer = SnapshotWriter()
+        stored.handleSnapshotStart()
+        while let records = writer.nextRecords(
+            ledgers: [Sample.ledger], within: Bound(bytes: 64), copy: { _ in replica.copy })
+        {
+            for record in records { try stored.apply(record) }
+        }
+        stored.handleSnapshotEnd()
+        #expect(stored.copies.first?.state.keys[binding.name] == binding)
+    }
+}

@@ -1,0 +1,42 @@
+import ApusPrimitives
+import Testing
+
+@testable import ApusTaskLedger
+
+@Suite struct ParentTrackerTests {
+    private let parent = Sample.task(1)
+    private let now = Sample.instant(1000)
+
+    private func makeTrackerAfterFirstPoll() -> ParentTracker {
+        var tracker = ParentTracker()
+        tracker.add([Sample.task(2)], of: parent)
+        tracker.add([Sample.task(3)], of: parent)
+        #expect(tracker.takeDue(at: now)?.children == [Sample.task(2), Sample.task(3)])
+        tracker.scheduleNextPoll(parent, at: now)
+        #expect(!tracker.hasDuePolls(at: now))
+        return tracker
+    }
+
+    @Test func earlierPollReplacesTheScheduledPoll() {
+        var tracker = makeTrackerAfterFirstPoll()
+        tracker.handleLocalOutcome(parent)
+        #expect(tracker.takeDue(at: now)?.parent == parent)
+        #expect(tracker.takeDue(at: now + Limits.parentPollInterval) == nil)
+    }
+
+    @Test(arguments: [false, true]) func rescanPollsImmediatelyUnlessTheParentWasNotFound(isUnknown: Bool) {
+        var tracker = makeTrackerAfterFirstPoll()
+        if isUnknown { _ = tracker.recordNotFound(parent, at: now) }
+        tracker.startRescan(at: now)
+        tracker.continueRescan(at: now, upTo: 10)
+        #expect(tracker.hasDuePolls(at: now) != isUnknown)
+    }
+
+    @Test func onlyConsecutiveNotFoundResponsesMarkAParentLost() {
+        var tracker = makeTrackerAfterFirstPoll()
+        _ = tracker.recordNotFound(parent, at: now)
+        tracker.recordFound(parent)
+        let last = (1...10).first { _ in tracker.recordNotFound(parent, at: now) }
+        #expect(last == Limits.parentNotFoundLimit)
+    }
+}

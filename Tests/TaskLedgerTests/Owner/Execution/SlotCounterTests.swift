@@ -1,0 +1,27 @@
+import ApusPrimitives
+import Testing
+
+@testable import ApusTaskLedger
+
+@Suite struct SlotCounterTests {
+    @Test func reservedSlotIsNotFreeEvenWhenIdle() {
+        var slots = SlotCounter(count: 2)
+        slots.occupy(isReserved: true)
+        slots.setIdleCount(0)
+        #expect(slots.free == 0)
+        slots.setIdleCount(2)
+        #expect(slots.free == 1)
+        slots.endReservation()
+        slots.setIdleCount(2)
+        #expect(slots.areAllFree)
+    }
+
+    @Test func isolationEndsOnlyWhenTheIsolatedTaskEnds() {
+        var slots = SlotCounter(count: 2)
+        slots.isolatedTask = Sample.task(1)
+        slots.endIsolation(of: Sample.task(2))
+        #expect(slots.isolatedTask == Sample.task(1))
+        slots.endIsolation(of: Sample.task(1))
+        #expect(slots.isolatedTask == nil)
+    }
+}

@@ -1,0 +1,115 @@
+import ApusPrimitives
+import Testing
+
+@testable import ApusTaskLedger
+
+/// Tests a node's limits on tasks and outcomes, the eviction of outcomes, and the Retry-After estimate.
+@Suite struct CapacityTests {
+    private static func makeSpec(bytes: Int) -> TaskSpec {
+        var spec = TaskOwnerTests.makeSpec()
+        spec.payload = Array(repeating: UInt8(ascii: "1"), count: bytes)
+        return spec
+    }
+
+    @Test func submissionsAreLimitedByQueuedBytes() throws {
+        let harness = OwnerHarness(slots: 1, maxQueuedBytes: 10_000)
+        let small = Self.makeSpec(bytes: 10)
+        let large = Self.makeSpec(bytes: 8_000)
+        #expect(harness.owner.countWithinCapacity([large, small, large]) == 2)
+        let ids = try harness.submit(large, small)
+        #expect(harness.owner.usedCapacityBytes == 2 * 400 + large.cost + small.cost)
+        #expect(harness.owner.countWithinCapacity([large]) == 0)
+        #expect(harness.owner.countWithinCapacity([small, large]) == 1)
+        #expect(throws: OwnerRejection.full) { try harness.submit(small, large) }
+        #expect(harness.owner.unfinishedCount == 2, "all or none")
+
+        // Finished tasks no longer use capacity.
+        for id in ids { _ = harness.cancel(id) }
+        #expect(harness.owner.unfinishedCount == 0)
+        #expect(harness.owner.usedCapacityBytes == 0, "the outcomes are within their own bound")
+        #expect(harness.owner.countWithinCapacity([large]) == 1)
+    }
+
+    @Test func retryAfterIsDerivedFromTheDrainRate() throws {
+        let harness = OwnerHarness(slots: 1, maxQueued: 3, hasRegistry: false)
+        let spec = TaskOwnerTests.makeSpec()
+        #expect(harness.owner.retryAfter([spec]) == 1, "there is room")
+        _ = try harness.submit(spec, spec, spec)
+        #expect(harness.owner.retryAfter([spec]) == 1, "nothing is known yet")
+        harness.owner.sampleDrainRate(at: harness.now)
+        harness.now = harness.now + .seconds(8)
+        harness.owner.sampleDrainRate(at: harness.now)
+        #expect(harness.owner.retryAfter([spec]) == Limits.retryAfterSeconds, "nothing ends")
+        harness.now = harness.now + .seconds(8)
+        // Two tasks finish within the 16 seconds that the window covers.
+        for _ in 0..<2 {
+            harness.owner.setFreeSlots(1)
+            let start = try #require(harness.runTurn().starts.first)
+            harness.reportOutcome(start.attempt, .completed([]))
+            harness.commitPendingEntries()
+        }
+        harness.owner.sampleDrainRate(at: harness.now)
+        _ = try harness.submit(spec, spec)
+        #expect(harness.owner.retryAfter([spec]) == 8)
+    }
+
+    @Test(arguments: [(0, 1, 60), (1, 10, 10), (5, 1, 1), (0.5, 4, 8), (0.01, 9, 60)])
+    func timeToDrainIsRoundedUpAndClamped(rate: Double, count: Double, seconds: Int) {
+        var drain = DrainRate()
+        #expect(drain.secondsToDrain(count) == 1)
+        drain.addSample(0, at: .zero)
+        drain.addSample(UInt64(rate * 1000), at: .zero + .seconds(1000))
+        #expect(drain.secondsToDrain(count) == seconds)
+    }
+
+    @Test func drainRateIgnoresSamplesOutsideItsWindow() {
+        var drain = DrainRate()
+        for second in 0...100 { drain.addSample(UInt64(second < 50 ? second * 10 : 500), at: .zero + .seconds(second)) }
+        #expect(drain.perSecond == 0)
+    }
+
+    /// The oldest outcomes are evicted above the byte limit. Without a registry they are lost, and the loss is counted.
+    @Test(arguments: [true, false]) func outcomesAboveTheByteLimitAreEvictedAndLossesAreCounted(hasRegistry: Bool)
+        throws
+    {
+        let harness = OwnerHarness(slots: 1, maxQueued: 100_000, hasRegistry: hasRegistry)
+        let result = Array(repeating: UInt8(ascii: "1"), count: Limits.outcomeBytes / 4)
+        var ids: [TaskID] = []
+        for _ in 0..<6 {
+            ids += try harness.submit(TaskOwnerTests.makeSpec())
+            harness.owner.setFreeSlots(1)
+            let start = try #require(harness.runTurn().starts.first)
+            harness.reportOutcome(start.attempt, .completed(.inline(result)))
+            harness.commitPendingEntries()
+            harness.effects = []
+            if hasRegistry, let id = ids.last { harness.markOutcomeStored(id) }
+        }
+        #expect(ids.map { harness.status($0) != nil } == [false, false, false, true, true, true], "the oldest first")
+        #expect(harness.owner.outcomeSummary.evictedEarly == (hasRegistry ? 0 : 3))
+        #expect(harness.owner.outcomeSummary.count == 3)
+        #expect(harness.owner.outcomeSummary.cost <= Limits.outcomeBytes)
+        #expect(harness.owner.firstInvariantViolation() == nil)
+    }
+
+    /// A long registry outage may lose results, but must not use the capacity for new tasks.
+    @Test func unwrittenOutcomesAreBoundedAndDoNotBlockSubmissions() throws {
+        let harness = OwnerHarness(slots: 1, maxQueued: 1, maxQueuedBytes: 10_000)
+        let result = Array(repeating: UInt8(ascii: "1"), count: Limits.outcomeBytes / 2)
+        var ids: [TaskID] = []
+        for _ in 0..<3 {
+            ids += try harness.submit(TaskOwnerTests.makeSpec())
+            harness.owner.setFreeSlots(1)
+            let start = try #require(harness.runTurn().starts.first)
+            harness.reportOutcome(start.attempt, .completed(.inline(result)))
+            harness.commitPendingEntries()
+            _ = harness.isDrained()
+        }
+        #expect(ids.map { harness.status($0) != nil } == [false, false, true], "the oldest first")
+        #expect(harness.owner.outcomeSummary.evictedEarly == 2)
+        #expect(harness.owner.unwrittenCount == 1)
+        harness.markOutcomeStored(ids[2])
+        #expect(harness.owner.unwrittenCount == 0)
+        #expect(harness.status(ids[2]) == .completed)
+        #expect(harness.owner.firstInvariantViolation() == nil)
+    }
+}

@@ -1,0 +1,41 @@
+import ApusPrimitives
+import Testing
+
+@testable import ApusTaskLedger
+
+@Suite struct QueueLimitsTests {
+    private let now = Sample.instant(1000)
+    private let grant = CreditGrant(number: 1, credits: 2)
+
+    private func makeLimitsWithPendingRequest() -> QueueLimits {
+        var limits = QueueLimits()
+        limits.rules = ["q": QueueRules(hasRate: true), "free": QueueRules()]
+        #expect(limits.invalidateCredits() == ["q"])
+        #expect(limits.makeRequest(2, of: "q", at: now)?.number == 1)
+        #expect(limits.makeRequest(2, of: "q", at: now) == nil, "it waits for the answer")
+        return limits
+    }
+
+    @Test func usingTheLastCreditReportsARateShortage() {
+        var limits = makeLimitsWithPendingRequest()
+        _ = limits.acceptGrant(grant, of: "q", number: 1, sent: now, at: now)
+        #expect([limits.useCredit("q"), limits.useCredit("q")] == [false, true])
+        limits.updateStarvation("q", hasReady: true)
+        #expect(limits.shortage(of: "q") == .rate)
+    }
+
+    @Test func expiredCreditsAreReturnedAsUnused() {
+        var limits = makeLimitsWithPendingRequest()
+        _ = limits.acceptGrant(grant, of: "q", number: 1, sent: now, at: now)
+        #expect(limits.expireCredits(at: now) == [])
+        #expect(limits.expireCredits(at: now + Limits.creditLifetime) == ["q"])
+        #expect(limits.makeRequest(0, of: "q", at: now + Limits.creditLifetime)?.unused == 2)
+    }
+
+    @Test func grantForARequestFromAnEarlierViewIsIgnored() {
+        var limits = makeLimitsWithPendingRequest()
+        _ = limits.invalidateCredits()
+        _ = limits.acceptGrant(grant, of: "q", number: 1, sent: now, at: now)
+        #expect(limits.lacksCredits("q"))
+    }
+}

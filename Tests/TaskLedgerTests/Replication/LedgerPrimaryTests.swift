@@ -1,0 +1,373 @@
+import ApusPrimitives
+import Testing
+
+@testable import ApusTaskLedger
+
+/// Tests when a primary commits entries, what it sends to each follower, and when it requests a learner's promotion. An
+/// entry commits once all listed replicas have it (rule R2), and its effects wait for the commit (rule R5).
+@Suite struct LedgerPrimaryTests {
+    static let (a, b) = (Sample.replica("a"), Sample.replica("b"))
+
+    var primary = LedgerPrimary<Int>(LedgerCopy(id: Sample.ledger), term: Term(1), viewNumber: 1)
+    var effects: [ReplicationEffect] = []
+    /// The replicas on the remote nodes.
+    var replicas: [NodeName: Replica] = [:]
+
+    mutating func appendEntries(_ count: Int = 1, payload: Int = 0) {
+        for _ in 0..<count {
+            let next = primary.copy.last.sequence + 1
+            primary.append(Sample.entry(1, next, payload: payload).event, then: Int(next))
+        }
+    }
+
+    /// Delivers requests and replies until none remain, and returns the effects that are not addressed to replicas.
+    mutating func exchangeMessages(with names: [NodeName]) -> [ReplicationEffect] {
+        var others: [ReplicationEffect] = []
+        flushPrimary(names.contains)
+        while !effects.isEmpty {
+            let effect = effects.removeFirst()
+            switch effect {
+            case .append(let request, let holder, let epoch):
+                deliverReply(holder, epoch) { $0.handle(request) }
+            case .copy(let request, let holder, let epoch):
+                deliverReply(holder, epoch) { $0.handle(request) }
+            case .requestPromotion, .promotionFailed, .unreachable:
+                others.append(effect)
+            }
+            flushPrimary(names.contains)
+        }
+        return others
+    }
+
+    mutating func flushPrimary(_ isLinked: (NodeName) -> Bool = { _ in true }) {
+        var parts = 1
+        primary.flush(isLinked: isLinked, parts: &parts, into: &effects)
+    }
+
+    private mutating func deliverReply(
+        _ holder: StoreHolder, _ epoch: UInt32, _ handle: (inout Replica) -> ReplicaReply
+    ) {
+        let reply = handle(&replicas[holder.name, default: Replica(id: Sample.ledger)])
+        _ = primary.handle(reply, from: holder.name, epoch: epoch, at: .zero, into: &effects)
+    }
+
+    @Test mutating func entriesCommitImmediatelyWithoutBackups() {
+        appendEntries(2)
+        #expect(primary.commitWithInstantSync() == [1, 2])
+        #expect(primary.commitWithInstantSync() == [])
+    }
+
+    @Test mutating func entryCommitsOnlyWhenEveryListedBackupHasIt() {
+        primary.install(viewNumber: 2, backups: [Self.a, Self.b])
+        appendEntries(3)
+        #expect(primary.commitWithInstantSync() == [])
+        _ = exchangeMessages(with: [Self.a.name])
+        #expect(primary.commitWithInstantSync() == [])
+        _ = exchangeMessages(with: [Self.b.name])
+        #expect(primary.commitWithInstantSync() == [1, 2, 3])
+        #expect(primary.committed == 3)
+        appendEntries()
+        _ = exchangeMessages(with: [Self.a.name])
+        #expect(primary.commitWithInstantSync() == [])
+        primary.install(viewNumber: 3, backups: [Self.a])
+        #expect(primary.commitWithInstantSync() == [4], "only a view releases a backup")
+    }
+
+    @Test mutating func caughtUpLearnerIsProposedForPromotionAndRequiredForCommits() {
+        appendEntries(3)
+        #expect(primary.commitWithInstantSync() == [1, 2, 3])
+        primary.addLearner(Self.a)
+        let promotions = exchangeMessages(with: [Self.a.name])
+        guard case .requestPromotion(_, _, Self.a, view: 1)? = promotions.first, promotions.count == 1 else {
+            Issue.record("\(promotions)")
+            return
+        }
+        appendEntries()
+        #expect(primary.commitWithInstantSync() == [], "from the ask on it is required")
+        _ = exchangeMessages(with: [Self.a.name])
+        #expect(primary.commitWithInstantSync() == [4])
+    }
+
+    /// More entries are committed before each of the learner's replies arrives.
+    @Test mutating func learnerPromotionIsRequestedUnderContinuousLoad() throws {
+        primary.addLearner(Self.a)
+        appendEntries()
+        #expect(primary.commitWithInstantSync() == [1])
+        var rounds = 0
+        while !effects.contains(where: { if case .requestPromotion = $0 { true } else { false } }) {
+            rounds += 1
+            try #require(rounds < 9)
+            flushPrimary()
+            let requests = effects
+            effects = []
+            appendEntries()
+            _ = primary.commitWithInstantSync()
+            for case .append(let request, let holder, let epoch) in requests {
+                deliverReply(holder, epoch) { $0.handle(request) }
+            }
+        }
+        // A learner that becomes unreachable before its promotion is requested does not block commits.
+        var other = self
+        other.primary.install(viewNumber: 2, backups: [])
+        other.primary.addLearner(Self.b)
+        other.appendEntries()
+        _ = other.primary.commitWithInstantSync()
+        other.primary.handleLinkDown(Self.b.name, at: .zero)
+        other.appendEntries()
+        #expect(other.primary.commitWithInstantSync().last == Int(other.primary.copy.last.sequence))
+    }
+
+    @Test mutating func learnerIsDroppedIfTheNextViewDoesNotListIt() {
+        primary.addLearner(Self.a)
+        _ = exchangeMessages(with: [Self.a.name])
+        appendEntries()
+        #expect(primary.commitWithInstantSync() == [])
+        primary.install(viewNumber: 2, backups: [])
+        #expect(primary.commitWithInstantSync() == [1])
+        #expect(primary.learner == nil, "it has to be chosen anew, or it would be asked for in every view")
+    }
+
+    /// Entries from earlier terms may already be committed, so a learner that lacks them must not be promoted.
+    @Test mutating func learnerIsNotPromotedUntilItHasAllInheritedEntries() {
+        var copy = LedgerCopy(id: Sample.ledger)
+        for sequence in 1...3 as ClosedRange<UInt64> { copy.apply(Sample.entry(1, sequence)) }
+        primary = LedgerPrimary<Int>(copy, term: Term(2), viewNumber: 5)
+        primary.install(viewNumber: 5, backups: [Self.b])
+        primary.addLearner(Self.a)
+        flushPrimary { $0 == Self.a.name }
+        _ = primary.handle(
+            .mismatch(last: Sample.position(1, 2), tail: [], isComplete: true), from: Self.a.name, epoch: 1, at: .zero,
+            into: &effects)
+        primary.retryPromotions(into: &effects)
+        #expect(!effects.contains { if case .requestPromotion = $0 { true } else { false } })
+        replicas[Self.a.name] = Replica(LedgerCopyTests.makeCopy([Sample.entry(1, 1), Sample.entry(1, 2)]))
+        effects = []
+        primary.handleLinkDown(Self.a.name, at: .zero)
+        let promotions = exchangeMessages(with: [Self.a.name])
+        #expect(promotions.contains { if case .requestPromotion = $0 { true } else { false } })
+        #expect(replicas[Self.a.name]?.copy.last == Sample.position(1, 3))
+    }
+
+    @Test mutating func replicationWindowLimitsRequestsInFlight() {
+        primary.install(viewNumber: 2, backups: [Self.a])
+        _ = exchangeMessages(with: [Self.a.name])
+        appendEntries(3 * Limits.replicationWindow, payload: Bound.append.bytes)
+        flushPrimary()
+        #expect(effects.count == Limits.replicationWindow)
+        flushPrimary()
+        #expect(effects.count == Limits.replicationWindow)
+        _ = exchangeMessages(with: [Self.a.name])
+        #expect(primary.commitWithInstantSync().count == 3 * Limits.replicationWindow)
+    }
+
+    @Test mutating func repliesFromABrokenLinkAreIgnored() {
+        primary.install(viewNumber: 2, backups: [Self.a])
+        _ = exchangeMessages(with: [Self.a.name])
+        appendEntries()
+        flushPrimary()
+        effects = []
+        primary.handleLinkDown(Self.a.name, at: .zero)
+        _ = primary.handle(.held(Sample.position(1, 1)), from: Self.a.name, epoch: 0, at: .zero, into: &effects)
+        #expect(primary.commitWithInstantSync() == [])
+        _ = exchangeMessages(with: [Self.a.name])
+        #expect(primary.commitWithInstantSync() == [1])
+    }
+
+    @Test mutating func fullCopyCompletesDespiteNewEntriesAndBrokenLinks() {
+        for cut in 0..<12 {
+            var test = LedgerPrimaryTests()
+            test.appendEntries(20, payload: 100_000)
+            test.replicas[Self.a.name] = Replica(LedgerCopyTests.makeCopy([Sample.entry(1, 1), Sample.entry(7, 2)]))
+            test.primary = LedgerPrimary<Int>(test.primary.copy, term: Term(8), viewNumber: 1)
+            test.primary.install(viewNumber: 1, backups: [Self.a])
+            test.flushPrimary()
+            // Each new copy gets a higher number, which all of its chunks share.
+            var number: UInt64 = 0
+            for step in 0..<40 where !test.effects.isEmpty {
+                let effect = test.effects.removeFirst()
+                if step == cut {
+                    test.effects = []
+                    test.primary.handleLinkDown(Self.a.name, at: .zero)
+                } else if case .append(let request, let holder, let epoch) = effect {
+                    test.deliverReply(holder, epoch) { $0.handle(request) }
+                } else if case .copy(let request, let holder, let epoch) = effect {
+                    #expect(request.isFirst ? request.number > number : request.number == number)
+                    number = request.number
+                    test.deliverReply(holder, epoch) { $0.handle(request) }
+                }
+                if step.isMultiple(of: 2) {
+                    let next = test.primary.copy.last.sequence + 1
+                    test.primary.append(Sample.entry(1, next).event, then: Int(next))
+                }
+                test.flushPrimary()
+            }
+            _ = test.exchangeMessages(with: [Self.a.name])
+            _ = test.primary.commitWithInstantSync()
+            #expect(test.primary.committed == test.primary.copy.last.sequence, "cut at \(cut)")
+            let tasks = test.replicas[Self.a.name]?.copy.state.sortedIDs.map(\.low)
+            let differing = test.primary.copy.state.sortedIDs.filter {
+                test.replicas[Self.a.name]?.copy.state[$0] != test.primary.copy.state[$0]
+            }
+            #expect(differing.map(\.low) == [], "cut at \(cut)")
+            #expect(tasks == test.primary.copy.state.sortedIDs.map(\.low), "cut at \(cut)")
+            #expect(test.replicas[Self.a.name]?.copy.last == test.primary.copy.last)
+        }
+    }
+
+    @Test mutating func divergentEntriesOfABackupAreOfferedForAdoption() {
+        primary.install(viewNumber: 2, backups: [Self.a])
+        appendEntries(2)
+        flushPrimary()
+        let tail = [Sample.entry(7, 9)]
+        let action = primary.handle(
+            .mismatch(last: Sample.position(7, 9), tail: tail, isComplete: true), from: Self.a.name, epoch: 0,
+            at: .zero,
+            into: &effects)
+        guard case .adopt(tail) = action else {
+            Issue.record("\(action)")
+            return
+        }
+    }
+
+    /// A backup replica that is still the primary in an earlier view must not depose its successor.
+    @Test mutating func onlyAHigherTermDeposesThePrimary() {
+        primary.install(viewNumber: 2, backups: [Self.a])
+        appendEntries()
+        for (term, isSealed) in [(1, false), (2, true)] as [(UInt64, Bool)] {
+            effects = []
+            flushPrimary()
+            guard case .append(_, _, let epoch)? = effects.first else {
+                Issue.record("\(effects)")
+                return
+            }
+            let action = primary.handle(.sealed(Term(term)), from: Self.a.name, epoch: epoch, at: .zero, into: &effects)
+            if case .sealed(Term(2)) = action { #expect(isSealed) } else { #expect(!isSealed) }
+        }
+    }
+
+    @Test mutating func disconnectedBackupAndLearnerAreReportedAfterTheTimeout() {
+        primary.install(viewNumber: 2, backups: [Self.a])
+        _ = exchangeMessages(with: [Self.a.name])
+        primary.addLearner(Self.b)
+        _ = exchangeMessages(with: [Self.a.name, Self.b.name])
+        primary.handleLinkDown(Self.a.name, at: .zero)
+        primary.handleLinkDown(Self.b.name, at: .zero)
+        effects = []
+        let deadline = Instant.zero + Limits.replicaTimeout
+        primary.checkFollowers(at: deadline, isLinked: { _ in false }, into: &effects)
+        #expect(effects.count == 1, "only the ask is repeated: \(effects)")
+        effects = []
+        primary.checkFollowers(at: deadline + .nanoseconds(1), isLinked: { _ in false }, into: &effects)
+        #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
+        #expect(effects.contains { if case .promotionFailed(_, _, Self.b, view: 2) = $0 { true } else { false } })
+        appendEntries()
+        #expect(primary.commitWithInstantSync() == [], "until a later view both are waited for")
+    }
+
+    /// The link is up but the replica does not respond, for example because its disk is full. A primary that was paused
+    /// sees overdue requests just before their replies arrive, so it checks several times before reporting.
+    @Test mutating func unresponsiveBackupIsReportedOnlyAfterSeveralChecks() {
+        primary.install(viewNumber: 2, backups: [Self.a])
+        _ = exchangeMessages(with: [Self.a.name])
+        appendEntries()
+        flushPrimary()
+        effects = []
+        let late = Instant.zero + Limits.replicaTimeout + .nanoseconds(1)
+        for now in [.zero, late, late] {
+            primary.checkFollowers(at: now, isLinked: { _ in true }, into: &effects)
+            #expect(effects.isEmpty, "\(effects)")
+        }
+        primary.checkFollowers(at: late, isLinked: { _ in true }, into: &effects)
+        #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
+    }
+
+    @Test mutating func primaryIsIdleOnlyWhenAllFollowersAreCaughtUp() {
+        let isLinked: (NodeName) -> Bool = { $0 == Self.a.name }
+        #expect(primary.isIdle(isLinked: isLinked))
+        primary.install(viewNumber: 2, backups: [Self.a])
+        #expect(!primary.isIdle(isLinked: isLinked), "it was not located")
+        _ = exchangeMessages(with: [Self.a.name])
+        _ = primary.commitWithInstantSync()
+        #expect(primary.isIdle(isLinked: isLinked))
+        #expect(!primary.isIdle { _ in false }, "a lost link is to be noticed")
+        appendEntries()
+        #expect(!primary.isIdle(isLinked: isLinked))
+        _ = exchangeMessages(with: [Self.a.name])
+        #expect(!primary.isIdle(isLinked: isLinked), "something hangs on the commit")
+        _ = primary.commitWithInstantSync()
+        #expect(primary.isIdle(isLinked: isLinked))
+        primary.addLearner(Self.b)
+        #expect(!primary.isIdle(isLinked: isLinked))
+    }
+
+    @Test mutating func congestionClearsWhenEntriesCommit() {
+        primary.install(viewNumber: 2, backups: [Self.a])
+        appendEntries(65, payload: 1 << 20)
+        #expect(primary.isCongested)
+        _ = exchangeMessages(with: [Self.a.name])
+        _ = primary.commitWithInstantSync()
+        #expect(!primary.isCongested)
+    }
+}
+
+extension LedgerPrimaryTests {
+    /// A replica loses acknowledged entries if its disk is rolled back, or if power fails before a sync.
+    @Test mutating func backupThatLostEntriesIsReportedAndRejoinsAsALearner() throws {
+        primary.install(viewNumber: 2, backups: [Self.a])
+        appendEntries(3)
+        _ = exchangeMessages(with: [Self.a.name])
+        #expect(primary.commitWithInstantSync() == [1, 2, 3])
+        primary.handleLinkDown(Self.a.name, at: .zero)
+        var truncated = Replica(id: Sample.ledger)
+        _ = truncated.handle(
+            AppendRequest(
+                ledger: Sample.ledger, term: Term(1), previous: .start, entries: [Sample.entry(1, 1)], committed: 1,
+                offerAfter: 0))
+        replicas[Self.a.name] = truncated
+        let reports = exchangeMessages(with: [Self.a.name])
+        guard case .unreachable(_, _, Self.a, view: 2)? = reports.first, reports.count == 1 else {
+            Issue.record("\(reports)")
+            return
+        }
+        #expect(replicas[Self.a.name]?.copy.last.sequence == 3, "it gets what it lacks all the same")
+        // Once removed and caught up, the replica is the preferred candidate, and is promoted like any other learner.
+        primary.install(viewNumber: 3, backups: [])
+        #expect(primary.removedBackups == [Self.a])
+        primary.addLearner(Self.a)
+        let promotions = exchangeMessages(with: [Self.a.name])
+        guard case .requestPromotion(_, _, Self.a, view: 3)? = promotions.first else {
+            Issue.record("\(promotions)")
+            return
+        }
+        primary.install(viewNumber: 4, backups: [Self.a])
+        #expect(primary.removedBackups.isEmpty)
+    }
+
+    /// The next view was decided before the report reached the voters, so it still lists the replica.
+    @Test mutating func backupThatLostEntriesIsReportedInEachViewUntilItCatchesUp() {
+        primary.install(viewNumber: 2, backups: [Self.a])
+        appendEntries(3)
+        _ = exchangeMessages(with: [Self.a.name])
+        #expect(primary.commitWithInstantSync() == [1, 2, 3])
+        primary.handleLinkDown(Self.a.name, at: .zero)
+        replicas[Self.a.name] = Replica(id: Sample.ledger)
+        flushPrimary()
+        guard case .append(let request, let holder, let epoch)? = effects.first else {
+            Issue.record("\(effects)")
+            return
+        }
+        effects = []
+        deliverReply(holder, epoch) { $0.handle(request) }
+        func unreachableReportCount(inView view: UInt64) -> Int {
+            effects.count { if case .unreachable(_, _, Self.a, view: view) = $0 { true } else { false } }
+        }
+        #expect(unreachableReportCount(inView: 2) == 1)
+        primary.install(viewNumber: 3, backups: [Self.a])
+        primary.checkFollowers(at: .zero, isLinked: { _ in true }, into: &effects)
+        #expect(unreachableReportCount(inView: 3) == 1)
+        effects = []
+        _ = exchangeMessages(with: [Self.a.name])
+        primary.checkFollowers(at: .zero, isLinked: { _ in true }, into: &effects)
+        #expect(unreachableReportCount(inView: 3) == 0, "it holds everything again")
+    }
+}

@@ -1,0 +1,65 @@
+import ApusPrimitives
+import Testing
+
+@testable import ApusTaskLedger
+
+@Suite struct SlowBackupsTests {
+    private let name = Sample.replica("b").name
+
+    /// Columns: response times in milliseconds, the round-trip allowance, and whether the replica is then considered
+    /// slow.
+    @Test(
+        arguments: [
+            ([800, 800, 800, 800], 0, false), ([800, 800, 800, 800, 800], 0, true),
+            ([800, 1, 800, 1, 800, 1, 800, 1, 800, 1], 0, false),
+            ([800, 800, 800, 1, 800, 800, 800], 0, true), ([800, 800, 800, 800, 800], 600, false),
+        ])
+    func backupIsSlowWhenMostRecentResponsesAreSlow(latencies: [Int64], roundTripMilliseconds: Int64, isSlow: Bool) {
+        var slow = SlowBackups()
+        var now = Instant.zero
+        for latency in latencies {
+            now += .seconds(1)
+            slow.recordResponse(
+                name, after: .milliseconds(latency), roundTripAllowance: .milliseconds(roundTripMilliseconds), at: now)
+        }
+        #expect(slow.contains(name, at: now) == isSlow)
+        #expect(!slow.contains(name, at: now + Limits.slowBackupCooldown))
+    }
+
+    @Test func backupsAreNotMarkedSlowWhileTheLocalDiskIsSlow() {
+        var slow = SlowBackups()
+        slow.checkLocalDisk(durable: 7, isWaiting: true, at: .zero)
+        slow.checkLocalDisk(
+            durable: 7, isWaiting: true, at: Instant.zero + Limits.slowResponseThreshold + .milliseconds(1))
+        func isSlowAfterSlowResponses(at now: Instant) -> Bool {
+            for _ in 0..<Limits.slowResponseCount {
+                slow.recordResponse(name, after: .seconds(1), roundTripAllowance: .zero, at: now)
+            }
+            return slow.contains(name, at: now)
+        }
+        #expect(!isSlowAfterSlowResponses(at: Instant.zero + .seconds(5)))
+        #expect(isSlowAfterSlowResponses(at: Instant.zero + .seconds(20)))
+    }
+
+    @Test func slowBackupIsReplacedByAnotherNode() throws {
+        let candidates = ["b", "c", "d"].map { Sample.replica($0) }
+        let harness = OwnerHarness(backups: [candidates[0]])
+        for _ in 0..<Limits.slowResponseCount {
+            harness.owner.ledgers[0].primary.slowBackups.recordResponse(
+                candidates[0].name, after: .seconds(1), roundTripAllowance: .zero, at: harness.now)
+        }
+        func runMaintenance() -> [ReplicationEffect] {
+            var effects: [OwnerEffect] = []
+            harness.owner.performMaintenance(
+                candidates: candidates, copies: 2, at: harness.now, isLinked: { _ in true }, into: &effects)
+            return effects.compactMap { if case .replicate(let effect) = $0 { effect } else { nil } }
+        }
+        #expect(runMaintenance().isEmpty)
+        #expect(harness.owner.ledgers[0].primary.learner == candidates[1])
+        harness.owner.ledgers[0].primary.install(viewNumber: 2, backups: Array(candidates.prefix(2)))
+        let released = runMaintenance().contains {
+            if case .unreachable(_, _, backup: candidates[0], view: 2) = $0 { true } else { false }
+        }
+        #expect(released)
+    }
+}

@@ -1,0 +1,70 @@
+import ApusPrimitives
+
+@testable import ApusTaskLedger
+
+/// Test access to an owner's internal state.
+extension TaskOwner {
+    func committedSequence(of ledger: LedgerID) -> UInt64? { index(of: ledger).map { ledgers[$0].primary.committed } }
+
+    /// Describes the first piece of work that remains in an owner that should be idle. Returns nil if none remains.
+    func firstPendingWork(copies: Int) -> String? {
+        if !leases.unverified.isEmpty { return "doubts about \(leases.unverified.keys.sorted())" }
+        if readyCount != 0 { return "\(readyCount) tasks are ready" }
+        if slots.reserved != 0 { return "\(slots.reserved) slots are reserved" }
+        if fencedTaskCount != 0 { return "\(fencedTaskCount) tasks rest" }
+        if let isolatedTask = slots.isolatedTask { return "\(isolatedTask) holds all slots" }
+        for owned in ledgers {
+            if let pendingWork = owned.primary.firstPendingWork(copies: copies) {
+                return "\(owned.primary.id): \(pendingWork)"
+            }
+        }
+        return nil
+    }
+}
+
+extension LedgerPrimary {
+    func firstPendingWork(copies: Int) -> String? {
+        if committed != copy.last.sequence { return "committed up to \(committed) of \(copy.last.sequence)" }
+        if let follower = followers.first(where: { !$0.isBackup }) { return "\(follower.holder) is still learning" }
+        if followers.count + 1 < copies { return "\(followers.count) backups" }
+        if let follower = followers.first(where: { $0.acknowledged != copy.last.sequence }) {
+            return "\(follower.holder) has acknowledged \(follower.acknowledged) of \(copy.last.sequence)"
+        }
+        return nil
+    }
+}
+
+// Helpers for tests that do not involve the journal. They treat every appended entry as immediately durable.
+
+extension LedgerPrimary {
+    mutating func commitWithInstantSync() -> [Action] {
+        _ = takeUnwritten()
+        markDurable(upTo: copy.last.sequence)
+        return takeCommitted()
+    }
+}
+
+extension TaskOwner {
+    mutating func applyCommitsWithInstantSync(into effects: inout [OwnerEffect]) {
+        _ = takeUnwritten()
+        markDurable(awaitingDurability)
+        applyCommittedActions(into: &effects)
+    }
+}
+
+extension Replica {
+    mutating func handle(_ request: AppendRequest) -> ReplicaReply {
+        var records: [JournalRecord] = []
+        return handle(request, into: &records)
+    }
+
+    mutating func handle(_ request: CopyRequest) -> ReplicaReply {
+        var records: [JournalRecord] = []
+        return handle(request, into: &records)
+    }
+
+    mutating func seal(_ term: Term) {
+        var records: [JournalRecord] = []
+        seal(term, into: &records)
+    }
+}

@@ -1,0 +1,151 @@
+import ApusPrimitives
+import Testing
+
+@testable import ApusTaskLedger
+
+/// Tests detached results, which are stored in files outside the ledger.
+struct DetachedResultTests {
+    private static let firstHolder = StoreHolder(name: Sample.me.name, store: StoreID(1))
+    private static let secondHolder = StoreHolder(name: Sample.thief.name, store: StoreID(2))
+    private static let thirdHolder = StoreHolder(name: Sample.name("x"), store: StoreID(3))
+
+    private static func makeDetachedResult(_ holders: [StoreHolder] = [firstHolder, secondHolder]) -> DetachedResult {
+        DetachedResult(byteCount: 10 << 20, checksum: 7, holders: holders)
+    }
+
+    /// Returns a harness with one task that has completed with a detached result.
+    private static func makeHarnessWithCompletedTask() throws -> (bench: OwnerHarness, id: ResultID) {
+        let harness = OwnerHarness(slots: 1, hasRegistry: false)
+        let task = try harness.submit(TaskOwnerTests.makeSpec())[0]
+        let start = try #require(harness.runTurn().starts.first)
+        harness.reportOutcome(start.attempt, .completed(.detached(makeDetachedResult())))
+        harness.commitPendingEntries()
+        return (harness, ResultID(task: task, token: start.token))
+    }
+
+    @Test func ledgerStoresTheHoldersButNotTheResult() throws {
+        let (harness, id) = try Self.makeHarnessWithCompletedTask()
+        #expect(harness.status(id.task) == .completed)
+        #expect(harness.owner.detachedResults.map(\.id) == [id])
+        #expect(harness.owner.detachedResults.first?.result == Self.makeDetachedResult())
+        #expect(harness.owner.outcomeSummary.cost < 2000, "ten megabytes are somewhere else")
+        let outcome = try #require(harness.task(id.task)?.outcome)
+        #expect(outcome.result == nil)
+        #expect(outcome.resultBytes == 10 << 20, "children know that they can ask for it")
+        #expect(harness.owner.firstInvariantViolation() == nil)
+    }
+
+    @Test func updatedHoldersSurviveFailover() throws {
+        let (harness, id) = try Self.makeHarnessWithCompletedTask()
+        harness.owner.updateResultHolders(id, to: [Self.secondHolder, Self.thirdHolder])
+        #expect(harness.owner.detachedResults.first?.result.holders == [Self.secondHolder, Self.thirdHolder])
+        // Updates for another attempt, with no holders, or for an unknown task are ignored.
+        harness.owner.updateResultHolders(ResultID(task: id.task, token: Sample.token(9)), to: [Self.firstHolder])
+        harness.owner.updateResultHolders(id, to: [])
+        harness.owner.updateResultHolders(ResultID(task: Sample.task(99), token: id.token), to: [Self.firstHolder])
+        #expect(harness.owner.detachedResults.first?.result.holders == [Self.secondHolder, Self.thirdHolder])
+
+        let deposed = harness.stepDown()
+        let copy = try #require(deposed)
+        harness.install(view: 2, term: 2, copy: copy)
+        #expect(
+            harness.owner.detachedResults.first?.result.holders == [Self.secondHolder, Self.thirdHolder],
+            "the next primary knows")
+        #expect(harness.owner.firstInvariantViolation() == nil)
+    }
+
+    /// The counter signals that the results must be checked again. The number of results is not enough, because it can
+    /// stay the same.
+    @Test func changeCounterAdvancesOnlyWhenDetachedResultsChange() throws {
+        let (harness, id) = try Self.makeHarnessWithCompletedTask()
+        var seen = harness.owner.detachedChanges
+        func didChangeSinceLastCheck() -> Bool {
+            defer { seen = harness.owner.detachedChanges }
+            return harness.owner.detachedChanges != seen
+        }
+        harness.owner.updateResultHolders(id, to: [Self.secondHolder, Self.thirdHolder])
+        #expect(didChangeSinceLastCheck())
+        harness.owner.updateResultHolders(id, to: [Self.secondHolder, Self.thirdHolder])
+        _ = try harness.submit(TaskOwnerTests.makeSpec())
+        harness.commitPendingEntries()
+        #expect(!didChangeSinceLastCheck(), "nothing of a result was changed")
+
+        let deposed = harness.stepDown()
+        #expect(didChangeSinceLastCheck(), "it is somebody else's now")
+        let copy = try #require(deposed)
+        harness.install(view: 2, term: 2, copy: copy)
+        #expect(didChangeSinceLastCheck(), "it is back")
+        harness.commitPendingEntries()
+        #expect(!didChangeSinceLastCheck())
+        harness.owner.evictExpiredOutcomes(wallClock: Timestamp(milliseconds: Int64.max / 2))
+        #expect(didChangeSinceLastCheck(), "it is forgotten")
+    }
+
+    /// A holder may delete its file only after the change that releases it is committed. A new primary must also commit
+    /// its inherited entries first.
+    @Test func holderIsReleasedOnlyByACommittedChange() throws {
+        let (harness, id) = try Self.makeHarnessWithCompletedTask()
+        #expect(harness.owner.resultNeed(of: id, by: Self.firstHolder) == .needed)
+        harness.owner.updateResultHolders(id, to: [Self.secondHolder, Self.thirdHolder])
+        #expect(harness.owner.resultNeed(of: id, by: Self.firstHolder) == .needed)
+        harness.owner.updateResultHolders(id, to: [Self.thirdHolder])
+        harness.commitPendingEntries()
+        #expect(harness.owner.resultNeed(of: id, by: Self.firstHolder) == .obsolete)
+        #expect(harness.owner.resultNeed(of: id, by: Self.thirdHolder) == .needed)
+        #expect(
+            harness.owner.resultNeed(of: ResultID(task: Sample.task(99), token: id.token), by: Self.firstHolder)
+                == .unknown)
+
+        let deposed = harness.stepDown()
+        let copy = try #require(deposed)
+        harness.install(view: 2, term: 2, copy: copy)
+        #expect(
+            harness.owner.resultNeed(of: id, by: Self.firstHolder) == .needed, "what was inherited is not committed yet"
+        )
+        harness.commitPendingEntries()
+        #expect(harness.owner.resultNeed(of: id, by: Self.firstHolder) == .obsolete)
+
+        harness.owner.evictExpiredOutcomes(wallClock: Timestamp(milliseconds: Int64.max / 2))
+        #expect(harness.owner.task(id.task) == nil)
+        #expect(harness.owner.resultNeed(of: id, by: Self.thirdHolder) == .needed)
+        harness.commitPendingEntries()
+        #expect(harness.owner.resultNeed(of: id, by: Self.thirdHolder) == .obsolete)
+        #expect(harness.owner.unsettledResults.isEmpty)
+        #expect(harness.owner.firstInvariantViolation() == nil)
+    }
+
+    @Test func lateResultDoesNotReplaceTheRecordedResult() throws {
+        let (harness, id) = try Self.makeHarnessWithCompletedTask()
+        let late = AttemptID(ledger: Sample.ledger, id: id.task, token: Sample.token(7))
+        harness.reportOutcome(
+            late, .completed(.detached(Self.makeDetachedResult([Self.thirdHolder]))), from: Sample.thief)
+        #expect(harness.owner.detachedResults.first?.result == Self.makeDetachedResult())
+        let record = try #require(harness.task(id.task))
+        #expect(record.resultNeed(of: late.token, by: Self.thirdHolder, isSettled: true) == .obsolete)
+    }
+
+    /// Tests the owner's response when a holder checks whether its result file is still needed.
+    @Test func resultNeedDependsOnTokenHolderAndCommitState() throws {
+        let (harness, id) = try Self.makeHarnessWithCompletedTask()
+        let done = try #require(harness.task(id.task))
+        let otherHarness = OwnerHarness(slots: 1)
+        let submitted = try otherHarness.submit(TaskOwnerTests.makeSpec())[0]
+        let waiting = try #require(otherHarness.task(submitted))
+        let earlier = FencingToken(run: 0, term: Term(1), attempt: 1)
+        let rows: [(TaskRecord, FencingToken, StoreHolder, isSettled: Bool, ResultNeed)] = [
+            (done, id.token, Self.firstHolder, true, .needed),
+            (done, id.token, Self.thirdHolder, true, .obsolete),
+            // The uncommitted change may still be rolled back.
+            (done, id.token, Self.thirdHolder, false, .needed),
+            (done, Sample.token(8), Self.firstHolder, true, .obsolete),
+            (done, Sample.token(8), Self.firstHolder, false, .needed),
+            (done, FencingToken(run: 2, term: Term(1), attempt: 1), Self.firstHolder, true, .needed),
+            (done, earlier, Self.firstHolder, true, .obsolete),
+            (waiting, Sample.token(1), Self.firstHolder, true, .needed),
+            (waiting, earlier, Self.firstHolder, true, .obsolete),
+        ]
+        for (number, row) in rows.enumerated() {
+            #expect(row.0.resultNeed(of: row.1, by: row.2, isSettled: row.isSettled) == row.4, "row \(number)")
+        }
+    }
+}

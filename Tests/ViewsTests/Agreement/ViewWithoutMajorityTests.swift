@@ -1,0 +1,328 @@
+import ApusPrimitives
+import ApusViews
+import Testing
+
+/// Tests deciding views without a majority. The node under test is a, which the view lists in generation 9.
+@Suite struct ViewWithoutMajorityTests {
+    private static func viewOfVoters(_ letters: String, mark: UInt64? = nil) -> View {
+        var view = makeView(
+            letters, voters: letters, ledgers: letters.enumerated().map { ledger(UInt32($0 + 1), "\($1)") })
+        view.members[0] = member("a", generation: 9)
+        view.tieMarker = mark
+        return view
+    }
+
+    private static func viewRemoving(_ letters: String, _ view: View) -> View {
+        Example.viewFollowing(view) { next in
+            next.members.removeAll { letters.contains($0.id.name.rawValue) }
+            next.voters.removeAll { letters.contains($0.name.rawValue) }
+            next.tieMarker = nil
+        }
+    }
+
+    private static func makePeer(
+        _ letter: String, generation: UInt64 = 1, disk: UInt64? = nil, alive: Bool = false, proven: Bool = false
+    ) -> ViewAgreement.Peer {
+        let member = member(letter, generation: generation, disk: disk)
+        return ViewAgreement.Peer(
+            id: member.id, disk: member.profile.disk, address: member.profile.peer, isAlive: alive,
+            hasLocalExitProof: proven)
+    }
+
+    /// Returns a harness for node a with the given view on disk.
+    ///
+    /// - Parameter isConfirmed: Whether a running majority has confirmed the node after its start.
+    private func makeHarness(
+        _ view: View, accepted: (Ballot, View)? = nil, isConfirmed: Bool = true, survives: Bool = true,
+        generation: UInt64 = 9
+    ) -> AgreementHarness {
+        let record = VoterRecord(
+            generation: Generation(generation), view: view, promised: accepted?.0,
+            accepted: accepted.map { AcceptedView(ballot: $0.0, view: $0.1) })
+        var harness = AgreementHarness(
+            record, myself: member("a", generation: generation),
+            settings: ViewAgreement.Settings(allowsLocalProof: survives))
+        harness.handleAndPersist(.tick)
+        for voter in view.voters where isConfirmed && voter.name != name("a") {
+            let confirmation = ViewMessage.Body.current(requester: Generation(generation), isRunning: true)
+            harness.handle(.received(message(voter.name.rawValue, view.number, confirmation)))
+        }
+        #expect(harness.machine.isConfirmed == isConfirmed)
+        return harness
+    }
+
+    // MARK: Two voters, with a registry claim
+
+    @Test func voterThatLosesItsPeerDecidesAloneAfterWinningTheClaim() {
+        let view = Self.viewOfVoters("ab", mark: 77)
+        var harness = makeHarness(view)
+        harness.handle(.peers([Self.makePeer("b")]))
+        let first = harness.handleAndPersist(.desired(Self.viewRemoving("b", view)))
+        #expect(first.contains(.claim(number: 6, marker: 77)))
+        #expect(!first.summary.contains("install"))
+        #expect(!harness.machine.mayDecideAlone)
+        let end = harness.handleAndPersist(.claimGranted(number: 6)).summary
+        #expect(end.contains("b:prepare 2.a") && end.hasSuffix("b:decided 6 install 6"))
+    }
+
+    @Test func claimIsRetriedUntilThePeerReturns() throws {
+        let view = Self.viewOfVoters("ab", mark: 77)
+        var harness = makeHarness(view)
+        harness.handle(.peers([Self.makePeer("b")]))
+        harness.handleAndPersist(.desired(Self.viewRemoving("b", view)))
+        let start = harness.now
+        harness.now = start + .milliseconds(499)
+        #expect(!harness.handleAndPersist(.tick).summary.contains("claim"))
+        harness.now = start + .milliseconds(500)
+        #expect(harness.handleAndPersist(.tick).summary.contains("claim 6"))
+        harness.handle(.peers([Self.makePeer("b", alive: true)]))
+        harness.now = start + .seconds(2)
+        #expect(!harness.handleAndPersist(.tick).summary.contains("claim"), "there is somebody to decide with")
+    }
+
+    @Test func claimRequiresTwoVotersADeadPeerAMarkerAndADesiredView() {
+        let view = Self.viewOfVoters("ab", mark: 77)
+        var alive = makeHarness(view)
+        alive.handle(.peers([Self.makePeer("b", alive: true)]))
+        #expect(!alive.handleAndPersist(.desired(Self.viewRemoving("b", view))).summary.contains("claim"))
+        var content = makeHarness(view)
+        #expect(!content.handle(.peers([Self.makePeer("b")])).summary.contains("claim"), "no wish")
+        var unmarked = makeHarness(Self.viewOfVoters("ab"))
+        unmarked.handle(.peers([Self.makePeer("b")]))
+        #expect(!unmarked.handleAndPersist(.desired(Self.viewRemoving("b", view))).summary.contains("claim"))
+        var three = makeHarness(Self.viewOfVoters("abc"))
+        three.handle(.peers([Self.makePeer("b"), Self.makePeer("c")]))
+        #expect(
+            !three.handleAndPersist(.desired(Self.viewRemoving("bc", Self.viewOfVoters("abc")))).summary.contains(
+                "claim"))
+    }
+
+    @Test(arguments: [(false, UInt64(9)), (true, 10)])
+    func restartedVoterUsesNeitherAClaimNorExitProof(isConfirmed: Bool, generation: UInt64) {
+        for mark in [nil, UInt64(77)] {
+            let view = Self.viewOfVoters("ab", mark: mark)
+            var harness = makeHarness(view, isConfirmed: isConfirmed, generation: generation)
+            harness.handle(.peers([Self.makePeer("b", proven: true)]))
+            #expect(!harness.handleAndPersist(.desired(Self.viewRemoving("b", view))).summary.contains("claim"))
+            #expect(!harness.handleAndPersist(.claimGranted(number: 6)).summary.contains("install"))
+            #expect(!harness.machine.mayDecideAlone)
+        }
+    }
+
+    @Test func claimForAnotherViewNumberIsIgnored() {
+        let view = Self.viewOfVoters("ab", mark: 77)
+        var harness = makeHarness(view)
+        harness.handle(.peers([Self.makePeer("b")]))
+        harness.handleAndPersist(.desired(Self.viewRemoving("b", view)))
+        for number: UInt64 in [5, 7] {
+            #expect(!harness.handleAndPersist(.claimGranted(number: number)).summary.contains("install"))
+        }
+        // A claim is also invalid once it has been used.
+        harness.handleAndPersist(.claimGranted(number: 6))
+        #expect(harness.machine.installed?.number == 6 && !harness.machine.mayDecideAlone)
+    }
+
+    @Test(arguments: [UInt64?.none, 77]) func loneVoterDecidesTheViewItAcceptedEarlier(mark: UInt64?) {
+        let view = Self.viewOfVoters("ab", mark: mark)
+        let other = Example.viewFollowing(view) { $0.settings.copies = 3 }
+        var harness = makeHarness(view, accepted: (ballot(4, "b"), other))
+        harness.handleAndPersist(.peers([Self.makePeer("b", proven: true)]))
+        harness.handleAndPersist(.desired(Self.viewRemoving("b", view)))
+        harness.handleAndPersist(.claimGranted(number: 6))
+        #expect(harness.machine.installed == other)
+    }
+
+    /// The voter's own vote counts even while it is still being written to disk.
+    @Test func loneVoterDecidesAnAcceptedViewThatIsNotYetDurable() {
+        let view = Self.viewOfVoters("ab")
+        let other = Example.viewFollowing(view) { $0.settings.copies = 3 }
+        var harness = makeHarness(view)
+        harness.handle(.received(message("b", 6, .propose(ballot(4, "b"), other))))
+        harness.handle(.peers([Self.makePeer("b", proven: true)]))
+        harness.handle(.desired(Self.viewRemoving("b", view)))
+        harness.handleAndPersist(.persisted(ticket: harness.lastWriteTicket))
+        harness.now += .seconds(1)
+        harness.handleAndPersist(.tick)
+        #expect(harness.machine.installed == other)
+    }
+
+    @Test func exitProofIsInsufficientIfTheViewHasAMarker() {
+        let view = Self.viewOfVoters("ab", mark: 77)
+        var harness = makeHarness(view)
+        harness.handle(.peers([Self.makePeer("b", proven: true)]))
+        #expect(!harness.handleAndPersist(.desired(Self.viewRemoving("b", view))).summary.contains("install"))
+        #expect(!harness.machine.mayDecideAlone, "the other one may have claimed the number before it died")
+    }
+
+    // MARK: Two voters, with exit proof
+
+    @Test func exitProofIsSufficientIfTheViewHasNoMarker() {
+        let view = Self.viewOfVoters("ab")
+        var harness = makeHarness(view)
+        harness.handle(.peers([Self.makePeer("b", proven: true)]))
+        #expect(harness.machine.mayDecideAlone)
+        #expect(
+            harness.handleAndPersist(.desired(Self.viewRemoving("b", view))).summary.hasSuffix("b:decided 6 install 6"))
+    }
+
+    @Test func lateExitProofRestartsTheBallot() {
+        let view = Self.viewOfVoters("ab")
+        var harness = makeHarness(view)
+        harness.handle(.peers([Self.makePeer("b")]))
+        #expect(!harness.handleAndPersist(.desired(Self.viewRemoving("b", view))).summary.contains("install"))
+        #expect(harness.handleAndPersist(.peers([Self.makePeer("b", proven: true)])).summary.hasSuffix("install 6"))
+    }
+
+    struct InsufficientProof: CustomTestStringConvertible {
+        let title: String
+        var peers: [ViewAgreement.Peer]
+        var survives = true
+        var received: ViewMessage?
+        var testDescription: String { title }
+    }
+
+    static let insufficientProofs: [InsufficientProof] = [
+        InsufficientProof(title: "dead, not proven", peers: [makePeer("b")]),
+        InsufficientProof(title: "told to stop", peers: [makePeer("b", proven: true)], survives: false),
+        InsufficientProof(title: "an earlier generation's end", peers: [makePeer("b", generation: 0, proven: true)]),
+        InsufficientProof(
+            title: "the end of one with another disk", peers: [makePeer("b", generation: 2, disk: 1, proven: true)]),
+        InsufficientProof(title: "alive again", peers: [makePeer("b", generation: 2, alive: true)]),
+        InsufficientProof(
+            title: "a later process has spoken", peers: [makePeer("b", proven: true)],
+            received: {
+                var received = message("b", 5, .wantView)
+                received.sender.id = member("b", generation: 2).id
+                return received
+            }()),
+    ]
+
+    @Test(arguments: insufficientProofs) func voterDoesNotDecideAloneWithoutUsableExitProof(example: InsufficientProof)
+    {
+        let view = Self.viewOfVoters("ab")
+        var harness = makeHarness(view, survives: example.survives)
+        if let received = example.received { harness.handle(.received(received)) }
+        harness.handle(.peers(example.peers))
+        #expect(!harness.handleAndPersist(.desired(Self.viewRemoving("b", view))).summary.contains("install"))
+        harness.now += .seconds(5)
+        #expect(!harness.handleAndPersist(.tick).summary.contains("install"))
+    }
+
+    @Test func exitProofStaysValidWhenThePeerReturnsWithAnotherDisk() {
+        let view = Self.viewOfVoters("ab")
+        var harness = makeHarness(view)
+        harness.handle(.peers([Self.makePeer("b", proven: true)]))
+        harness.handle(.peers([Self.makePeer("b", generation: 2, disk: 1, alive: true)]))
+        #expect(harness.machine.mayDecideAlone)
+    }
+
+    // MARK: Three or more voters
+
+    @Test func lastOfThreeVotersForcesAViewWithExitProof() throws {
+        let view = Self.viewOfVoters("abc")
+        var harness = makeHarness(view)
+        harness.handle(.peers([Self.makePeer("b", proven: true), Self.makePeer("c", proven: true)]))
+        #expect(
+            !harness.handleAndPersist(.desired(Self.viewRemoving("bc", view))).summary.contains("install"),
+            "the next number")
+        let observed = Observations(nodes: [
+            observedNode(member("a", generation: 9)), exitedNode("b"), exitedNode("c"),
+        ])
+        let forced = try #require(ViewPlanner.forcedView(after: view, observed, salt: 5))
+        #expect(
+            harness.handleAndPersist(.desired(forced)).summary.contains("b:decided 1000010 c:decided 1000010 install"))
+        #expect(harness.machine.installed == forced)
+    }
+
+    private func exitedNode(_ letter: String) -> ObservedNode {
+        var node = observedNode(member(letter), .gone)
+        node.isExitProven = true
+        return node
+    }
+
+    @Test func forcingRequiresConfirmationAndProofForEveryMissingVoter() throws {
+        let view = Self.viewOfVoters("abc")
+        let observed = Observations(nodes: [observedNode(member("a", generation: 9)), exitedNode("b"), exitedNode("c")])
+        let forced = try #require(ViewPlanner.forcedView(after: view, observed, salt: 5))
+        for (survives, isConfirmed, isProven) in [(true, true, false), (false, true, true), (true, false, true)] {
+            var harness = makeHarness(view, isConfirmed: isConfirmed, survives: survives)
+            harness.handle(.peers([Self.makePeer("b", proven: true), Self.makePeer("c", proven: isProven)]))
+            #expect(!harness.handleAndPersist(.desired(forced)).summary.contains("install"))
+        }
+    }
+
+    @Test func forcedViewRequiresAllSurvivingVoters() throws {
+        let view = Self.viewOfVoters("abcde")
+        let observed = Observations(
+            nodes: [
+                observedNode(member("a", generation: 9)), observedNode(member("b")), exitedNode("c"), exitedNode("d"),
+                exitedNode("e"),
+            ])
+        let forced = try #require(ViewPlanner.forcedView(after: view, observed, salt: 5))
+        var harness = makeHarness(view)
+        harness.handle(
+            .peers([Self.makePeer("b", alive: true)] + ["c", "d", "e"].map { Self.makePeer($0, proven: true) }))
+        #expect(harness.handleAndPersist(.desired(forced)).summary.contains("b:prepare 1.a"))
+        // The ordinary view that b accepted may differ from the view that the exited voters decided.
+        let next = AcceptedView(ballot: ballot(0, "c"), view: Self.viewRemoving("e", view))
+        #expect(harness.receive("b", 6, .promise(ballot(1, "a"), accepted: next)).summary.contains("b:propose 1.a"))
+        #expect(harness.receive("b", 6, .accepted(ballot(1, "a"))).summary.hasSuffix("install \(forced.number)"))
+        #expect(harness.machine.installed == forced)
+    }
+
+    @Test func previouslyAcceptedForcedViewTakesPrecedence() throws {
+        let view = Self.viewOfVoters("abcde")
+        let observed = Observations(
+            nodes: [
+                observedNode(member("a", generation: 9)), observedNode(member("b")), exitedNode("c"), exitedNode("d"),
+                exitedNode("e"),
+            ])
+        let mine = try #require(ViewPlanner.forcedView(after: view, observed, salt: 5))
+        let other = try #require(ViewPlanner.forcedView(after: view, observed, salt: 6))
+        var harness = makeHarness(view)
+        harness.handle(
+            .peers([Self.makePeer("b", alive: true)] + ["c", "d", "e"].map { Self.makePeer($0, proven: true) }))
+        harness.handleAndPersist(.desired(mine))
+        let accepted = AcceptedView(ballot: ballot(0, "b"), view: other)
+        _ = harness.receive("b", 6, .promise(ballot(1, "a"), accepted: accepted))
+        _ = harness.receive("b", 6, .accepted(ballot(1, "a")))
+        #expect(harness.machine.installed == other)
+    }
+
+    @Test func viewIsNotForcedIfAMajorityResponds() throws {
+        let view = Self.viewOfVoters("abc")
+        let observed = Observations(nodes: [observedNode(member("a", generation: 9)), exitedNode("b"), exitedNode("c")])
+        let forced = try #require(ViewPlanner.forcedView(after: view, observed, salt: 5))
+        var harness = makeHarness(view)
+        harness.handle(.peers([Self.makePeer("b", proven: true), Self.makePeer("c")]))
+        harness.handleAndPersist(.desired(forced))
+        #expect(!harness.receive("b", 6, .promise(ballot(1, "a"), accepted: nil)).summary.contains("propose"))
+    }
+
+    // MARK: Operator recovery
+
+    @Test(arguments: ["a", "d"]) func operatorCanForceAViewOnAnyMember(letter: String) throws {
+        let view = makeView("abcd", voters: "abc", ledgers: [ledger(1, "a", "d"), ledger(2, "b")])
+        var harness = AgreementHarness(
+            VoterRecord(generation: Generation(8), view: view), myself: member(letter, generation: 9))
+        harness.handleAndPersist(.tick)
+        let observed = Observations(nodes: [
+            observedNode(member("a", generation: 9)), observedNode(member("d", generation: 9)),
+        ])
+        let forced = try #require(ViewPlanner.recoveryView(after: view, observed, salt: 1))
+        let end = harness.handleAndPersist(.force(forced)).summary
+        #expect(end.contains("decided \(forced.number)") && end.hasSuffix("install \(forced.number) confirmed"))
+        #expect(harness.machine.installed == forced)
+    }
+
+    @Test func invalidViewForcedByAnOperatorIsRejected() throws {
+        let view = Self.viewOfVoters("abc")
+        var harness = makeHarness(view)
+        #expect(harness.handleAndPersist(.force(Self.viewRemoving("bc", view))).summary == "a invalid")
+        let observed = Observations(nodes: [observedNode(member("a", generation: 9))])
+        var forced = try #require(ViewPlanner.recoveryView(after: view, observed, salt: 1))
+        forced.ledgers[0].term = Term(2)
+        #expect(harness.handleAndPersist(.force(forced)).summary == "a invalid")
+        #expect(harness.machine.installed == view)
+    }
+}

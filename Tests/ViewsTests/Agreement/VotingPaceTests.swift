@@ -1,0 +1,52 @@
+import ApusPrimitives
+import ApusViews
+import Testing
+
+/// Tests agreement on networks and disks that are slower than those in a data center.
+@Suite struct VotingPaceTests {
+    /// Simulates the other voters, whose responses arrive after a fixed delay.
+    private struct Voters {
+        let delay: Duration
+        var promised: [NodeName: Ballot] = [:]
+        var responses: [(at: Instant, message: ViewMessage)] = []
+        var ballots: Set<Ballot> = []
+
+        mutating func receive(_ effects: [ViewAgreement.Effect], at now: Instant) {
+            for case .send(let sent, let name, _) in effects {
+                let body: ViewMessage.Body
+                switch sent.body {
+                case .prepare(let ballot):
+                    ballots.insert(ballot)
+                    promised[name] = ballot
+                    body = .promise(ballot, accepted: nil)
+                case .propose(let ballot, _):
+                    guard let last = promised[name] else { continue }
+                    body = ballot < last ? .reject(ballot, promised: last) : .accepted(ballot)
+                default: continue
+                }
+                responses.append((now + delay, message(name.rawValue, sent.number, body)))
+            }
+        }
+    }
+
+    @Test(arguments: [0, 100, 240, 300, 600, 3000]) func viewIsDecidedRegardlessOfVoteLatency(milliseconds: Int64) {
+        var harness = AgreementHarness(Example.record(), myself: member("a", generation: 9))
+        harness.confirmAfterRestart()
+        var voters = Voters(delay: .milliseconds(milliseconds))
+        voters.receive(harness.handleAndPersist(.desired(Example.next)), at: harness.now)
+        let end = harness.now + .seconds(60)
+        while harness.machine.installed != Example.next, harness.now < end {
+            let next = voters.responses.indices.min { voters.responses[$0].at < voters.responses[$1].at }
+            if let next, voters.responses[next].at <= harness.machine.nextDeadline ?? .distantFuture {
+                let response = voters.responses.remove(at: next)
+                harness.now = max(harness.now, response.at)
+                voters.receive(harness.handleAndPersist(.received(response.message)), at: harness.now)
+            } else {
+                harness.now = max(harness.now, harness.machine.nextDeadline ?? end)
+                voters.receive(harness.handleAndPersist(.tick), at: harness.now)
+            }
+        }
+        #expect(harness.machine.installed == Example.next)
+        #expect(voters.ballots.count <= (milliseconds < 250 ? 1 : 8), "it learns how long votes take")
+    }
+}

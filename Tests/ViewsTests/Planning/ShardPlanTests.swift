@@ -1,0 +1,93 @@
+import ApusPrimitives
+import Testing
+
+@testable import ApusViews
+
+/// Tests how the planner assigns key shards to ledgers and plans shard moves.
+@Suite struct ShardPlanTests {
+    static let threeNodeView = makeView(
+        "abc", voters: "abc", ledgers: [ledger(1, "a", "b"), ledger(2, "b", "c"), ledger(3, "c", "a")])
+
+    private func shardCounts(_ view: View) -> [Int] {
+        view.ledgers.map { ledger in view.shards.count { $0 == ledger.id } }
+    }
+
+    private func movesByTarget(_ view: View) -> [LedgerID: Int] {
+        Dictionary(view.moves.map { ($0.to, 1) }, uniquingKeysWith: +)
+    }
+
+    private func shippedReport(_ view: View, from ledger: UInt32, of number: UInt64? = nil) -> ShippedShards {
+        ShippedShards(
+            ledger: LedgerID(ledger), view: number ?? view.number, term: view.ledger(LedgerID(ledger))?.term ?? .first,
+            moves: view.moves(from: LedgerID(ledger)))
+    }
+
+    @Test func crashPlansShardMovesWithoutApplyingThem() throws {
+        let next = try #require(
+            ViewPlanner.next(after: Self.threeNodeView, observations(alive: "bc", observedNode(member("a"), .gone))))
+        #expect(next.shards == Self.threeNodeView.shards)
+        #expect(next.moves.allSatisfy { next.shards[Int($0.shard.rawValue)] == LedgerID(1) })
+        #expect(next.moves.count == Self.threeNodeView.shards.count { $0 == LedgerID(1) })
+        #expect(abs((movesByTarget(next)[LedgerID(2)] ?? 0) - (movesByTarget(next)[LedgerID(3)] ?? 0)) <= 2)
+        try next.validate(after: Self.threeNodeView)
+        #expect(ViewPlanner.next(after: next, observations(alive: "bc")) == nil, "a plan stays as it is")
+    }
+
+    @Test func shardsMoveOnlyAfterTheirPrimaryReportsThemShipped() throws {
+        let first = try #require(
+            ViewPlanner.next(after: Self.threeNodeView, observations(alive: "bc", observedNode(member("a"), .gone))))
+        var observed = observations(alive: "bc")
+        for stale in [
+            shippedReport(first, from: 1, of: first.number - 1), shippedReport(first, from: 2),
+            ShippedShards(ledger: LedgerID(1), view: first.number, term: .first, moves: first.moves),
+            ShippedShards(
+                ledger: LedgerID(1), view: first.number, term: Term(2),
+                moves: [ShardMove(shard: first.moves[0].shard, to: LedgerID(1))]),
+        ] {
+            observed.shippedShards = [stale]
+            #expect(ViewPlanner.next(after: first, observed) == nil)
+        }
+        observed.shippedShards = [shippedReport(first, from: 1)]
+        let second = try #require(ViewPlanner.next(after: first, observed))
+        try second.validate(after: first)
+        #expect(second.moves.isEmpty && !second.shards.contains(LedgerID(1)))
+        #expect(shardCounts(second).max() == 128)
+    }
+
+    @Test func joiningNodeGetsAnEqualShareOfShards() throws {
+        let joined = try #require(ViewPlanner.next(after: Self.threeNodeView, observations(alive: "abcd")))
+        #expect(joined.shards == Self.threeNodeView.shards)
+        #expect(movesByTarget(joined) == [LedgerID(4): 256 - 3 * 64])
+        var observed = observations(alive: "abcd")
+        observed.shippedShards = [
+            shippedReport(joined, from: 1), shippedReport(joined, from: 2), shippedReport(joined, from: 3),
+        ]
+        let balanced = try #require(ViewPlanner.next(after: joined, observed))
+        #expect(shardCounts(balanced) == [64, 64, 64, 64] && balanced.moves.isEmpty)
+    }
+
+    @Test func ledgerThatOwnsShardsIsNotDeleted() throws {
+        let view = makeView(
+            "bc", voters: "bc", ledgers: [ledger(1, "b", "c", term: 2, founder: "a"), ledger(2, "b", "c")])
+        var owning = view
+        owning.shards = Array(repeating: LedgerID(1), count: 256)
+        for (view, isDeleted) in [(view, true), (owning, false)] {
+            var observed = observations(alive: "bc")
+            observed.drainedLedgers = [DrainedLedger(ledger: LedgerID(1), view: view.number, term: Term(2))]
+            let next = try #require(ViewPlanner.next(after: view, observed))
+            #expect((next.ledger(LedgerID(1)) == nil) == isDeleted)
+        }
+    }
+
+    @Test func viewWithAnUnplannedShardMoveIsRejected() {
+        var next = Self.threeNodeView
+        next.number += 1
+        next.shards[0] = LedgerID(3)
+        #expect(throws: ViewError.self) { try next.validate(after: Self.threeNodeView) }
+        var planned = Self.threeNodeView
+        planned.moves = [ShardMove(shard: KeyShard(rawValue: 0), to: LedgerID(3))]
+        #expect(throws: Never.self) { try next.validate(after: planned) }
+        planned.moves = [ShardMove(shard: KeyShard(rawValue: 0), to: LedgerID(1))]
+        #expect(throws: ViewError.self) { try planned.validate() }
+    }
+}
