@@ -111,6 +111,19 @@ public struct TaskRecord: Hashable, Sendable {
     /// Whether the task has failed permanently, and can be inspected and retried.
     var isDeadLetter: Bool { status == .failed && !spec.isWorkflow }
 
+    /// Whether a retryable failure of the current attempt leads to another attempt.
+    var hasRetriesLeft: Bool { failures < spec.retry.maxRetries && spec.delivery == .atLeastOnce }
+
+    /// Whether the task is in backoff after a failed attempt.
+    var isRetrying: Bool { status == .scheduled && failures > 0 && attempts > 0 && failure != nil }
+
+    /// When the `resultTTL` expires. Nil for unfinished tasks and dead letters.
+    var retainedUntil: Timestamp? {
+        guard status.isFinal, !isDeadLetter, let finishedAt else { return nil }
+        // A client that waits for a task with `result_ttl: 0` still has to get its outcome.
+        return Timestamp(milliseconds: finishedAt.milliseconds &+ max(Int64(clamping: spec.resultTTL), 500))
+    }
+
     /// Whether the task is a signal or file that has its value.
     var isStoredValue: Bool { status == .completed && spec.storesValue }
 

@@ -32,7 +32,7 @@ extension OwnedQueue {
         backupHealth.compactMap { health in
             guard let outcomes = health.outcomes, outcomes.failures > 0 else { return nil }
             let count = outcomes.failures == 1 ? "backup" : "\(outcomes.failures) backups"
-            let reason = owner.task(outcomes.lastTask).map { " (\($0.backupFailure))" } ?? ""
+            let reason = owner.task(outcomes.lastTask).map { " (\(failureReason(of: $0)))" } ?? ""
             let success = outcomes.lastSuccess.map { "the last successful backup finished at \($0.rfc3339)" }
             return "the last \(count) of schedule \(health.schedule) failed\(reason), and "
                 + "\(success ?? "no successful backup is known"); fix the cause, then run "
@@ -49,7 +49,7 @@ extension OwnedQueue {
         guard task.status != .completed else { return }
         node.logger.error(
             "a scheduled backup failed",
-            metadata: ["schedule": "\(name)", "task": "\(task.id)", "reason": "\(task.backupFailure)"])
+            metadata: ["schedule": "\(name)", "task": "\(task.id)", "reason": "\(failureReason(of: task))"])
     }
 }
 
@@ -82,8 +82,7 @@ extension ScheduleSettings {
     var makesBackups: Bool { (try? TaskSpec(encoded: task))?.type == TaskSpec.backupType }
 }
 
-extension TaskRecord {
-    fileprivate var backupFailure: String {
-        failure.map { String(String.UnicodeScalarView($0.message.unicodeScalars.prefix(200))) } ?? status.name
-    }
+/// Returns the start of a backup task's error message, or its status if it has no error.
+private func failureReason(of task: TaskRecord) -> String {
+    task.failure.map { String(String.UnicodeScalarView($0.message.unicodeScalars.prefix(200))) } ?? task.status.name
 }

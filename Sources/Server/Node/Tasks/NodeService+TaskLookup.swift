@@ -208,7 +208,9 @@ extension NodeService {
         var tasksByID: [TaskID: ListedTask] = [:]
         for (name, reply) in responses.sorted(by: { $0.key < $1.key }) {
             for (index, record) in reply.tasks.enumerated() {
-                if let known = tasksByID[record.id], known.record.progressRank >= record.progressRank { continue }
+                if let known = tasksByID[record.id], progressRank(of: known.record) >= progressRank(of: record) {
+                    continue
+                }
                 tasksByID[record.id] = (record, name, index < reply.reasons.count ? reply.reasons[index] : nil)
             }
         }
@@ -259,9 +261,9 @@ extension NodeService {
     }
 }
 
-extension TaskRecord {
-    /// A value that never decreases over the task's lifetime, used to pick the newer of two records.
-    fileprivate var progressRank: (UInt32, Int, UInt32) { (run, status.isFinal ? 1 : 0, attempts) }
+/// Returns a value that never decreases over a task's lifetime, used to pick the newer of two records.
+private func progressRank(of record: TaskRecord) -> (UInt32, Int, UInt32) {
+    (record.run, record.status.isFinal ? 1 : 0, record.attempts)
 }
 
 extension ListRequest {

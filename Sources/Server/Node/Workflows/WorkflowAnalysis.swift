@@ -48,7 +48,7 @@ struct WorkflowAnalysis {
         case .failed, .expired: if isStep, failed == nil { failed = task }
         case .blocked:
             // A task that waits for an external event is more informative than the tasks that depend on it.
-            if blocked == nil || task.waitsForExternalEvent && blocked?.waitsForExternalEvent == false {
+            if blocked == nil || waitsForExternalEvent(task) && blocked.map(waitsForExternalEvent) == false {
                 blocked = task
             }
         case .pending:
@@ -94,7 +94,7 @@ struct WorkflowAnalysis {
         if let running { holds.append(WorkflowBlocker(.running, running, describeTiming(running))) }
         if let delayed { holds.append(WorkflowBlocker(.delayed, delayed, describeTiming(delayed))) }
         if let blocked {
-            let text = blocked.waitsForExternalEvent ? blocked.blockerDescription : "other tasks"
+            let text = waitsForExternalEvent(blocked) ? blocked.blockerDescription : "other tasks"
             holds.append(WorkflowBlocker(.others, blocked, "waiting for \(text)"))
         }
         return WorkflowProgress(id: id, steps: steps, blockers: holds.worstFirst)
@@ -115,10 +115,9 @@ struct WorkflowAnalysis {
     }
 }
 
-extension TaskRecord {
-    fileprivate var waitsForExternalEvent: Bool {
-        isSuspended || spec.isExternalWait && pendingParents.isEmpty || !unsentSignals.isEmpty
-    }
+/// Returns whether a blocked task waits for a signal, an approval or the end of a suspension, and not only for its parents.
+private func waitsForExternalEvent(_ task: TaskRecord) -> Bool {
+    task.isSuspended || task.spec.isExternalWait && task.pendingParents.isEmpty || !task.unsentSignals.isEmpty
 }
 
 extension WorkflowBlocker {

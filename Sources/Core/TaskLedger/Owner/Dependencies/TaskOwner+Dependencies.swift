@@ -122,11 +122,6 @@ extension TaskOwner {
     public mutating func handleParentFound(_ parent: TaskID) { parents.recordFound(parent) }
 }
 
-extension TaskRecord {
-    /// The outcome that dependent tasks receive, or nil if the task has not finished.
-    public var outcome: ParentOutcome? { ParentOutcome(status, result: result, failure: failure) }
-}
-
 extension Limits {
     /// How often a parent's owner is polled, because its registration of the waiting node may be lost.
     public static let parentPollInterval = Duration.seconds(5)

@@ -233,8 +233,3 @@ extension TaskOwner {
         }
     }
 }
-
-extension TaskRecord {
-    /// Whether a retryable failure of the current attempt leads to another attempt.
-    var hasRetriesLeft: Bool { failures < spec.retry.maxRetries && spec.delivery == .atLeastOnce }
-}

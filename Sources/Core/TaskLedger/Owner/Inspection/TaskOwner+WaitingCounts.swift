@@ -64,8 +64,3 @@ extension TaskOwner {
         return task(member)
     }
 }
-
-extension TaskRecord {
-    /// Whether the task is in backoff after a failed attempt.
-    var isRetrying: Bool { status == .scheduled && failures > 0 && attempts > 0 && failure != nil }
-}

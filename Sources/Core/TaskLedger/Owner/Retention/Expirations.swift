@@ -66,12 +66,3 @@ extension TaskOwner {
         return end + .milliseconds(Int64(clamping: step.spec.resultTTL)) <= wallClock
     }
 }
-
-extension TaskRecord {
-    /// When the `resultTTL` expires. Nil for unfinished tasks and dead letters.
-    var retainedUntil: Timestamp? {
-        guard status.isFinal, !isDeadLetter, let finishedAt else { return nil }
-        // A client that waits for a task with `result_ttl: 0` still has to get its outcome.
-        return Timestamp(milliseconds: finishedAt.milliseconds &+ max(Int64(clamping: spec.resultTTL), 500))
-    }
-}

@@ -76,11 +76,3 @@ extension TaskOwner {
         rebind(Uniqueness.holderKey(of: lane), to: record.id, until: now + lifetime, in: index)
     }
 }
-
-extension TaskRecord {
-    /// Whether the task can be completed now, but its expiry time has not been recorded yet.
-    var needsExpiryTime: Bool {
-        status == .blocked && expires == nil && spec.expiry != nil && spec.isExternalWait
-            && dependencyState == .satisfied
-    }
-}

@@ -107,29 +107,6 @@ extension TaskOwner {
     }
 }
 
-extension TaskRecord {
-    /// Signals without a value that this run still has to look up by name.
-    var unresolvedSignals: [SignalParent] {
-        guard run > 1, status == .blocked, !hasResolvedSignals, !isSuspended else { return [] }
-        return spec.signalParents.filter { signal in
-            spec.dependencies.parents.firstIndex(of: signal.task).map { parents[$0] == nil } ?? false
-        }
-    }
-
-    /// Replaces the tasks that represented these signals among the dependencies.
-    mutating func replaceSignalParents(with signals: [SignalParent]) {
-        hasResolvedSignals = true
-        for signal in signals {
-            guard let known = spec.signalParents.firstIndex(where: { $0.name == signal.name }),
-                let position = spec.dependencies.parents.firstIndex(of: spec.signalParents[known].task)
-            else { continue }
-            spec.dependencies.parents[position] = signal.task
-            spec.signalParents[known] = signal
-        }
-        removeDuplicateParents()
-    }
-}
-
 extension Limits {
     package static let signalSweepInterval = Duration.seconds(300)
 }

@@ -157,19 +157,6 @@ extension TaskSpec {
     public var isGate: Bool { isExternalWait && workflow?.ref.hasPrefix(Self.gateRef) == true }
 }
 
-extension TaskRecord {
-    public var awaitsGroup: Bool { status == .blocked && spec.join?.group != nil && !hasGroupWaitEnded }
-
-    /// Ends the step's wait for its group, and unblocks the step if nothing else blocks it.
-    mutating func endGroupWait(_ at: Timestamp) {
-        guard awaitsGroup else { return }
-        hasGroupWaitEnded = true
-        guard dependencyState == .satisfied, !staysBlocked else { return }
-        status = due == nil ? .pending : .scheduled
-        history.append(TaskHistory.Step(kind: .released, at: at, run: run, due: due))
-    }
-}
-
 extension Bound {
     public static let parentPage = Bound(count: Limits.pageTasks, bytes: 2 << 20)
 }
